@@ -12,9 +12,9 @@ const SUPERVISION = "#agent/supervision/**";
 const ADMISSION = "#agent/admission/**";
 const OUTBOUND = "#agent/outbound/**";
 const AUDIT = "#agent/audit/**";
-const GATHERING = "#agent/clock/gathering.ts";
+const DEBOUNCE = "#agent/clock/gathering.ts";
 /** Imports allowed to an agent component in addition to its libraries. Only agent/agent.ts imports other components. */
-const PART = [OWN, ...PORTS, FILES, PROGRAMS, GATHERING, ...NODE];
+const PART = [OWN, ...PORTS, FILES, PROGRAMS, DEBOUNCE, ...NODE];
 const TRANSLATOR = [
   "#shared/**",
   "#agent/api/ports.ts",
@@ -191,12 +191,16 @@ export const WALLS: Walls = {
  *
  * @param outside External imports allowed to all of them.
  */
-export function inOrder(folder: string, subfolders: readonly string[], outside: readonly string[]): Walls {
-  const rows = subfolders.map((name, at) => {
-    const after = subfolders.slice(at + 1).map((other) => `#${folder}/${other}/**`);
-    return [`${folder}/${name}`, [...outside, ...after]];
+export function inOrder(
+  directory: string,
+  subdirectories: readonly string[],
+  outside: readonly string[],
+): Walls {
+  const rows = subdirectories.map((name, at) => {
+    const after = subdirectories.slice(at + 1).map((other) => `#${directory}/${other}/**`);
+    return [`${directory}/${name}`, [...outside, ...after]];
   });
-  return { [folder]: outside, ...Object.fromEntries(rows) };
+  return { [directory]: outside, ...Object.fromEntries(rows) };
 }
 
 /** Code that handles a workload's files. Any direct use of `node:fs` there must explain why it is safe. */

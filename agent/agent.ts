@@ -2,36 +2,36 @@ import { join } from "node:path";
 
 import type { Listeners } from "#agent/api/listeners.ts";
 import { Balancers } from "#agent/balancers/balancers.ts";
-import { BackupKeeper } from "#agent/backup/keeper.ts";
+import { BackupScheduler } from "#agent/backup/keeper.ts";
 import type { BootstrapDriver } from "#agent/bootstrap/driver.ts";
 import { SystemClock } from "#agent/clock/system-clock.ts";
 import type { DeclaredEngine } from "#shared/registry/records/member.ts";
 import type { Config } from "#agent/config/decide.ts";
-import { Instances } from "#agent/instances/instances.ts";
+import { InstanceManager } from "#agent/instances/instances.ts";
 import { addressOfMultiaddr } from "#agent/bootstrap/preflight/host-addresses.ts";
-import { checkCopy } from "#agent/jobs/check-copy.ts";
-import { startGroup, type Group } from "#agent/group.ts";
-import { openHost, retiredPeer, type Base, type Host } from "#agent/host.ts";
-import { beginCertificate, buildApi, socketsOf, type Reached } from "#agent/rest.ts";
-import { farewells } from "#agent/jobs/farewells.ts";
+import { registryCheckHandler } from "#agent/jobs/check-copy.ts";
+import { startClusterComponents, type ClusterComponents } from "#agent/group.ts";
+import { openHost, retiredPeer, type WiringContext, type Host } from "#agent/host.ts";
+import { beginCertificate, buildApi, socketsOf, type ApiComponents } from "#agent/rest.ts";
+import { deletionHookHandler } from "#agent/jobs/farewells.ts";
 import { HostTasks } from "#agent/jobs/host-tasks.ts";
-import { lvmWorks } from "#agent/jobs/lvm.ts";
-import { forwardingMetrics } from "#agent/metrics/forwarding-metrics.ts";
+import { lvmTaskHandlers } from "#agent/jobs/lvm.ts";
+import { proxyMetrics } from "#agent/metrics/forwarding-metrics.ts";
 import { instanceMetrics } from "#agent/metrics/instance-metrics.ts";
-import { WorkMetrics } from "#agent/metrics/work-metrics.ts";
-import { comeBack, speakForItself } from "#agent/member.ts";
+import { TimingMetrics } from "#agent/metrics/work-metrics.ts";
+import { resumeAfterRestart, publishHostState } from "#agent/member.ts";
 import type { Clock } from "#agent/ports/clock.ts";
-import type { HostWork } from "#agent/ports/jobs.ts";
-import type { KeptLog, Log } from "#agent/ports/log.ts";
+import type { TaskHandler } from "#agent/ports/jobs.ts";
+import type { RecentLog, Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { Forwarder } from "#agent/forwarding/forwarder.ts";
+import { ProxyManager } from "#agent/forwarding/forwarder.ts";
 import { HealthChecks } from "#agent/masters/health.ts";
 import { Sentinel } from "#agent/masters/sentinel.ts";
 import { Services } from "#agent/services/services.ts";
 import { findPrivileged } from "#agent/supervision/privileged.ts";
-import { summaryOf } from "#agent/systemd/summary.ts";
+import { systemdStatusLine } from "#agent/systemd/summary.ts";
 import { Databases } from "#agent/databases/databases.ts";
-import { Founder } from "#agent/databases/founder.ts";
+import { ReplicaSetCreator } from "#agent/databases/founder.ts";
 import { isRestarting } from "#agent/systemd/restarting.ts";
 import type { BootstrapState } from "#shared/bootstrap/machine.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
@@ -43,16 +43,16 @@ import type { MemberId } from "#shared/lib/ids.ts";
 // - Full garbage collection runs only under low load, because a busy agent would lose compiled code.
 
 /** Maximum time that shutdown waits for a leadership transfer. */
-const HAND_OVER_MS_MAX = 1500;
+const LEADER_TRANSFER_TIMEOUT_MS = 1500;
 /** Maximum time that shutdown waits for in-flight requests. */
-const REQUESTS_MS_MAX = 2000;
+const DRAIN_TIMEOUT_MS = 2000;
 
 /** Builds the handlers that run job tasks on this host. */
-export type BuildWorks = (deps: {
+export type BuildTaskHandlers = (deps: {
   readonly registry: Registry;
   readonly clock: Clock;
   readonly log: Log;
-}) => readonly HostWork[];
+}) => readonly TaskHandler[];
 
 export interface RunningAgent {
   /** URLs of the agent's REST API. */
@@ -61,7 +61,7 @@ export interface RunningAgent {
    * Resolves when the agent must restart because the host left its cluster permanently or regained its databases. API
    * requests are then held until the restart.
    */
-  readonly outgrown: Promise<void>;
+  readonly restartRequired: Promise<void>;
   /** Reloads the API certificate, which an operator may replace at runtime. Never rejects. */
   reload(): Promise<void>;
   /** Health check for the watchdog. Returns false if the agent should be restarted. */
@@ -74,15 +74,15 @@ export interface RunningAgent {
    * Restarts the agent while its API stays open, with a new identity if `restartRequired` calls for one. Call once,
    * instead of `stop`.
    */
-  startAnew(): Promise<RunningAgent>;
+  restart(): Promise<RunningAgent>;
 }
 
 interface StartOptions {
   readonly log: Log;
   /** Recent log lines, served to operators on other hosts. */
-  readonly keptLog?: KeptLog;
-  readonly former?: Listeners | null;
-  readonly works?: BuildWorks;
+  readonly logBuffer?: RecentLog;
+  readonly previousListeners?: Listeners | null;
+  readonly works?: BuildTaskHandlers;
 }
 
 /**
@@ -93,54 +93,57 @@ interface StartOptions {
  * `AppError` or `StoreDamaged` for errors that an operator can fix.
  */
 export async function startAgent(config: Config, options: StartOptions): Promise<RunningAgent> {
-  const { log, keptLog = null, former = null, works = () => [] } = options;
+  const { log, logBuffer = null, previousListeners = null, works = () => [] } = options;
   await using stack = new AsyncDisposableStack();
-  const part: Base["part"] = (name) => log.child({ part: name });
-  const base: Base = { config, clock: new SystemClock(), stack, part, keptLog, work: new WorkMetrics() };
+  const part: WiringContext["part"] = (name) => log.child({ part: name });
+  const base = { config, clock: new SystemClock(), stack, part, logBuffer, work: new TimingMetrics() };
 
   const host = await openHost(base);
   const certificate = beginCertificate(base, host);
-  const group = await startGroup(base, host);
-  let goesOn = false;
-  const databases = await openDatabases(base, group, async () => goesOn || isRestarting());
+  const group = await startClusterComponents(base, host);
+  let isRestartingInProcess = false;
+  const databases = await openDatabases(base, group, async () => isRestartingInProcess || isRestarting());
   const services = await openServices(base, host, group, databases);
   const balancers = await openBalancers(base, group);
   const instances = await openInstances(base, group, balancers);
-  const forwarder = openForwarder(base, group);
+  const forwarder = openProxy(base, group);
   const api = await buildApi(base, host, group, { services, certificate, instances, databases });
 
   // Resume what the previous run committed to before accepting any request.
-  await comeBack(host, group, api.bootstrap);
+  await resumeAfterRestart(host, group, api.bootstrap);
   // Start the mesh only once the cluster identity is known. Members that connect earlier are rejected and retry.
   await group.mesh.start();
   const { self, listeners } = api;
-  await listeners.start(former);
-  stack.defer(() => (goesOn ? listeners.handOn(REQUESTS_MS_MAX) : listeners.close(REQUESTS_MS_MAX)));
+  await listeners.start(previousListeners);
+  stack.defer(() =>
+    isRestartingInProcess ? listeners.handOver(DRAIN_TIMEOUT_MS) : listeners.close(DRAIN_TIMEOUT_MS),
+  );
 
-  keepBackups(base, group, api);
+  startBackupScheduler(base, group, api);
   const sentinel = openSentinel(base, group, api);
   services.start();
-  tellOthers(base, group, api, { host, databases, services, instances, sentinel, forwarder });
-  stack.defer(() => group.replica.handOver(HAND_OVER_MS_MAX));
-  await startWork(base, group, { databases, instances, balancers, works });
+  startHostReporting(base, group, api, { host, databases, services, instances, sentinel, forwarder });
+  stack.defer(() => group.replica.transferLeadership(LEADER_TRANSFER_TIMEOUT_MS));
+  await startWorkloads(base, group, { databases, instances, balancers, works });
   await stack.use(sentinel).start();
   serveHealth(base, group, api, databases);
   stack.use(forwarder).start();
 
   const running = stack.move();
-  const outgrown = Promise.race([untilRetired(api.bootstrap, self.peer), databases.hasInherited]);
+  const restartRequired = Promise.race([untilRetired(api.bootstrap, self.peer), databases.hasInherited]);
   return {
     urls: self.apiUrls,
-    outgrown: outgrown.then(() => listeners.hold()),
+    restartRequired: restartRequired.then(() => listeners.hold()),
     reload: api.reload,
     healthy: () => !running.disposed && group.replica.healthy(),
-    summary: () => summaryOf(self.apiUrls, group.replica.state.cluster?.name ?? null, group.replica.status()),
+    summary: () =>
+      systemdStatusLine(self.apiUrls, group.replica.state.cluster?.name ?? null, group.replica.status()),
     stop: () => running.disposeAsync(),
-    startAnew: async () => {
-      goesOn = true;
+    restart: async () => {
+      isRestartingInProcess = true;
       await running.disposeAsync();
       try {
-        return await startAgent(config, { ...options, former: listeners });
+        return await startAgent(config, { ...options, previousListeners: listeners });
       } catch (error) {
         await listeners.close(0);
         throw error;
@@ -150,10 +153,10 @@ export async function startAgent(config: Config, options: StartOptions): Promise
 }
 
 /** Starts publishing this host's facts and workloads to the cluster. */
-function tellOthers(
-  { config, stack }: Base,
-  group: Group,
-  { self, departure, bootstrap, troubles }: Reached,
+function startHostReporting(
+  { config, stack }: WiringContext,
+  group: ClusterComponents,
+  { self, departure, bootstrap, hostIssues }: ApiComponents,
   {
     host,
     databases,
@@ -162,22 +165,29 @@ function tellOthers(
     readonly host: Host;
     readonly databases: Databases;
     readonly services: Services;
-    readonly instances: Instances;
+    readonly instances: InstanceManager;
     readonly sentinel: Sentinel;
-    readonly forwarder: Forwarder;
+    readonly forwarder: ProxyManager;
   },
 ): void {
-  const known = { ...group.deps, ...socketsOf(config), inventory: host.inventory, self, departure, troubles };
+  const known = {
+    ...group.deps,
+    ...socketsOf(config),
+    inventory: host.inventory,
+    self,
+    departure,
+    hostIssues,
+  };
   const declared = (): readonly DeclaredEngine[] => databases.declared;
   stack.use(
-    speakForItself({ ...known, declared, installed: databases.installed, ...parts }, group, bootstrap),
+    publishHostState({ ...known, declared, installed: databases.installed, ...parts }, group, bootstrap),
   );
 }
 
 /** Starts this host's workloads and its job task runner. */
-async function startWork(
-  { config, clock, stack, part }: Base,
-  { replica, mesh, logins, engines }: Group,
+async function startWorkloads(
+  { config, clock, stack, part }: WiringContext,
+  { replica, mesh, logins, engines }: ClusterComponents,
   {
     databases,
     instances,
@@ -185,9 +195,9 @@ async function startWork(
     works,
   }: {
     readonly databases: Databases;
-    readonly instances: Instances;
+    readonly instances: InstanceManager;
     readonly balancers: Balancers | null;
-    readonly works: BuildWorks;
+    readonly works: BuildTaskHandlers;
   },
 ): Promise<void> {
   stack.use(databases);
@@ -195,31 +205,46 @@ async function startWork(
   await stack.use(instances).start();
   await stack.use(balancers)?.start();
   const parts = { registry: replica, clock, log: part("jobs") };
-  const farewell = farewells(parts, { allowed: config.senlin.webhooksTo });
-  const lvm = lvmWorks({ privileged: await findPrivileged() });
-  const founder = new Founder({ registry: replica, logins, engines, clock });
-  const own = [checkCopy(parts), ...databases.works, ...founder.works, ...instances.works, ...lvm, farewell];
+  const deletionHook = deletionHookHandler(parts, { allowed: config.senlin.webhooksTo });
+  const lvm = lvmTaskHandlers({ privileged: await findPrivileged() });
+  const databaseCreator = new ReplicaSetCreator({ registry: replica, logins, engines, clock });
+  const own = [
+    registryCheckHandler(parts),
+    ...databases.taskHandlers,
+    ...databaseCreator.taskHandlers,
+    ...instances.works,
+    ...lvm,
+    deletionHook,
+  ];
   stack.use(new HostTasks(parts, { self: mesh.self, works: [...own, ...works(parts)] })).start();
 }
 
 /** Opens this host's database subsystem without starting or touching any database. */
 function openDatabases(
-  { config, clock, part, work: timings }: Base,
-  { office, consents, databaseBackups, engines, logins, replica, mesh }: Group,
-  returns: () => Promise<boolean>,
+  { config, clock, part, work: timings }: WiringContext,
+  {
+    office: leaseManager,
+    consents: failsafeLeases,
+    databaseBackups,
+    engines,
+    logins,
+    replica,
+    mesh,
+  }: ClusterComponents,
+  willRestart: () => Promise<boolean>,
 ): Promise<Databases> {
   const deps = {
     registry: replica,
-    office,
+    leaseManager,
     self: mesh.self,
     reports: engines,
-    consents,
+    failsafeLeases,
     backups: databaseBackups,
     clock,
     timings,
     log: part("engines"),
     openLogins: logins.open,
-    returns,
+    willRestart,
   };
   const { dataDir, engines: settings, database } = config;
   return Databases.open(deps, { dataDir, engines: settings, ...database });
@@ -227,9 +252,9 @@ function openDatabases(
 
 /** Opens this host's service monitoring without starting any checks. */
 async function openServices(
-  { config, clock, stack, part }: Base,
+  { config, clock, stack, part }: WiringContext,
   { uuid }: Host,
-  { engines, replica, mesh }: Group,
+  { engines, replica, mesh }: ClusterComponents,
   { declared }: Databases,
 ): Promise<Services> {
   const deps = { registry: replica, engines, clock, log: part("services"), self: mesh.self };
@@ -239,23 +264,23 @@ async function openServices(
 
 /** Opens this host's load balancers for elastic clusters without starting them. */
 function openBalancers(
-  { config, clock, part }: Base,
-  { replica, membership, mesh }: Group,
+  { config, clock, part }: WiringContext,
+  { replica, membership, mesh }: ClusterComponents,
 ): Promise<Balancers | null> {
   const deps = { registry: replica, membership, clock, log: part("balancers"), self: mesh.self };
-  return Balancers.open(deps, { listen: config.balancer, folder: join(config.dataDir, "balancers") });
+  return Balancers.open(deps, { listen: config.balancer, directory: join(config.dataDir, "balancers") });
 }
 
 /** Opens this host's instance subsystem without starting or touching any instance. */
 async function openInstances(
-  { config, clock, part, work: timings }: Base,
-  { replica, office, mesh }: Group,
+  { config, clock, part, work: timings }: WiringContext,
+  { replica, office: leaseManager, mesh }: ClusterComponents,
   balancers: Balancers | null,
-): Promise<Instances> {
-  const deps = { registry: replica, office, clock, log: part("instances"), transport: mesh, timings };
+): Promise<InstanceManager> {
+  const deps = { registry: replica, leaseManager, clock, log: part("instances"), transport: mesh, timings };
   const { dataDir, instances, ganeti } = config;
   const balancer = balancers === null ? {} : { balancer: balancers.listen };
-  const opened = await Instances.open(deps, {
+  const opened = await InstanceManager.open(deps, {
     dataDir,
     ...instances,
     secretPath: ganeti.domainSecret,
@@ -267,9 +292,9 @@ async function openInstances(
 
 /** Creates the Sentinel server, through which Redis clients find the primary. Does not listen yet. */
 function openSentinel(
-  { config, clock, part }: Base,
-  { replica, membership, mesh, engines }: Group,
-  { self, onCertificate }: Reached,
+  { config, clock, part }: WiringContext,
+  { replica, membership, mesh, engines }: ClusterComponents,
+  { self, onCertificate }: ApiComponents,
 ): Sentinel {
   const seen = { registry: replica, membership, reports: engines, self: mesh.self };
   const deps = { ...seen, clock, log: part("sentinel") };
@@ -281,9 +306,9 @@ function openSentinel(
 
 /** Serves database health checks for load balancers as soon as this host has a database. */
 function serveHealth(
-  { config, clock, stack, part }: Base,
-  { replica, membership, mesh, engines }: Group,
-  { onCertificate }: Reached,
+  { config, clock, stack, part }: WiringContext,
+  { replica, membership, mesh, engines }: ClusterComponents,
+  { onCertificate }: ApiComponents,
   databases: Databases,
 ): void {
   const deps = {
@@ -296,30 +321,30 @@ function serveHealth(
   };
   const health = stack.use(new HealthChecks(deps, { listen: config.database.healthListen }));
   onCertificate((tls) => health.secure(tls));
-  stack.use(databases.whenAny(() => health.start()));
+  stack.use(databases.onFirstDatabase(() => health.start()));
 }
 
 /** Creates the proxy for replica set ports on this host. Opens no port yet. */
-function openForwarder(
-  { config, clock, part, work }: Base,
-  { replica, membership, mesh, logins }: Group,
-): Forwarder {
+function openProxy(
+  { config, clock, part, work }: WiringContext,
+  { replica, membership, mesh, logins }: ClusterComponents,
+): ProxyManager {
   const { portListen: listen, endWithAgent } = config.database;
-  const folder = join(config.dataDir, "forwarder");
+  const directory = join(config.dataDir, "forwarder");
   const seen = { registry: replica, membership, self: mesh.self };
   const deps = { ...seen, clock, log: part("forwarder"), openLogins: logins.open };
-  const forwarder = new Forwarder(deps, { folder, listen, endWithAgent });
-  work.add(forwardingMetrics(forwarder));
+  const forwarder = new ProxyManager(deps, { directory, listen, endWithAgent });
+  work.add(proxyMetrics(forwarder));
   return forwarder;
 }
 
-function keepBackups(
-  { config, clock, stack, part }: Base,
-  { replica, cluster, deps }: Group,
-  api: Reached,
+function startBackupScheduler(
+  { config, clock, stack, part }: WiringContext,
+  { replica, cluster, deps }: ClusterComponents,
+  api: ApiComponents,
 ): void {
   const { bootstrap, backups } = api;
-  const keeper = new BackupKeeper(
+  const scheduler = new BackupScheduler(
     {
       backups,
       registry: replica,
@@ -330,16 +355,16 @@ function keepBackups(
     },
     config.backup,
   );
-  stack.use(keeper).start();
+  stack.use(scheduler).start();
 }
 
 /** Resolves when bootstrap is `idle` because this peer was permanently removed from its cluster. */
 function untilRetired(bootstrap: BootstrapDriver, self: MemberId): Promise<void> {
   return new Promise((resolve) => {
-    const look = (state: BootstrapState): void => {
+    const check = (state: BootstrapState): void => {
       if (retiredPeer(state) === self) resolve();
     };
-    bootstrap.onChange(look);
-    look(bootstrap.state);
+    bootstrap.onChange(check);
+    check(bootstrap.state);
   });
 }

@@ -32,32 +32,32 @@ export function apiCommands(deps: ApiCommandsDeps): Commands {
     startBootstrap: (action, request) => bootstrap.start(action, request),
     validateBootstrap: (action, request, signal) => bootstrap.validate(action, request, signal),
     verifierOf: (password, { by }) => passwords.derive(password, by.name),
-    createToken: (wish, context) => issueToken(deps, wish, optionsOf(context)),
-    createLoginToken: async ({ ttlMs, ...made }, { by, signal }) => {
+    createToken: (spec, context) => issueToken(deps, spec, optionsOf(context)),
+    createLoginToken: async ({ ttlMs, ...fields }, { by, signal }) => {
       const { name, login } = by;
       if (login === undefined) throw new AppError("unauthenticated", {});
-      const drawn = deps.tokens.draw();
-      const { id, keys } = drawn;
+      const generated = deps.tokens.generate();
+      const { id, keys } = generated;
       // Viewers can log in too, so the command itself names the login that must be valid.
       const { result } = await deps.registry.submit(
-        { type: "login_token.create", id, keys, user: name, login, ttl_ms: ttlMs, ...made },
+        { type: "login_token.create", id, keys, user: name, login, ttl_ms: ttlMs, ...fields },
         { by: name, ...(signal === undefined ? {} : { signal }) },
       );
       if (!result.ok) throw AppError.of(result.refusal);
-      return tokenText(drawn);
+      return tokenText(generated);
     },
-    issueLoginToken: async ({ ttlMs, ...wish }, context) => {
-      const drawn = deps.tokens.draw();
-      const { id, keys } = drawn;
+    issueLoginToken: async ({ ttlMs, ...spec }, context) => {
+      const generated = deps.tokens.generate();
+      const { id, keys } = generated;
       const { login: _inCommand, ...options } = optionsOf(context);
-      const command = { type: "login_token.issue", id, keys, ttl_ms: ttlMs, ...wish } as const;
+      const command = { type: "login_token.issue", id, keys, ttl_ms: ttlMs, ...spec } as const;
       const { result } = await deps.registry.submit(command, options);
       if (!result.ok) throw AppError.of(result.refusal);
-      return { id, token: tokenText(drawn), expiresAt: result.value.expires_at };
+      return { id, token: tokenText(generated), expiresAt: result.value.expires_at };
     },
     lead: (to) => voting.lead(to),
     leave: ({ force, ...context }) => departure.leave({ force, ...optionsOf(context) }),
-    giveWay: () => departure.giveWay(),
+    giveWay: () => departure.yieldIncarnation(),
     removeMember: (peer, { force, ...context }) => departure.remove(peer, { force, ...optionsOf(context) }),
   };
 }

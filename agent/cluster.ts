@@ -1,7 +1,7 @@
-import { Gathering } from "#agent/clock/gathering.ts";
+import { Debouncer } from "#agent/clock/gathering.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Membership } from "#agent/ports/membership.ts";
-import type { ClusterRuntime, HeldCopy, Registry } from "#agent/ports/registry.ts";
+import type { ClusterRuntime, LocalRegistryCopy, Registry } from "#agent/ports/registry.ts";
 import type { ClusterIdentity } from "#agent/ports/store.ts";
 import type { PeerAddresses, Transport } from "#agent/ports/transport.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
@@ -9,10 +9,10 @@ import type { RegistryState } from "#shared/registry/state.ts";
 
 /** The registry plus its lifecycle methods. Implemented in agent/registry/replica.ts. */
 interface OwnedRegistry extends Registry {
-  found(cluster: ClusterIdentity): Promise<void>;
+  create(cluster: ClusterIdentity): Promise<void>;
   follow(cluster: ClusterIdentity): Promise<void>;
   resume(cluster: ClusterIdentity): Promise<void>;
-  copy(): Promise<HeldCopy | null>;
+  copy(): Promise<LocalRegistryCopy | null>;
   recover(cluster: ClusterIdentity, state: RegistryState, onDurable: () => void): Promise<void>;
   stop(): Promise<void>;
   forget(): Promise<void>;
@@ -28,12 +28,12 @@ const LINGER_MS = 2000;
  * Minimum interval between member list updates. At startup the log replay adds members one by one, and each would
  * change which neighbours the agent dials.
  */
-const TELL_EVERY_MS = 250;
+const MEMBER_UPDATE_INTERVAL_MS = 250;
 
 interface Deps {
   readonly registry: OwnedRegistry;
   readonly clock: Clock;
-  readonly transport: Pick<Transport, "self" | "setCluster" | "setMembers" | "doubt">;
+  readonly transport: Pick<Transport, "self" | "setCluster" | "setMembers" | "dropIfUnresponsive">;
   readonly membership: Pick<Membership, "view" | "onChange"> & {
     setMembers(members: readonly { peer: MemberId; name: string }[], voters: readonly MemberId[]): void;
   };
@@ -48,32 +48,35 @@ interface Deps {
  */
 export class Cluster implements ClusterRuntime, Disposable {
   readonly #deps: Deps;
-  readonly #watches: readonly Disposable[];
+  readonly #subscriptions: readonly Disposable[];
   #identity: ClusterIdentity | null = null;
   #voters: readonly MemberId[] = [];
   /** Peer addresses last passed to the mesh. */
-  #known: ReadonlyMap<MemberId, PeerAddresses> = new Map();
-  readonly #changes: Gathering;
+  #knownPeers: ReadonlyMap<MemberId, PeerAddresses> = new Map();
+  readonly #changes: Debouncer;
   /** Recently removed members. */
   readonly #lingering = new Map<MemberId, PeerAddresses>();
 
   constructor(deps: Deps) {
     this.#deps = deps;
-    this.#changes = new Gathering(deps, () => this.#tellMembers(), { everyMs: TELL_EVERY_MS });
-    this.#watches = [
+    this.#changes = new Debouncer(deps, () => this.#publishMembers(), { everyMs: MEMBER_UPDATE_INTERVAL_MS });
+    this.#subscriptions = [
       deps.registry.watch(["members"], (changes) => {
-        if (changes === null) this.#changes.now();
-        else this.#changes.add();
+        if (changes === null) this.#changes.runNow();
+        else this.#changes.schedule();
       }),
       deps.registry.onVoters((voters) => {
         this.#voters = voters;
-        this.#changes.add();
+        this.#changes.schedule();
       }),
       deps.membership.onChange((peer) => {
-        if (deps.membership.view(peer).liveness === "dead") deps.transport.doubt(peer);
-        const known = this.#known.get(peer)?.meshAddrs;
-        if (known !== undefined && this.#reported(peer).some((address) => !known.includes(address))) {
-          this.#changes.now();
+        if (deps.membership.view(peer).liveness === "dead") deps.transport.dropIfUnresponsive(peer);
+        const known = this.#knownPeers.get(peer)?.meshAddrs;
+        if (
+          known !== undefined &&
+          this.#reportedAddresses(peer).some((address) => !known.includes(address))
+        ) {
+          this.#changes.runNow();
         }
       }),
     ];
@@ -90,7 +93,7 @@ export class Cluster implements ClusterRuntime, Disposable {
 
   async found(cluster: ClusterIdentity): Promise<void> {
     this.#enter(cluster);
-    await this.#deps.registry.found(cluster);
+    await this.#deps.registry.create(cluster);
   }
 
   async follow(cluster: ClusterIdentity): Promise<void> {
@@ -102,10 +105,10 @@ export class Cluster implements ClusterRuntime, Disposable {
   async resume(cluster: ClusterIdentity): Promise<void> {
     this.#enter(cluster);
     await this.#deps.registry.resume(cluster);
-    this.#changes.now();
+    this.#changes.runNow();
   }
 
-  copy(): Promise<HeldCopy | null> {
+  copy(): Promise<LocalRegistryCopy | null> {
     return this.#deps.registry.copy();
   }
 
@@ -124,7 +127,7 @@ export class Cluster implements ClusterRuntime, Disposable {
 
   async forget(): Promise<void> {
     this.#identity = null;
-    this.#known = new Map();
+    this.#knownPeers = new Map();
     this.#lingering.clear();
     await this.#deps.registry.forget();
     this.#deps.transport.setCluster(null);
@@ -134,7 +137,7 @@ export class Cluster implements ClusterRuntime, Disposable {
 
   [Symbol.dispose](): void {
     this.#changes[Symbol.dispose]();
-    for (const watch of this.#watches) watch[Symbol.dispose]();
+    for (const watch of this.#subscriptions) watch[Symbol.dispose]();
   }
 
   #enter(cluster: ClusterIdentity): void {
@@ -145,10 +148,10 @@ export class Cluster implements ClusterRuntime, Disposable {
       incarnation,
       ...(lineage === undefined ? {} : { lineage }),
     });
-    this.#changes.now();
+    this.#changes.runNow();
   }
 
-  #tellMembers(): void {
+  #publishMembers(): void {
     const identity = this.#identity;
     if (identity === null) return;
     const { registry, transport, membership } = this.#deps;
@@ -158,13 +161,13 @@ export class Cluster implements ClusterRuntime, Disposable {
       for (const contact of identity.contacts) known.set(contact.peer, contact);
     }
     for (const { peer, mesh_addrs } of members) {
-      known.set(peer, { peer, meshAddrs: [...new Set([...this.#reported(peer), ...mesh_addrs])] });
+      known.set(peer, { peer, meshAddrs: [...new Set([...this.#reportedAddresses(peer), ...mesh_addrs])] });
     }
     known.delete(transport.self);
-    for (const [peer, addresses] of this.#known) {
+    for (const [peer, addresses] of this.#knownPeers) {
       if (!known.has(peer) && registry.state.tombstones.has(peer)) void this.#linger(peer, addresses);
     }
-    this.#known = known;
+    this.#knownPeers = known;
     // Membership decides which peers are dialed. A registry that lacks this host is still incomplete, so the join
     // contacts are used instead.
     const { state } = registry;
@@ -187,11 +190,11 @@ export class Cluster implements ClusterRuntime, Disposable {
     await this.#deps.clock.sleep(LINGER_MS);
     if (this.#lingering.get(peer) !== addresses) return;
     this.#lingering.delete(peer);
-    this.#deps.transport.setMembers([...this.#known.values(), ...this.#lingering.values()]);
+    this.#deps.transport.setMembers([...this.#knownPeers.values(), ...this.#lingering.values()]);
   }
 
   /** Returns the mesh addresses in the peer's latest received report. */
-  #reported(peer: MemberId): readonly string[] {
+  #reportedAddresses(peer: MemberId): readonly string[] {
     return this.#deps.membership.view(peer).report?.meshAddrs ?? [];
   }
 }

@@ -4,7 +4,7 @@ import { AppError, isKind } from "#shared/errors/app-error.ts";
 const NOT_PERMITTED =
   "permission denied; run as the user muster or as root, or give other --data-dir, --api-listen and --mesh-listen";
 /** A systemd unit can forbid more than the user's permissions do. */
-const SERVICE_MAY_NOT = "muster config check tells what the service has to be allowed";
+const SERVICE_PERMISSION_HINT = "muster config check tells what the service has to be allowed";
 
 /**
  * Returns a one-sentence explanation of an error that an operator can fix, or null for a bug, which needs a stack
@@ -12,11 +12,13 @@ const SERVICE_MAY_NOT = "muster config check tells what the service has to be al
  * the agent.
  */
 export function explainFailure(error: unknown, { asService = false } = {}): string | null {
-  const told = explain(error);
-  if (told === null || !asService) return told;
-  if (told.endsWith(NOT_PERMITTED))
-    return told.replace(NOT_PERMITTED, `permission denied; ${SERVICE_MAY_NOT}`);
-  return /\b(?:EACCES|EPERM|EROFS)\b|read-only$/.test(told) ? `${told}; ${SERVICE_MAY_NOT}` : told;
+  const explanation = explain(error);
+  if (explanation === null || !asService) return explanation;
+  if (explanation.endsWith(NOT_PERMITTED))
+    return explanation.replace(NOT_PERMITTED, `permission denied; ${SERVICE_PERMISSION_HINT}`);
+  return /\b(?:EACCES|EPERM|EROFS)\b|read-only$/.test(explanation)
+    ? `${explanation}; ${SERVICE_PERMISSION_HINT}`
+    : explanation;
 }
 
 function explain(error: unknown): string | null {
@@ -28,8 +30,8 @@ function explain(error: unknown): string | null {
     if (cause instanceof WriteFailed) {
       return `the store cannot be written (${cause.message}); make room or mend the disk, then start the agent again`;
     }
-    const told = explainSystemError(cause);
-    if (told !== null) return told;
+    const explanation = explainSystemError(cause);
+    if (explanation !== null) return explanation;
     if (cause instanceof AggregateError) {
       const first = cause.errors.map(explain).find((sentence) => sentence !== null);
       if (first !== undefined) return first;

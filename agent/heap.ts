@@ -5,7 +5,7 @@ import vm from "node:vm";
  * Interval between checks for reclaimable memory. By the first check, a restarted agent has replayed its log and found
  * its peers.
  */
-const LOOK_MS = 30_000;
+const CHECK_INTERVAL_MS = 30_000;
 /** Event loop utilization up to which the agent counts as idle. */
 const IDLE_UTILIZATION_MAX = 0.05;
 /** Heap growth since the last forced collection that justifies another one. */
@@ -27,18 +27,22 @@ export function growYoungHeap(grow: boolean): void {
  * load. An idle agent allocates so little that it would otherwise keep this memory for hours. Collecting takes tens of
  * milliseconds and recompiling hot code takes seconds, so busy agents and large heaps are skipped.
  */
-export function giveBackWhenIdle(): void {
+export function releaseMemoryWhenIdle(): void {
   let since = performance.eventLoopUtilization();
-  let keptBytes = 0;
+  let retainedBytes = 0;
   setInterval(() => {
     const { utilization } = performance.eventLoopUtilization(since);
     since = performance.eventLoopUtilization();
     const bytes = heapBytes();
-    if (utilization > IDLE_UTILIZATION_MAX || bytes - keptBytes < GROWN_BYTES_MIN || bytes > HEAP_BYTES_MAX)
+    if (
+      utilization > IDLE_UTILIZATION_MAX ||
+      bytes - retainedBytes < GROWN_BYTES_MIN ||
+      bytes > HEAP_BYTES_MAX
+    )
       return;
     collector()({ type: "major", flavor: "last-resort" });
-    keptBytes = heapBytes();
-  }, LOOK_MS).unref();
+    retainedBytes = heapBytes();
+  }, CHECK_INTERVAL_MS).unref();
 }
 
 /** Returns V8's `gc` function. The flag is reset at once to keep the code cache valid: see `growYoungHeap`. */

@@ -3,16 +3,16 @@ import { access, constants, readdir } from "node:fs/promises";
 import { userInfo } from "node:os";
 import { join } from "node:path";
 
-import { isBelow } from "#agent/bootstrap/preflight/is-below.ts";
+import { isSubpath } from "#agent/bootstrap/preflight/is-below.ts";
 import type { SystemClock } from "#agent/clock/system-clock.ts";
 import type { Config } from "#agent/config/decide.ts";
-import { forgetLoginKeys } from "#agent/credentials/login-key-files.ts";
-import { makeFolder } from "#agent/files/make-folder.ts";
-import { foreignAmong } from "#agent/files/owner.ts";
+import { deleteLoginKeys } from "#agent/credentials/login-key-files.ts";
+import { makeDirectory } from "#agent/files/make-folder.ts";
+import { findOwnershipProblem } from "#agent/files/owner.ts";
 import { HostInventory } from "#agent/inventory/collect.ts";
 import { loadIdentity } from "#agent/mesh/identity.ts";
-import type { WorkMetrics } from "#agent/metrics/work-metrics.ts";
-import type { KeptLog, Log } from "#agent/ports/log.ts";
+import type { TimingMetrics } from "#agent/metrics/work-metrics.ts";
+import type { RecentLog, Log } from "#agent/ports/log.ts";
 import { openStores } from "#agent/store/open.ts";
 import type { BootstrapState } from "#shared/bootstrap/machine.ts";
 import { AppError } from "#shared/errors/app-error.ts";
@@ -29,31 +29,31 @@ import type { MemberId } from "#shared/lib/ids.ts";
 // - persist/backups/.
 
 /** Dependencies shared by all components. Resources on `stack` are disposed in reverse order. */
-export interface Base {
+export interface WiringContext {
   readonly config: Config;
   readonly clock: SystemClock;
   readonly stack: AsyncDisposableStack;
   /** Returns the logger for a named component. */
   readonly part: (name: string) => Log;
   /** Null if log lines are not retained in memory. */
-  readonly keptLog: KeptLog | null;
-  readonly work: WorkMetrics;
+  readonly logBuffer: RecentLog | null;
+  readonly work: TimingMetrics;
 }
 
 /** Opens the host's local resources: directories, stores, identity and inventory. */
-export async function openHost({ config, clock, stack, part }: Base) {
-  await ensureFolder(config.dataDir, 0o700);
-  await demandOwn(config.dataDir);
+export async function openHost({ config, clock, stack, part }: WiringContext) {
+  await ensureDirectory(config.dataDir, 0o700);
+  await requireOwnership(config.dataDir);
   for (const path of [config.paths.persistent, config.paths.ephemeral, config.paths.bigstore]) {
     if (path === null) continue;
-    if (isBelow(config.dataDir, path)) await ensureFolder(path, 0o750);
+    if (isSubpath(config.dataDir, path)) await ensureDirectory(path, 0o750);
     else if (!existsSync(path)) part("agent").warn({ path }, MISSING_STORAGE);
-    else await access(path, constants.W_OK).catch(() => part("agent").warn({ path }, CLOSED_STORAGE));
+    else await access(path, constants.W_OK).catch(() => part("agent").warn({ path }, UNWRITABLE_STORAGE));
   }
   const stores = stack.use(await openStores(join(config.dataDir, "store"), { log: part("store") }));
   const inventory = new HostInventory(
     { log: part("inventory"), clock },
-    { paths: config.paths, keepIn: join(config.dataDir, "hardware.json") },
+    { paths: config.paths, cacheFile: join(config.dataDir, "hardware.json") },
   );
   await inventory.start();
   stack.defer(() => inventory.close());
@@ -64,7 +64,7 @@ export async function openHost({ config, clock, stack, part }: Base) {
   if (owner !== key.peerId) {
     // Delete the keys before saving the new peer id, so that a crash in between repeats the deletion.
     if (state.name === "idle" && state.clusterGoesOn === true)
-      await forgetLoginKeys(loginKeysIn(config), { log: part("credentials") });
+      await deleteLoginKeys(loginKeysIn(config), { log: part("credentials") });
     await stores.identity.savePeer(key.peerId, retired);
   }
   return { stores, inventory, key, ...(await stores.identity.host()) };
@@ -84,15 +84,15 @@ export function loginKeysIn({ dataDir }: Config): string {
 /** The agent does not create a missing storage directory, since that would hide an unmounted disk. */
 const MISSING_STORAGE = "a storage folder is missing; mount its disk, or make the folder";
 
-const CLOSED_STORAGE =
+const UNWRITABLE_STORAGE =
   "a storage folder cannot be written; muster config check tells what the service has to be allowed";
 
 /** Fails early if another user owns the agent's files. Later errors would not mention the owner. */
-async function demandOwn(dataDir: string): Promise<void> {
+async function requireOwnership(dataDir: string): Promise<void> {
   // Check known names only, since the directory may hold other entries such as `lost+found`.
   const own = ["", "store", "store.journal", "peer-key.json", "api-key.pem", "persist", "persist/backups"];
   const stored = await readdir(join(dataDir, "store")).catch(() => []);
-  const foreign = await foreignAmong([
+  const foreign = await findOwnershipProblem([
     ...own.map((name) => join(dataDir, name)),
     ...stored.map((name) => join(dataDir, "store", name)),
   ]);
@@ -102,9 +102,9 @@ async function demandOwn(dataDir: string): Promise<void> {
   throw new AppError("path_error", { path: dataDir, cause });
 }
 
-async function ensureFolder(path: string, mode: number): Promise<void> {
+async function ensureDirectory(path: string, mode: number): Promise<void> {
   try {
-    await makeFolder(path, mode);
+    await makeDirectory(path, mode);
   } catch (error) {
     throw new AppError("path_error", { path, cause: error instanceof Error ? error.message : String(error) });
   }

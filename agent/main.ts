@@ -6,17 +6,17 @@ import { isatty } from "node:tty";
 import { SystemClock } from "#agent/clock/system-clock.ts";
 import { readConfig, type Config } from "#agent/config/read.ts";
 import { explainFailure } from "#agent/explain-failure.ts";
-import { giveBackWhenIdle, growYoungHeap } from "#agent/heap.ts";
+import { releaseMemoryWhenIdle, growYoungHeap } from "#agent/heap.ts";
 import { printsToJournal } from "#agent/log/journal.ts";
 import { createLog, type RootLog } from "#agent/log/logger.ts";
-import { Notifier, NOTIFY_VARIABLES, notifySettings, tellFailure } from "#agent/systemd/notify.ts";
+import { Notifier, NOTIFY_VARIABLES, notifySettings, notifyFailure } from "#agent/systemd/notify.ts";
 
 /** Graceful shutdown timeout, after which the process exits immediately. */
 const STOP_MS_MAX = 5000;
 /** Exit code for invalid configuration (sysexits(3)). The systemd unit does not restart on it. */
 const EX_CONFIG = 78;
 /** Signals this close together count as one, since the terminal and npm both deliver a Ctrl-C. */
-const SAME_KEY_MS = 500;
+const DUPLICATE_SIGNAL_MS = 500;
 
 /** With a terminal, SIGHUP means that it was closed. Without one, SIGHUP requests a reload. */
 const HAS_TERMINAL = isatty(0);
@@ -32,9 +32,9 @@ switch (outcome.type) {
     process.stdout.write(`${outcome.text}\n`);
     break;
   case "refused":
-    for (const problem of outcome.problems) complain(problem);
+    for (const problem of outcome.problems) printError(problem);
     process.exitCode = process.env["NOTIFY_SOCKET"] === undefined ? 1 : EX_CONFIG;
-    await tellFailure(notifySettings(process.env, process.pid), outcome.problems.join("; "));
+    await notifyFailure(notifySettings(process.env, process.pid), outcome.problems.join("; "));
     break;
   case "run":
     process.exit(await run(outcome.config));
@@ -45,8 +45,8 @@ async function run(config: Config): Promise<number> {
   const log = await createLog({ ...config.log, host: config.name });
   const notify = notifySettings(process.env, process.pid);
   for (const variable of NOTIFY_VARIABLES) delete process.env[variable];
-  dieLoudly(log);
-  const stopAsked = untilSignal(log);
+  exitOnUncaughtErrors(log);
+  const stopRequested = untilSignal(log);
   const started = Promise.withResolvers<() => Promise<void>>();
   if (!HAS_TERMINAL) {
     process.on("SIGHUP", () => {
@@ -60,10 +60,10 @@ async function run(config: Config): Promise<number> {
     // Imported late, so that --help and configuration errors are fast and an old Node never loads libp2p.
     const { startAgent } = await import("#agent/agent.ts");
     growYoungHeap(false);
-    let agent = await startAgent(config, { log, keptLog: log.kept });
+    let agent = await startAgent(config, { log, logBuffer: log.recent });
     started.resolve(() => agent.reload());
     growYoungHeap(true);
-    giveBackWhenIdle();
+    releaseMemoryWhenIdle();
     log.info({ urls: agent.urls, data_dir: config.dataDir }, "agent is ready");
     await notifier.ready(
       () => agent.summary(),
@@ -71,10 +71,10 @@ async function run(config: Config): Promise<number> {
     );
     // Flush the compile cache (NODE_COMPILE_CACHE) now. Node would wait until exit, which a power cut skips.
     setTimeout(flushCompileCache, 0);
-    while (await Promise.race([stopAsked.then(() => false), agent.outgrown.then(() => true)])) {
+    while (await Promise.race([stopRequested.then(() => false), agent.restartRequired.then(() => true)])) {
       // A host that has permanently left its cluster restarts with a new identity, so it can join again.
       log.info({}, "restarting the agent");
-      agent = await agent.startAnew();
+      agent = await agent.restart();
       log.info({ urls: agent.urls }, "agent is ready");
     }
     const stopping = notifier.stopping();
@@ -85,14 +85,14 @@ async function run(config: Config): Promise<number> {
   } catch (error) {
     const expected = explainFailure(error, { asService: notify !== null });
     if (expected === null) log.fatal({ err: error }, "agent failed with a fatal error");
-    else complain(expected);
-    await tellFailure(notify, expected ?? String(error));
+    else printError(expected);
+    await notifyFailure(notify, expected ?? String(error));
     return 1;
   }
 }
 
 /** Prints to stderr, with a priority that `journalctl -p err` matches. */
-function complain(problem: string): void {
+function printError(problem: string): void {
   const priority = printsToJournal(process.env["JOURNAL_STREAM"], 2) ? "<3>" : "";
   process.stderr.write(`${priority}muster: ${problem}\n`);
 }
@@ -124,7 +124,7 @@ function untilSignal(log: RootLog): Promise<void> {
             process.exit(1);
           }, STOP_MS_MAX).unref();
           resolve();
-        } else if (now - first > SAME_KEY_MS) {
+        } else if (now - first > DUPLICATE_SIGNAL_MS) {
           log.fatal({ signal }, "received a second signal, exiting immediately");
           process.exit(1);
         }
@@ -134,7 +134,7 @@ function untilSignal(log: RootLog): Promise<void> {
 }
 
 /** Exits on an uncaught error, since the state is then unknown. The supervisor restarts the agent. */
-function dieLoudly(log: RootLog): void {
+function exitOnUncaughtErrors(log: RootLog): void {
   process.on("uncaughtException", (error, origin) => {
     log.fatal({ err: error, origin }, "uncaught exception, exiting");
     process.exit(1);

@@ -1,53 +1,53 @@
-import { Announcer } from "#agent/bootstrap/joining/announcer.ts";
+import { MemberRecordUpdater } from "#agent/bootstrap/joining/announcer.ts";
 import type { ResolvePeer } from "#agent/bootstrap/discovery/resolve-peer.ts";
-import { KnownSplit } from "#agent/bootstrap/leaving/known-split.ts";
-import { CopyServer } from "#agent/bootstrap/recovery/copy-server.ts";
+import { SplitBrainTracker } from "#agent/bootstrap/leaving/known-split.ts";
+import { RegistryCopyServer } from "#agent/bootstrap/recovery/copy-server.ts";
 import { Departure } from "#agent/bootstrap/leaving/departure.ts";
 import type { BootstrapDeps } from "#agent/bootstrap/attempt/deps.ts";
 import { BootstrapDriver } from "#agent/bootstrap/driver.ts";
-import { StrangerServer } from "#agent/bootstrap/stranger-server.ts";
+import { NonMemberServer } from "#agent/bootstrap/stranger-server.ts";
 import { Cluster } from "#agent/cluster.ts";
-import { BrokenJoins } from "#agent/duties/broken-joins.ts";
-import { Copies } from "#agent/duties/copies.ts";
-import { ElasticClusters } from "#agent/duties/elastic-clusters.ts";
-import { FailedMembers } from "#agent/duties/failed-members.ts";
-import { InstanceHosts } from "#agent/duties/instances.ts";
-import { Jobs } from "#agent/duties/jobs.ts";
+import { StalledJoinController } from "#agent/duties/broken-joins.ts";
+import { ReplicaReplacementController } from "#agent/duties/copies.ts";
+import { ElasticClusterController } from "#agent/duties/elastic-clusters.ts";
+import { FailedMemberController } from "#agent/duties/failed-members.ts";
+import { InstanceFailoverController } from "#agent/duties/instances.ts";
+import { JobController } from "#agent/duties/jobs.ts";
 import { LoginEncryption } from "#agent/duties/login-encryption.ts";
-import { Masters } from "#agent/duties/masters.ts";
-import { Placing } from "#agent/duties/placing.ts";
+import { PrimaryController } from "#agent/duties/masters.ts";
+import { PlacementLock } from "#agent/duties/placing.ts";
 import { Planner } from "#agent/duties/planner.ts";
-import { RegistryLevel } from "#agent/duties/registry-level.ts";
-import { Substitutes } from "#agent/duties/substitutes.ts";
-import { ServiceClusters } from "#agent/duties/service-clusters.ts";
+import { RulesLevelController } from "#agent/duties/registry-level.ts";
+import { TaskReassignmentController } from "#agent/duties/substitutes.ts";
+import { ServiceClusterController } from "#agent/duties/service-clusters.ts";
 import { MembershipDriver } from "#agent/membership/driver.ts";
 import type { Clock } from "#agent/ports/clock.ts";
-import type { GuessLimit, JoinProofs, Passwords, Scram } from "#agent/ports/credentials.ts";
-import type { Duty } from "#agent/ports/duties.ts";
+import type { LoginThrottle, JoinProofs, Passwords, Scram } from "#agent/ports/credentials.ts";
+import type { Controller } from "#agent/ports/duties.ts";
 import type { EngineReports } from "#agent/ports/engines.ts";
 import type { Inventory } from "#agent/ports/inventory.ts";
 import type { LocalInstances } from "#agent/ports/instances.ts";
 import type { LocalPorts } from "#agent/ports/forwarding.ts";
 import type { LocalSentinel } from "#agent/ports/sentinel.ts";
 import type { Timings } from "#agent/ports/metrics.ts";
-import type { LocalTroubles } from "#agent/ports/issues.ts";
+import type { LocalHostIssues } from "#agent/ports/issues.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { LoginKeys } from "#agent/ports/logins.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { LocalServices } from "#agent/ports/services.ts";
 import type { Stores } from "#agent/ports/store.ts";
-import type { StrangerTransport, Transport } from "#agent/ports/transport.ts";
-import type { ReplicaDeps } from "#agent/registry/deps.ts";
-import type { ReplicaOptions } from "#agent/registry/options.ts";
-import { Replica } from "#agent/registry/replica.ts";
+import type { JoinTransport, Transport } from "#agent/ports/transport.ts";
+import type { RegistryNodeDeps } from "#agent/registry/deps.ts";
+import type { RegistryNodeOptions } from "#agent/registry/options.ts";
+import { RegistryNode } from "#agent/registry/replica.ts";
 import { timedCalls } from "#agent/supervision/timed-calls.ts";
-import { sizesOf, type OwnFacts } from "#shared/bootstrap/announcement.ts";
-import { isMember, isUnderWay } from "#shared/bootstrap/machine.ts";
+import { sizesOf, type OwnMemberFacts } from "#shared/bootstrap/announcement.ts";
+import { isMember, isAttemptInProgress } from "#shared/bootstrap/machine.ts";
 import type { DeclaredEngine } from "#shared/registry/records/member.ts";
 
 /** Dependencies of a cluster member. Interfaces only, so simulations build the same member as the agent. */
-export interface MemberDeps extends Pick<ReplicaDeps, "createCore" | "packing"> {
-  readonly transport: Transport & StrangerTransport;
+export interface MemberDeps extends Pick<RegistryNodeDeps, "createCore" | "packing"> {
+  readonly transport: Transport & JoinTransport;
   readonly stores: Stores;
   readonly clock: Clock;
   /** If omitted, no replica set is assigned a primary. */
@@ -63,64 +63,87 @@ export interface MemberDeps extends Pick<ReplicaDeps, "createCore" | "packing"> 
 }
 
 /** Membership, the registry, and the components that keep both consistent with the mesh. */
-export interface Group {
+export interface MemberComponents {
   readonly membership: MembershipDriver;
-  readonly replica: Replica;
+  readonly replica: RegistryNode;
   readonly cluster: Cluster;
-  readonly split: KnownSplit;
+  readonly split: SplitBrainTracker;
 }
 
 /** This host's current identity, as announced to the cluster. */
-export interface MemberSelf extends OwnFacts {
+export interface MemberSelf extends OwnMemberFacts {
   readonly uuid: string;
   readonly name: string;
 }
 
 /** Builds membership, the registry and the controllers, without starting them or entering a cluster. */
-export function buildGroup(
+export function buildMemberComponents(
   deps: MemberDeps,
   options: {
     readonly starts: number;
-    readonly raft: Partial<ReplicaOptions>;
+    readonly raft: Partial<RegistryNodeOptions>;
     /** Overrides how long a member may stay `joining`. */
     readonly joiningMs?: number;
   },
-): Group {
+): MemberComponents {
   const { part, ...shared } = deps;
   const { transport, clock, engines, loginKeys: keys } = deps;
   const { starts, joiningMs } = options;
   const membership = new MembershipDriver({ ...shared, log: part("membership") }, { starts });
   const log = part("registry");
-  const placing = new Placing();
-  const duties = (whole: Registry): readonly Duty[] => {
-    const duty = (name: string, make: (registry: Registry) => Duty): Duty =>
-      timedDuty({ ...deps, registry: whole, log }, name, make);
+  const placementLock = new PlacementLock();
+  const controllers = (whole: Registry): readonly Controller[] => {
+    const controller = (name: string, make: (registry: Registry) => Controller): Controller =>
+      timedController({ ...deps, registry: whole, log }, name, make);
     return [
-      duty(
+      controller(
         "broken_joins",
-        (registry) => new BrokenJoins({ registry, log }, { self: transport.self, joiningMs }),
+        (registry) => new StalledJoinController({ registry, log }, { self: transport.self, joiningMs }),
       ),
-      duty("failed_members", (registry) => new FailedMembers({ registry, membership, log })),
-      duty("registry_level", (registry) => new RegistryLevel({ registry, clock, log })),
-      duty("jobs", (registry) => new Jobs({ registry, log })),
-      duty("substitutes", (registry) => new Substitutes({ registry, membership, log })),
-      duty("service_clusters", (registry) => new ServiceClusters({ registry, membership, log })),
-      duty("elastic_clusters", (registry) => new ElasticClusters({ registry, membership, clock, log })),
+      controller("failed_members", (registry) => new FailedMemberController({ registry, membership, log })),
+      controller("registry_level", (registry) => new RulesLevelController({ registry, clock, log })),
+      controller("jobs", (registry) => new JobController({ registry, log })),
+      controller("substitutes", (registry) => new TaskReassignmentController({ registry, membership, log })),
+      controller(
+        "service_clusters",
+        (registry) => new ServiceClusterController({ registry, membership, log }),
+      ),
+      controller(
+        "elastic_clusters",
+        (registry) => new ElasticClusterController({ registry, membership, clock, log }),
+      ),
       // Runs before the planner, so that instances from lost hosts are placed first.
-      duty("instance_hosts", (registry) => new InstanceHosts({ registry, membership, log, placing })),
-      duty("copies", (registry) => new Copies({ registry, membership, clock, log })),
-      duty("planner", (registry) => new Planner({ registry, membership, clock, log, placing })),
+      controller(
+        "instance_hosts",
+        (registry) => new InstanceFailoverController({ registry, membership, log, placing: placementLock }),
+      ),
+      controller(
+        "copies",
+        (registry) => new ReplicaReplacementController({ registry, membership, clock, log }),
+      ),
+      controller(
+        "planner",
+        (registry) => new Planner({ registry, membership, clock, log, placing: placementLock }),
+      ),
       ...(engines === undefined
         ? []
-        : [duty("masters", (registry) => new Masters({ registry, membership, reports: engines, log }))]),
+        : [
+            controller(
+              "masters",
+              (registry) => new PrimaryController({ registry, membership, reports: engines, log }),
+            ),
+          ]),
       ...(keys === undefined
         ? []
-        : [duty("login_encryption", (registry) => new LoginEncryption({ registry, keys, log }))]),
+        : [controller("login_encryption", (registry) => new LoginEncryption({ registry, keys, log }))]),
     ];
   };
-  const replica = new Replica({ ...shared, log, membership, session: starts, duties }, options.raft);
+  const replica = new RegistryNode(
+    { ...shared, log, membership, session: starts, controllers },
+    options.raft,
+  );
   const cluster = new Cluster({ registry: replica, transport, membership, clock });
-  const split = new KnownSplit({
+  const split = new SplitBrainTracker({
     transport,
     registry: replica,
     identity: () => cluster.identity,
@@ -131,22 +154,25 @@ export function buildGroup(
 }
 
 /** Wraps a controller to measure its runs and log its registry changes. */
-function timedDuty(
+function timedController(
   { registry, clock, log, timings }: Pick<MemberDeps, "clock" | "timings"> & { registry: Registry; log: Log },
-  duty: string,
-  make: (registry: Registry) => Duty,
-): Duty {
+  controller: string,
+  make: (registry: Registry) => Controller,
+): Controller {
   if (timings === undefined) return make(registry);
-  const changing = timedCalls(registry, clock, ({ call, args, seconds, ok }) => {
+  const timedRegistry = timedCalls(registry, clock, ({ call, args, seconds, ok }) => {
     if (call !== "submit") return;
-    timings.changed(duty, seconds);
+    timings.recordControllerChange(controller, seconds);
     const [{ type }] = args as Parameters<Registry["submit"]>;
     // Job commands are not logged, because jobs record their own history.
     if (ok && !type.startsWith("job."))
-      log.info({ duty, change: type, ms: Math.round(seconds * 1000) }, "controller changed the registry");
+      log.info(
+        { duty: controller, change: type, ms: Math.round(seconds * 1000) },
+        "controller changed the registry",
+      );
   });
-  return timedCalls(make(changing), clock, ({ call, seconds }) => {
-    if (call === "run") timings.ran(duty, seconds);
+  return timedCalls(make(timedRegistry), clock, ({ call, seconds }) => {
+    if (call === "run") timings.recordControllerRun(controller, seconds);
   });
 }
 
@@ -158,11 +184,11 @@ export function buildBootstrap(
     readonly scram: Scram;
     readonly proofs: JoinProofs;
     /** Throttles failed authentication attempts by joining hosts. */
-    readonly guesses: GuessLimit;
+    readonly guesses: LoginThrottle;
     readonly onDenied?: (source: string) => void;
     readonly self: MemberSelf;
-  } & Pick<BootstrapDeps, "backups" | "checkFolder" | "dataDir" | "newClusterId" | "socketDirectory">,
-  { replica, cluster, membership, split }: Group,
+  } & Pick<BootstrapDeps, "backups" | "checkDirectory" | "dataDir" | "newClusterId" | "socketDirectory">,
+  { replica, cluster, membership, split }: MemberComponents,
   options: { readonly resolvePeer?: ResolvePeer; readonly clockLimitMs?: number } = {},
 ): BootstrapDriver {
   const { stores, transport, scram, proofs, guesses, clock, packing, part, self } = deps;
@@ -178,7 +204,7 @@ export function buildBootstrap(
     },
     options,
   );
-  const copies = new CopyServer({
+  const copies = new RegistryCopyServer({
     self: transport.self,
     runtime: cluster,
     identity: stores.identity,
@@ -187,10 +213,10 @@ export function buildBootstrap(
     clock,
     log: part("sponsor"),
     isMember: () => isMember(bootstrap.state),
-    isRecovering: () => isUnderWay(bootstrap.state),
+    isRecovering: () => isAttemptInProgress(bootstrap.state),
     ...(packing === undefined ? {} : { packing }),
   });
-  const strangers = new StrangerServer(
+  const nonMemberServer = new NonMemberServer(
     {
       self: transport.self,
       transport,
@@ -210,14 +236,14 @@ export function buildBootstrap(
     options,
   );
   split.start();
-  strangers.start();
+  nonMemberServer.start();
   return bootstrap;
 }
 
 /** Resumes the bootstrap and cluster membership of the previous run. Rejects with `StoreDamaged`. */
-export async function comeBack(
+export async function resumeAfterRestart(
   { stores }: Pick<MemberDeps, "stores">,
-  { cluster }: Group,
+  { cluster }: MemberComponents,
   bootstrap: BootstrapDriver,
 ): Promise<void> {
   const state = await bootstrap.resume();
@@ -228,7 +254,7 @@ export async function comeBack(
 /** Builds the component that handles leaving the cluster. `publishHostState` starts it. */
 export function buildDeparture(
   { transport, stores, clock, part, backups }: MemberDeps & Pick<BootstrapDeps, "backups">,
-  { membership, replica, cluster, split }: Group,
+  { membership, replica, cluster, split }: MemberComponents,
   bootstrap: BootstrapDriver,
 ): Departure {
   return new Departure({
@@ -248,7 +274,7 @@ export function buildDeparture(
 }
 
 /** Gossips this host's facts, keeps its registry record current, and watches for its own removal. */
-export function speakForItself(
+export function publishHostState(
   deps: MemberDeps & {
     readonly inventory: Inventory;
     readonly self: MemberSelf;
@@ -259,7 +285,7 @@ export function speakForItself(
     readonly instances?: LocalInstances;
     readonly sentinel?: LocalSentinel;
     readonly forwarder?: LocalPorts;
-    readonly troubles?: LocalTroubles;
+    readonly hostIssues?: LocalHostIssues;
     /** Database engines installed on this host. `onChange` also fires when its databases change. */
     readonly installed?: {
       readonly found: readonly string[];
@@ -267,7 +293,7 @@ export function speakForItself(
       onChange(listener: () => void): Disposable;
     };
   } & Pick<BootstrapDeps, "socketDirectory">,
-  group: Group,
+  group: MemberComponents,
   bootstrap: BootstrapDriver,
 ): AsyncDisposable {
   const {
@@ -282,14 +308,14 @@ export function speakForItself(
     sentinel,
     forwarder,
     installed,
-    troubles,
+    hostIssues,
   } = deps;
   const { membership, replica } = group;
   const log = part("bootstrap");
   const sockets = deps.socketDirectory === undefined ? {} : { socketDirectory: deps.socketDirectory };
   const stack = new AsyncDisposableStack();
   const announcer = stack.use(
-    new Announcer({
+    new MemberRecordUpdater({
       registry: replica,
       clock,
       log,
@@ -302,7 +328,7 @@ export function speakForItself(
   announcer.start();
   const publish = (): void => {
     const { peer, name, apiUrls, meshAddrs } = self;
-    const told = {
+    const optionalFields = {
       ...(services === undefined ? {} : { services: services.reports() }),
       ...(instances === undefined ? {} : { instances: instances.reports() }),
       ...(typeof sentinel?.address === "string" ? { sentinel: sentinel.address } : {}),
@@ -311,16 +337,16 @@ export function speakForItself(
         ? {}
         : { takenPorts: installed.takenPorts }),
       ...(forwarder === undefined || forwarder.closed.length === 0 ? {} : { closedPorts: forwarder.closed }),
-      ...(troubles === undefined ? {} : { troubles: troubles.current }),
+      ...(hostIssues === undefined ? {} : { troubles: hostIssues.current }),
     };
-    membership.publish({ peer, name, facts: inventory.current(), apiUrls, meshAddrs, ...told });
+    membership.publish({ peer, name, facts: inventory.current(), apiUrls, meshAddrs, ...optionalFields });
   };
   publish();
   if (services !== undefined) stack.use(services.onChange(publish));
   if (instances !== undefined) stack.use(instances.onChange(publish));
   if (sentinel !== undefined) stack.use(sentinel.onChange(publish));
   if (forwarder !== undefined) stack.use(forwarder.onChange(publish));
-  if (troubles !== undefined) stack.use(troubles.onChange(publish));
+  if (hostIssues !== undefined) stack.use(hostIssues.onChange(publish));
   if (installed !== undefined)
     stack.use(
       installed.onChange(() => {

@@ -1,35 +1,35 @@
 import { join } from "node:path";
 
-import type { ClusterAuthority } from "#agent/api/authority.ts";
-import type { CertificateKeeper } from "#agent/api/certificate-keeper.ts";
+import type { ClusterCa } from "#agent/api/authority.ts";
+import type { CertificateRenewer } from "#agent/api/certificate-keeper.ts";
 import { CERTIFICATE_FILE } from "#agent/api/certificate.ts";
 import type { Databases } from "#agent/databases/databases.ts";
-import type { Group } from "#agent/group.ts";
-import type { Base, Host } from "#agent/host.ts";
+import type { ClusterComponents } from "#agent/group.ts";
+import type { WiringContext, Host } from "#agent/host.ts";
 import { MeshAgentLogs } from "#agent/issues/agent-logs.ts";
-import { MeshInquiries } from "#agent/issues/inquiries.ts";
+import { MeshDiagnostics } from "#agent/issues/inquiries.ts";
 import { IssueList } from "#agent/issues/issue-list.ts";
-import { DayRecord } from "#agent/issues/last-day.ts";
-import { TroubleWatch } from "#agent/issues/trouble-watch.ts";
+import { HistoryRecorder } from "#agent/issues/last-day.ts";
+import { HostIssueMonitor } from "#agent/issues/trouble-watch.ts";
 import { issueMetrics } from "#agent/metrics/issue-metrics.ts";
 import type { BackupHealth } from "#agent/ports/backup.ts";
 import type { LocalInstances } from "#agent/ports/instances.ts";
-import type { LogWish } from "#agent/ports/issues.ts";
+import type { WorkloadLogQuery } from "#agent/ports/issues.ts";
 
-export interface Running {
+export interface LocalWorkloads {
   readonly databases: Pick<Databases, "settingOf">;
   readonly instances: LocalInstances;
 }
 
 /** Builds issue detection and diagnostics for operators. Nothing is checked until this host is running. */
 export function openIssues(
-  { config, clock, stack, part, keptLog, work }: Base,
+  { config, clock, stack, part, logBuffer, work }: WiringContext,
   { inventory }: Host,
-  { mesh, replica: registry, membership, split, engines, databaseBackups, logins }: Group,
-  parts: Running & {
+  { mesh, replica: registry, membership, split, engines, databaseBackups, logins }: ClusterComponents,
+  parts: LocalWorkloads & {
     readonly backups: BackupHealth;
-    readonly certificate: Pick<CertificateKeeper, "notAfter" | "maker" | "forbidden">;
-    readonly authority: Pick<ClusterAuthority, "isUnreadable">;
+    readonly certificate: Pick<CertificateRenewer, "notAfter" | "maker" | "forbidden">;
+    readonly authority: Pick<ClusterCa, "isUnreadable">;
   },
 ) {
   const { databases, instances, backups } = parts;
@@ -42,25 +42,27 @@ export function openIssues(
   const known = { self: mesh.self, registry, membership, inventory, clock, certificate };
   const own = { engines, databaseBackups, instances, logins, backups, log: part("issues") };
   const backsUp = config.database.backups.intervalMs > 0;
-  const troubles = stack.use(new TroubleWatch({ ...known, ...own }, { backsUp }));
-  troubles.start();
-  const issues = new IssueList({ ...known, split: () => split.current, refresh: () => troubles.refresh() });
+  const hostIssues = stack.use(new HostIssueMonitor({ ...known, ...own }, { backsUp }));
+  hostIssues.start();
+  const issues = new IssueList({ ...known, split: () => split.current, refresh: () => hostIssues.refresh() });
   work.add(issueMetrics(issues));
 
-  const programOf = ({ kind, uuid }: LogWish) => {
+  const programOf = ({ kind, uuid }: WorkloadLogQuery) => {
     if (kind === "database") {
       const setting = databases.settingOf(uuid);
-      return setting?.managed === true ? { folder: setting.workDir, unit: `database-${setting.name}` } : null;
+      return setting?.managed === true
+        ? { directory: setting.workDir, unit: `database-${setting.name}` }
+        : null;
     }
     const { output, instances: here } = instances.reports();
     const isHere = output !== undefined && here.some((one) => one.uuid === uuid);
-    return isHere ? { folder: join(output, uuid), unit: `instance-${uuid}` } : null;
+    return isHere ? { directory: join(output, uuid), unit: `instance-${uuid}` } : null;
   };
-  const inquiries = new MeshInquiries({ ...known, transport: mesh, programOf }, config);
+  const inquiries = new MeshDiagnostics({ ...known, transport: mesh, programOf }, config);
   inquiries.start();
-  const agentLogs = new MeshAgentLogs({ ...known, transport: mesh, keptLog });
+  const agentLogs = new MeshAgentLogs({ ...known, transport: mesh, logBuffer });
   agentLogs.start();
-  const lastDay = stack.use(new DayRecord({ ...known, transport: mesh }));
+  const lastDay = stack.use(new HistoryRecorder({ ...known, transport: mesh }));
   lastDay.start();
-  return { troubles, issues, inquiries, agentLogs, lastDay };
+  return { troubles: hostIssues, issues, inquiries, agentLogs, lastDay };
 }

@@ -1,38 +1,38 @@
-import { ClusterAuthority } from "#agent/api/authority.ts";
-import { calledBy, CertificateKeeper } from "#agent/api/certificate-keeper.ts";
+import { ClusterCa } from "#agent/api/authority.ts";
+import { configuredApiNames, CertificateRenewer } from "#agent/api/certificate-keeper.ts";
 import type { TlsIdentity } from "#agent/api/certificate.ts";
-import { EngineAnswers } from "#agent/api/engine-answers.ts";
+import { EngineStatusCollector } from "#agent/api/engine-answers.ts";
 import { Listeners } from "#agent/api/listeners.ts";
 import type { AgentInfo, Queries } from "#agent/api/ports.ts";
 import { RestApi } from "#agent/api/rest-api.ts";
 import { apiCommands } from "#agent/api-commands.ts";
 import { RefusedLogins } from "#agent/audit/refused-logins.ts";
-import { BackupFolder } from "#agent/backup/folder.ts";
+import { BackupDirectory } from "#agent/backup/folder.ts";
 import type { BootstrapDriver } from "#agent/bootstrap/driver.ts";
 import type { Departure } from "#agent/bootstrap/leaving/departure.ts";
 import type { Config } from "#agent/config/decide.ts";
 import { socketDirectory } from "#agent/config/socket-directory.ts";
-import { assembleCredentials, type Credentials } from "#agent/credentials/assembly.ts";
-import type { Group } from "#agent/group.ts";
-import type { Base, Host } from "#agent/host.ts";
+import { createCredentials, type Credentials } from "#agent/credentials/assembly.ts";
+import type { ClusterComponents } from "#agent/group.ts";
+import type { WiringContext, Host } from "#agent/host.ts";
 import { buildBootstrap, buildDeparture } from "#agent/member.ts";
 import { AgentMetrics } from "#agent/metrics/agent-metrics.ts";
 import { workloadMetrics } from "#agent/metrics/workload-metrics.ts";
-import { openIssues, type Running } from "#agent/operator.ts";
+import { openIssues, type LocalWorkloads } from "#agent/operator.ts";
 import type { Consoles, Usages } from "#agent/ports/instances.ts";
-import type { AgentLogs, Inquiries, Issues, LastDay, LocalTroubles } from "#agent/ports/issues.ts";
+import type { AgentLogs, Diagnostics, Issues, RecentHistory, LocalHostIssues } from "#agent/ports/issues.ts";
 import type { Services } from "#agent/services/services.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 
 /** The REST API's listeners and the components behind them. */
-export interface Reached {
+export interface ApiComponents {
   readonly self: AgentInfo;
   readonly bootstrap: BootstrapDriver;
   readonly departure: Departure;
-  readonly backups: BackupFolder;
+  readonly backups: BackupDirectory;
   readonly listeners: Listeners;
-  readonly troubles: LocalTroubles;
+  readonly hostIssues: LocalHostIssues;
   /** Calls back with the current API certificate and each replacement. Never fires without TLS. */
   readonly onCertificate: (listener: (tls: TlsIdentity) => void) => void;
   /** Reloads the API certificate. */
@@ -41,7 +41,7 @@ export interface Reached {
 
 /** The certificate of the API. */
 export interface OwnCertificate {
-  readonly keeper: CertificateKeeper;
+  readonly renewer: CertificateRenewer;
   /** The initial certificate, or null if the API does not use TLS. */
   readonly first: Promise<TlsIdentity> | null;
   /** Called with each replacement certificate. */
@@ -50,7 +50,7 @@ export interface OwnCertificate {
 
 /** Starts loading the API certificate early, since generating one on a new host takes a while. */
 export function beginCertificate(
-  { config, clock, stack, part }: Base,
+  { config, clock, stack, part }: WiringContext,
   { inventory }: Pick<Host, "inventory">,
 ): OwnCertificate {
   const listeners: OwnCertificate["listeners"] = [];
@@ -59,17 +59,17 @@ export function beginCertificate(
   };
   const { dataDir: directory, name: hostname, api } = config;
   const addresses = () => addressesOf(inventory);
-  const keeper = stack.use(
-    new CertificateKeeper(
+  const renewer = stack.use(
+    new CertificateRenewer(
       { log: part("api"), clock, serve },
-      { directory, hostname, calledBy: calledBy(api), addresses },
+      { directory, hostname, calledBy: configuredApiNames(api), addresses },
     ),
   );
   const needsTls = api.listen.some((listen) => listen.type === "tcp" && listen.scheme === "https");
-  const first = needsTls ? keeper.start() : null;
+  const first = needsTls ? renewer.start() : null;
   // Avoid an unhandled rejection. The error surfaces where the certificate is awaited.
   first?.catch(() => undefined);
-  return { keeper, first, listeners };
+  return { renewer, first, listeners };
 }
 
 function addressesOf(inventory: Host["inventory"]): string[] {
@@ -78,14 +78,14 @@ function addressesOf(inventory: Host["inventory"]): string[] {
 
 /** Builds bootstrap, the join handler and the REST API, without listening yet. */
 export async function buildApi(
-  base: Base,
+  base: WiringContext,
   host: Host,
-  group: Group,
+  group: ClusterComponents,
   {
     certificate,
     ...parts
-  }: Pick<Served, "services" | "instances"> & Running & { readonly certificate: OwnCertificate },
-): Promise<Reached> {
+  }: Pick<ServerDeps, "services" | "instances"> & LocalWorkloads & { readonly certificate: OwnCertificate },
+): Promise<ApiComponents> {
   const { config, clock, part } = base;
   const { mesh } = group;
   const { inventory, uuid } = host;
@@ -101,30 +101,30 @@ export async function buildApi(
       return mesh.listenAddrs();
     },
   };
-  const entry = buildEntry(base, host, group, self);
-  const { keeper } = certificate;
+  const entry = buildBootstrapComponents(base, host, group, self);
+  const { renewer } = certificate;
   const authority = base.stack.use(
-    new ClusterAuthority({
+    new ClusterCa({
       registry: group.replica,
       secrets: group.logins.secrets,
-      keeper,
+      renewer,
       clock,
       log: part("api"),
     }),
   );
-  const told = openIssues(base, host, group, {
+  const telemetry = openIssues(base, host, group, {
     ...parts,
     backups: entry.backups,
-    certificate: keeper,
+    certificate: renewer,
     authority,
   });
   const app = buildServer(base, group, {
     ...entry,
     ...parts,
-    ...told,
+    ...telemetry,
     self,
     inventory,
-    certificate: keeper,
+    certificate: renewer,
     authority,
   });
   let tls = await certificate.first;
@@ -134,33 +134,38 @@ export async function buildApi(
   );
   certificate.listeners.push((next) => {
     tls = next;
-    listeners.secure(next);
+    listeners.setCertificate(next);
   });
   if (tls !== null) authority.start();
-  const reload = (): Promise<void> => (tls === null ? Promise.resolve() : keeper.reload());
+  const reload = (): Promise<void> => (tls === null ? Promise.resolve() : renewer.reload());
   const onCertificate = (listener: (tls: TlsIdentity) => void): void => {
     certificate.listeners.push(listener);
     if (tls !== null) listener(tls);
   };
-  return { ...entry, self, listeners, troubles: told.troubles, onCertificate, reload };
+  return { ...entry, self, listeners, hostIssues: telemetry.troubles, onCertificate, reload };
 }
 
-interface Entry {
+interface BootstrapComponents {
   readonly credentials: Credentials;
   readonly bootstrap: BootstrapDriver;
   readonly departure: Departure;
-  readonly backups: BackupFolder;
+  readonly backups: BackupDirectory;
 }
 
 /** Builds the components for joining and leaving a cluster, and for admitting other hosts. */
-function buildEntry({ config, clock, stack, part }: Base, host: Host, group: Group, self: AgentInfo): Entry {
+function buildBootstrapComponents(
+  { config, clock, stack, part }: WiringContext,
+  host: Host,
+  group: ClusterComponents,
+  self: AgentInfo,
+): BootstrapComponents {
   const { inventory } = host;
   const { scryptN } = config.password;
-  const credentials = assembleCredentials(
+  const credentials = createCredentials(
     { clock, log: part("credentials") },
     { scryptN, ganetiUsers: config.ganeti.users },
   );
-  const backups = new BackupFolder(
+  const backups = new BackupDirectory(
     { inventory, clock, log: part("backup") },
     { host: config.name, softwareVersion: SOFTWARE_VERSION },
   );
@@ -171,7 +176,7 @@ function buildEntry({ config, clock, stack, part }: Base, host: Host, group: Gro
   );
   const onDenied = (source: string): void => refusedJoins.add(source);
   const bootstrap = stack.use(
-    buildBootstrap({ ...deps, onDenied, guesses: credentials.proofGuesses }, group, {
+    buildBootstrap({ ...deps, onDenied, guesses: credentials.proofThrottle }, group, {
       clockLimitMs: config.bootstrap.clockLimitMs,
     }),
   );
@@ -179,26 +184,30 @@ function buildEntry({ config, clock, stack, part }: Base, host: Host, group: Gro
   return { credentials, bootstrap, departure, backups };
 }
 
-interface Served extends Entry {
+interface ServerDeps extends BootstrapComponents {
   readonly self: AgentInfo;
   readonly services: Services;
   readonly issues: Issues;
-  readonly inquiries: Inquiries;
+  readonly inquiries: Diagnostics;
   readonly agentLogs: AgentLogs;
-  readonly lastDay: LastDay;
+  readonly lastDay: RecentHistory;
   readonly instances: { readonly consoles: Consoles; readonly usages: Usages };
   readonly inventory: Host["inventory"];
-  readonly certificate: CertificateKeeper;
-  readonly authority: ClusterAuthority;
+  readonly certificate: CertificateRenewer;
+  readonly authority: ClusterCa;
 }
 
-function buildServer({ config, clock, part, work }: Base, group: Group, served: Served): RestApi {
+function buildServer(
+  { config, clock, part, work }: WiringContext,
+  group: ClusterComponents,
+  served: ServerDeps,
+): RestApi {
   const { mesh, replica, cluster, logins } = group;
   const { credentials, bootstrap, departure, backups, services, instances } = served;
-  const own = new EngineAnswers({ reports: group.engines, clock });
+  const own = new EngineStatusCollector({ reports: group.engines, clock });
   const databases = async () => (await own.of([mesh.self])).get(mesh.self) ?? [];
   work.add(workloadMetrics({ ...group, registry: replica, clock, services, databases }));
-  const { passwords, proofs, loginGuesses: guesses, ganetiUsers } = credentials;
+  const { passwords, proofs, loginThrottle: guesses, ganetiUsers } = credentials;
   const { tokens } = proofs;
   const acting = { registry: replica, logins, voting: replica, bootstrap, departure, passwords, tokens };
   return new RestApi(
@@ -242,9 +251,9 @@ function buildServer({ config, clock, part, work }: Base, group: Group, served: 
 }
 
 function queriesOf(
-  { membership, replica, split, logins, engines, databaseBackups }: Group,
-  { bootstrap, inventory, self, backups }: Served,
-  clock: Base["clock"],
+  { membership, replica, split, logins, engines, databaseBackups }: ClusterComponents,
+  { bootstrap, inventory, self, backups }: ServerDeps,
+  clock: WiringContext["clock"],
 ): Queries {
   return {
     get registry() {
@@ -258,13 +267,13 @@ function queriesOf(
     status: () => replica.status(),
     split: () => split.current,
     backups,
-    engines: new EngineAnswers({ reports: engines, clock }),
+    engines: new EngineStatusCollector({ reports: engines, clock }),
     databaseBackups,
   };
 }
 
 /** Returns the directory of this agent's Unix socket, as announced to the cluster. */
 export function socketsOf(config: Config): { readonly socketDirectory?: string } {
-  const folder = socketDirectory(config);
-  return folder === undefined ? {} : { socketDirectory: folder };
+  const directory = socketDirectory(config);
+  return directory === undefined ? {} : { socketDirectory: directory };
 }

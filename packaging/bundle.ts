@@ -42,7 +42,7 @@ function isGlibc(): boolean {
 }
 
 /** Rewrites URLs of entry point source files, because the bundle puts all entry points in one directory. */
-const besideEachOther: Plugin = {
+const flattenEntryUrls: Plugin = {
   name: "beside each other",
   transform: {
     filter: { id: /\/agent\/.*\.ts$/ },
@@ -64,7 +64,7 @@ const besideEachOther: Plugin = {
 const DASHBOARD = "dashboard.json";
 
 /** Loads the dashboard from a prebuilt file. An agent running from source builds it on the first request instead. */
-const dashboardBesideIt: Plugin = {
+const prebuiltDashboard: Plugin = {
   name: "the dashboard beside it",
   load: {
     filter: { id: /\/agent\/api\/dashboard\/built\.ts$/ },
@@ -75,7 +75,7 @@ const dashboardBesideIt: Plugin = {
 };
 
 /** Replaces the LevelDB addon's loader, which expects a directory of builds for all platforms. */
-const addonBesideIt: Plugin = {
+const localAddon: Plugin = {
   name: "the addon beside it",
   load: {
     filter: { id: /\/classic-level\/binding\.js$/ },
@@ -91,7 +91,7 @@ const addonBesideIt: Plugin = {
  * Loads `node:http` and `node:https` through `getBuiltinModule`. An ESM import evaluates all their exports, including
  * Node's unused fetch implementation, which costs 1 to 2 MB.
  */
-const noMoreThanUsed: Plugin = {
+const lazyHttpImports: Plugin = {
   name: "no more than used",
   resolveId: {
     filter: { id: /^node:https?$/ },
@@ -107,7 +107,7 @@ const noMoreThanUsed: Plugin = {
  * Replaces `localeCompare` in libp2p with a plain comparison. Locale collation loads 2 MB of tables, and libp2p only
  * needs a consistent order for its peer data.
  */
-const noDictionary: Plugin = {
+const noLocaleCompare: Plugin = {
   name: "no dictionary",
   transform: {
     filter: { id: /\/@libp2p\/.*\.js$/, code: "localeCompare" },
@@ -148,7 +148,7 @@ const noWebAssembly: Plugin = {
  * Escapes non-ASCII characters: one character outside Latin-1 makes V8 store the whole source at two bytes per
  * character.
  */
-const plainText: Plugin = {
+const asciiOnly: Plugin = {
   name: "plain text",
   generateBundle: (_options, files) => {
     for (const file of Object.values(files)) {
@@ -176,13 +176,13 @@ export async function bundle(
     input: ENTRIES,
     platform: "node",
     plugins: [
-      besideEachOther,
-      addonBesideIt,
-      dashboardBesideIt,
-      noMoreThanUsed,
-      noDictionary,
+      flattenEntryUrls,
+      localAddon,
+      prebuiltDashboard,
+      lazyHttpImports,
+      noLocaleCompare,
       noWebAssembly,
-      plainText,
+      asciiOnly,
     ],
     onLog: (level, log) => {
       if (level === "warn") throw new Error(`the bundler warns: ${log.message}`);

@@ -25,7 +25,7 @@ import { bundle } from "./bundle.ts";
 import { nodePackage } from "./bundled-packages.ts";
 import { ARCHITECTURES, billOfMaterials, control, copyright, debianChangelog } from "./debian-control.ts";
 import { manualPage } from "./manual.ts";
-import { startTime } from "./start-time.ts";
+import { measureStartupMs } from "./start-time.ts";
 
 // `npm run package [-- --arch arm64]` builds dist/muster_VERSION_ARCH.deb and its bill of materials. The build is
 // reproducible.
@@ -34,7 +34,7 @@ const ROOT = join(import.meta.dirname, "..");
 const DIST = join(ROOT, "dist");
 
 /** The staging directory for the Debian package's files. */
-class Tree {
+class PackageTree {
   readonly root: string;
 
   constructor(root: string) {
@@ -71,7 +71,7 @@ class Tree {
   }
 
   /** Gives all staged files the same timestamp (epoch seconds) and modes that do not depend on the checkout. */
-  settle(time: number): void {
+  normalizeMetadata(time: number): void {
     for (const name of ["", ...readdirSync(this.root, { recursive: true, encoding: "utf8" })]) {
       const path = join(this.root, name);
       chmodSync(path, modeOf(name, statSync(path).mode));
@@ -93,14 +93,14 @@ function nodeFor(arch: string): string {
   const { optionalDependencies } = JSON.parse(readFileSync(join(ROOT, "package.json"), "utf8")) as {
     optionalDependencies: Readonly<Record<string, string>>;
   };
-  const folder = join(DIST, name);
-  mkdirSync(folder, { recursive: true });
+  const directory = join(DIST, name);
+  mkdirSync(directory, { recursive: true });
   const spec = `${name}@${optionalDependencies[name]}`;
-  const packed = execFileSync("npm", ["pack", "--silent", "--pack-destination", folder, spec], {
+  const packed = execFileSync("npm", ["pack", "--silent", "--pack-destination", directory, spec], {
     encoding: "utf8",
   });
-  execFileSync("tar", ["-xzf", join(folder, packed.trim()), "-C", folder, "--strip-components=1"]);
-  return folder;
+  execFileSync("tar", ["-xzf", join(directory, packed.trim()), "-C", directory, "--strip-components=1"]);
+  return directory;
 }
 
 /** Strips a binary's debug symbols, about a seventh of its size. */
@@ -120,19 +120,19 @@ function run(program: string, from: string, argv: readonly string[], time = 0): 
     execFileSync(program, argv, { env, stdio: ["ignore", "ignore", "inherit"] });
   } catch (error) {
     if (errorCode(error) !== "ENOENT") throw error;
-    throw new Refused(`${program} is missing: apt-get install ${from}`);
+    throw new PackagingError(`${program} is missing: apt-get install ${from}`);
   }
 }
 
 /** An expected build failure, whose message explains the fix. */
-class Refused extends Error {}
+class PackagingError extends Error {}
 
 /** Builds the Debian package. Returns its path and the agent's startup time, which is null when cross-building. */
 async function build(arch: string): Promise<{ readonly deb: string; readonly startMs: number | null }> {
   const architecture = ARCHITECTURES[arch];
   if (architecture === undefined)
-    throw new Refused(`there is no package for ${arch}: x64 and arm64 have one`);
-  const tree = new Tree(join(DIST, `tree-${architecture}`));
+    throw new PackagingError(`there is no package for ${arch}: x64 and arm64 have one`);
+  const tree = new PackageTree(join(DIST, `tree-${architecture}`));
   const time = Number(process.env["SOURCE_DATE_EPOCH"] ?? commitTime());
 
   const lib = tree.at("usr/lib/muster/package.json");
@@ -170,23 +170,23 @@ async function build(arch: string): Promise<{ readonly deb: string; readonly sta
 
   const files = tree.files();
   const kib = files.reduce((sum, file) => sum + Math.ceil(statSync(join(tree.root, file)).size / 1024), 0);
-  const sums = files.map((file) => {
+  const checksums = files.map((file) => {
     const sum = createHash("md5")
       .update(readFileSync(join(tree.root, file)))
       .digest("hex");
     return `${sum}  ${file}\n`;
   });
   tree.write("DEBIAN/control", control(SOFTWARE_VERSION, architecture, kib));
-  tree.write("DEBIAN/md5sums", sums.join(""));
+  tree.write("DEBIAN/md5sums", checksums.join(""));
   tree.write("DEBIAN/conffiles", "/etc/muster/muster.json\n");
   for (const script of ["preinst", "postinst", "prerm", "postrm"])
     tree.copy(`packaging/deb/${script}`, `DEBIAN/${script}`, 0o755);
-  tree.settle(time);
+  tree.normalizeMetadata(time);
 
   const deb = join(DIST, `muster_${SOFTWARE_VERSION}_${architecture}.deb`);
   run("dpkg-deb", "dpkg", ["--root-owner-group", "-Zxz", "-z2", "--build", tree.root, deb], time);
   writeFileSync(deb.replace(/\.deb$/, ".cdx.json"), billOfMaterials(SOFTWARE_VERSION, packages));
-  const startMs = arch === process.arch ? await startTime(dirname(lib)) : null;
+  const startMs = arch === process.arch ? await measureStartupMs(dirname(lib)) : null;
   rmSync(tree.root, { recursive: true });
   return { deb, startMs };
 }
@@ -204,7 +204,7 @@ try {
   const start = startMs === null ? "" : `, its agent is ready after ${(startMs / 1000).toFixed(1)} s`;
   process.stdout.write(`${relative(process.cwd(), deb)}: ${mib} MiB${start}\n`);
 } catch (error) {
-  if (!(error instanceof Refused)) throw error;
+  if (!(error instanceof PackagingError)) throw error;
   process.stderr.write(`package: ${error.message}\n`);
   process.exitCode = 1;
 }

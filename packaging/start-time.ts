@@ -8,7 +8,7 @@ import { createInterface } from "node:readline";
 /**
  * Measures how long a packaged agent's first start takes until it is ready. `lib` is the package's `usr/lib/muster`.
  */
-export async function startTime(lib: string): Promise<number> {
+export async function measureStartupMs(lib: string): Promise<number> {
   await using dir = await mkdtempDisposable(join(tmpdir(), "muster-start-"));
   const settings = {
     config: "/dev/null",

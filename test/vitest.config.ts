@@ -2,7 +2,7 @@ import { availableParallelism } from "node:os";
 
 import { defineConfig } from "vitest/config";
 
-import { OTHER_REDISES } from "./support/other-redises.ts";
+import { EXTRA_REDIS_VERSIONS } from "./support/other-redises.ts";
 
 const SECONDS = 1000;
 
@@ -111,12 +111,12 @@ export default defineConfig({
         },
       },
       // Repeats the Redis driver tests for each additional installed version.
-      ...OTHER_REDISES.map(({ name, folder }) => ({
+      ...EXTRA_REDIS_VERSIONS.map(({ name, directory }) => ({
         test: {
           ...together,
           name: `engines-${name}`,
           include: ["test/engines/redis.test.ts", "test/engines/safe-redis.test.ts"],
-          env: { PATH: `${folder}:${process.env["PATH"]}` },
+          env: { PATH: `${directory}:${process.env["PATH"]}` },
           testTimeout: 60 * SECONDS,
           hookTimeout: 60 * SECONDS,
         },

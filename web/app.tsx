@@ -1,11 +1,11 @@
 import type { ComponentChildren } from "preact";
 import { useEffect, useErrorBoundary, useRef } from "preact/hooks";
 
-import { findStage, logOut, stage } from "./data/api.ts";
-import { followLive, lostSince, picture } from "./data/live.ts";
-import { linkTo, place } from "./data/place.ts";
+import { detectAppStage, logOut, appStage } from "./data/api.ts";
+import { followLive, disconnectedSince, liveSnapshot } from "./data/live.ts";
+import { linkTo, currentRoute } from "./data/place.ts";
 import { useStore } from "./data/store.ts";
-import { capital, verdictOf } from "./data/words.ts";
+import { capitalize, summarizeHealth } from "./data/words.ts";
 import { dismiss, notices } from "./data/work.ts";
 import logo from "./icon.svg";
 import { AddHosts } from "./pages/add-hosts.tsx";
@@ -20,7 +20,7 @@ import { Host } from "./pages/host.tsx";
 import { Instance } from "./pages/instance.tsx";
 import { Instances } from "./pages/instances.tsx";
 import { Job, Jobs } from "./pages/jobs.tsx";
-import { Door, Login } from "./pages/login.tsx";
+import { PreLoginLayout, Login } from "./pages/login.tsx";
 import { Overview } from "./pages/overview.tsx";
 import { Services } from "./pages/services.tsx";
 import { Users } from "./pages/users.tsx";
@@ -62,28 +62,28 @@ const SECTIONS: readonly Section[] = [
 ];
 
 export function App() {
-  const now = useStore(stage);
-  useEffect(() => void findStage(), []);
+  const now = useStore(appStage);
+  useEffect(() => void detectAppStage(), []);
   if (now === "asking") return null;
   if (now === "unreachable") return <Unreachable />;
   if (now === "first-run") return <FirstRun />;
-  return now === "login" ? <Login /> : <Inside />;
+  return now === "login" ? <Login /> : <Dashboard />;
 }
 
 function Unreachable() {
   return (
-    <Door title="The agent cannot answer" about="It may be starting, or have a new certificate.">
+    <PreLoginLayout title="The agent cannot answer" about="It may be starting, or have a new certificate.">
       <button type="button" class="primary" onClick={() => location.reload()}>
         Try again
       </button>
-    </Door>
+    </PreLoginLayout>
   );
 }
 
-function Inside() {
-  const now = useStore(picture);
-  const lost = useStore(lostSince);
-  const steps = useStore(place);
+function Dashboard() {
+  const now = useStore(liveSnapshot);
+  const lost = useStore(disconnectedSince);
+  const segments = useStore(currentRoute);
   const main = useRef<HTMLElement>(null);
   useEffect(followLive, []);
   useEffect(() => {
@@ -91,12 +91,12 @@ function Inside() {
     // On narrow screens the navigation bar scrolls, so bring the current item into view.
     document.querySelector("[aria-current=page]")?.scrollIntoView({ block: "nearest", inline: "center" });
     scrollTo(0, 0);
-  }, [steps]);
+  }, [segments]);
   if (now === null) return lost === null ? null : <Unreachable />;
-  const [first = "", second = ""] = steps;
+  const [first = "", second = ""] = segments;
   const section = SECTIONS.find(({ pages }) => Object.hasOwn(pages, first));
-  const wrong = now.issues.length + now.more;
-  const verdict = verdictOf(now);
+  const issueCount = now.issues.length + now.more;
+  const verdict = summarizeHealth(now);
   return (
     <div class="shell">
       <button type="button" class="skip" onClick={() => main.current?.focus()}>
@@ -119,9 +119,9 @@ function Inside() {
             >
               <Icon name={one.icon} />
               {one.name}
-              {one === SECTIONS[0] && wrong > 0 && (
+              {one === SECTIONS[0] && issueCount > 0 && (
                 <span class={`tally ${verdict.tone}`}>
-                  {wrong}
+                  {issueCount}
                   <span class="unseen"> to look at</span>
                 </span>
               )}
@@ -131,7 +131,7 @@ function Inside() {
         <div class="who">
           <span class="grow">
             <b>{now.user.name}</b>
-            <span class="muted small">{capital(now.user.role)}</span>
+            <span class="muted small">{capitalize(now.user.role)}</span>
           </span>
           <button type="button" class="plain" onClick={() => void logOut()}>
             Log out
@@ -149,9 +149,9 @@ function Inside() {
             dashboard, too.
           </p>
         )}
-        <Guarded key={steps.join("/")}>
+        <PageErrorBoundary key={segments.join("/")}>
           {section?.pages[first]?.(second) ?? <Page title="There is no such page" under={["Overview", ""]} />}
-        </Guarded>
+        </PageErrorBoundary>
       </main>
       <Notices />
     </div>
@@ -159,7 +159,7 @@ function Inside() {
 }
 
 /** Catches a page's rendering errors, so that the other pages stay reachable. */
-function Guarded({ children }: { readonly children: ComponentChildren }) {
+function PageErrorBoundary({ children }: { readonly children: ComponentChildren }) {
   const [error] = useErrorBoundary((caught) => reportError(caught)) as [unknown, unknown];
   return error === undefined ? (
     children

@@ -7,7 +7,8 @@ export function keepFocus(): void {
   addEventListener("focusin", () => (last = document.activeElement));
   new MutationObserver(() => {
     if (last === null || last.isConnected || document.activeElement !== document.body) return;
-    const heir = document.querySelector<HTMLElement>("main [autofocus]") ?? document.querySelector("main");
-    heir?.focus({ preventScroll: true });
+    const fallback =
+      document.querySelector<HTMLElement>("main [autofocus]") ?? document.querySelector("main");
+    fallback?.focus({ preventScroll: true });
   }).observe(document.body, { childList: true, subtree: true });
 }

@@ -3,8 +3,8 @@ import type { Socket } from "node:net";
 
 import type { Clock } from "#agent/ports/clock.ts";
 import { HTTP_PIPELINED_MAX } from "#shared/lib/limits.ts";
-import { Shares } from "#shared/lib/shares.ts";
-import { sourceOfAddress } from "#shared/lib/source.ts";
+import { FairShareLimiter } from "#shared/lib/shares.ts";
+import { rateLimitKeyOf } from "#shared/lib/source.ts";
 import { WorkQueue } from "./work-queue.ts";
 
 interface Connection {
@@ -17,12 +17,15 @@ interface Connection {
  * Serves one request per connection at a time, through a WorkQueue. Node alone would start all pipelined requests at once, thousands per
  * packet. A connection that exceeds its address's share of them is closed, which pipelining clients must expect (RFC 9112, section 9.3.2).
  */
-export function fairlyScheduled(clock: Pick<Clock, "monotonicMs">, serve: RequestListener): RequestListener {
+export function withFairScheduling(
+  clock: Pick<Clock, "monotonicMs">,
+  serve: RequestListener,
+): RequestListener {
   const work = new WorkQueue({ clock });
-  const slots = new Shares(HTTP_PIPELINED_MAX);
+  const slots = new FairShareLimiter(HTTP_PIPELINED_MAX);
   const connections = new WeakMap<Socket, Connection>();
   const track = (socket: Socket): Connection => {
-    const connection: Connection = { source: sourceOfAddress(socket.remoteAddress ?? ""), pipelined: [] };
+    const connection: Connection = { source: rateLimitKeyOf(socket.remoteAddress ?? ""), pipelined: [] };
     connections.set(socket, connection);
     socket.once("close", () => {
       for (const release of connection.pipelined) release();

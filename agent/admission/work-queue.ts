@@ -22,12 +22,12 @@ export class WorkQueue {
   }
 
   run(source: string, step: Step): void {
-    while (this.#spentMs < CLIENT_WORK_SLICE_MS) if (!this.#timed(step)) return;
+    while (this.#spentMs < CLIENT_WORK_SLICE_MS) if (!this.#runTimed(step)) return;
     if (this.#queues.get(source)?.push(step) === undefined) this.#queues.set(source, [step]);
     this.#schedule();
   }
 
-  #timed(step: Step): boolean {
+  #runTimed(step: Step): boolean {
     const startMs = this.#clock.monotonicMs();
     const hasMore = step() === true;
     this.#spentMs += this.#clock.monotonicMs() - startMs;
@@ -37,17 +37,17 @@ export class WorkQueue {
   #schedule(): void {
     if (this.#isScheduled) return;
     this.#isScheduled = true;
-    setImmediate(() => this.#nextSlice());
+    setImmediate(() => this.#runNextSlice());
   }
 
-  #nextSlice(): void {
+  #runNextSlice(): void {
     this.#isScheduled = false;
     this.#spentMs = 0;
     // A Map iterator also visits entries re-inserted during the loop, so an address can get several turns.
     for (const [source, steps] of this.#queues) {
       if (this.#spentMs >= CLIENT_WORK_SLICE_MS) return this.#schedule();
       const step = steps.shift();
-      if (step !== undefined && this.#timed(step)) steps.push(step);
+      if (step !== undefined && this.#runTimed(step)) steps.push(step);
       this.#queues.delete(source);
       if (steps.length > 0) this.#queues.set(source, steps);
     }

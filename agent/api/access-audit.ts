@@ -5,7 +5,7 @@ import { callerOf, sourceOf } from "#agent/api/callers.ts";
 import { describeRequest } from "#agent/api/via.ts";
 import { AUDIT_WINDOW_MS, recordEvent, type AuditDeps } from "#agent/audit/events.ts";
 import { RefusedLogins } from "#agent/audit/refused-logins.ts";
-import { userCalled } from "#shared/registry/queries/users.ts";
+import { findUserByName } from "#shared/registry/queries/users.ts";
 import type { AuditEvent } from "#shared/registry/records/audit.ts";
 
 declare module "fastify" {
@@ -65,7 +65,7 @@ export class AccessAudit implements Disposable {
     if (name === undefined) return;
     this.#refusedLogins.add(
       sourceOf(callerOf(request)),
-      userCalled(this.#deps.registry.state.users, name)?.name,
+      findUserByName(this.#deps.registry.state.users, name)?.name,
     );
   }
 

@@ -3,15 +3,15 @@ import { brotliDecompressSync, gunzipSync, inflateSync, type ZlibOptions } from 
 import type { FastifyInstance, FastifyRequest } from "fastify";
 
 import type { WorkQueue } from "#agent/admission/work-queue.ts";
-import { callerOf, holderOf, sourceOf } from "#agent/api/callers.ts";
+import { callerOf, quotaKeyOf, sourceOf } from "#agent/api/callers.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { textNestsDeeperThan } from "#shared/lib/depth.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
-import { faultIn } from "#shared/lib/json-place.ts";
+import { findJsonError } from "#shared/lib/json-place.ts";
 import { JSON_DEPTH_MAX } from "#shared/lib/limits.ts";
-import { lostNumber } from "#shared/lib/lost-numbers.ts";
-import type { Shares } from "#shared/lib/shares.ts";
-import { textOf } from "#shared/lib/text-bytes.ts";
+import { findLossyNumber } from "#shared/lib/lost-numbers.ts";
+import type { FairShareLimiter } from "#shared/lib/shares.ts";
+import { decodeTextFile } from "#shared/lib/text-bytes.ts";
 
 /** Every connection may hold a body of this size without taking a slot. */
 const SMALL_BYTES_MAX = 4096;
@@ -21,7 +21,7 @@ const LOCATED_CHARS_MAX = 128 * 1024;
 /** The processor time and memory for request bodies, shared by all dialects. */
 export interface BodyBudget {
   readonly parsing: WorkQueue;
-  readonly largeBodies: Shares;
+  readonly largeBodies: FairShareLimiter;
 }
 
 /** Parses every body as JSON regardless of Content-Type, because `curl -d` declares a form. */
@@ -33,10 +33,10 @@ export function registerJsonBodies(app: FastifyInstance, { parsing, largeBodies 
     // Unknown paths are unauthenticated and have no handler, so their bodies are not parsed.
     if (request.is404) return done(null, undefined);
     parsing.run(sourceOf(callerOf(request)), () => {
-      if (request.answer?.closed === true) return done(badBody("was abandoned by the caller"));
+      if (request.response?.closed === true) return done(badBody("was abandoned by the caller"));
       let text: string;
       try {
-        text = textIn(body as Buffer, request);
+        text = decodeBody(body as Buffer, request);
       } catch (error) {
         return done(error as Error);
       }
@@ -54,7 +54,7 @@ export function registerJsonBodies(app: FastifyInstance, { parsing, largeBodies 
     if (request.raw.headers["content-type"] !== undefined)
       request.raw.headers["content-type"] = "application/json";
     if (!needsSlot(request) || reply.raw.closed) return done();
-    const release = largeBodies.take(holderOf(request));
+    const release = largeBodies.take(quotaKeyOf(request));
     if (release === null) return done(new AppError("overloaded", { what: "the reading of large bodies" }));
     reply.raw.once("close", release);
     done();
@@ -77,18 +77,18 @@ function badBody(rule: string): AppError {
 
 function syntaxError(text: string): AppError {
   if (isJson(text)) return badBody("must not have the keys __proto__ or constructor.prototype");
-  const fault = text.length > LOCATED_CHARS_MAX ? null : faultIn(text);
-  return badBody(`must be valid JSON${fault === null ? "" : `; the first mistake is in ${fault.place}`}`);
+  const fault = text.length > LOCATED_CHARS_MAX ? null : findJsonError(text);
+  return badBody(`must be valid JSON${fault === null ? "" : `; the first mistake is in ${fault.location}`}`);
 }
 
 function numberError(text: string): AppError | null {
-  const lost = lostNumber(text)?.slice(0, 40);
+  const lost = findLossyNumber(text)?.slice(0, 40);
   if (lost === undefined) return null;
   return badBody(`the number ${lost} cannot be kept as it is; write it as a text, or shorter`);
 }
 
 /** Content codings of RFC 9110, section 8.4.1. */
-const UNPACK: Readonly<Record<string, (packed: Buffer, options: ZlibOptions) => Buffer>> = {
+const DECOMPRESSORS: Readonly<Record<string, (packed: Buffer, options: ZlibOptions) => Buffer>> = {
   gzip: gunzipSync,
   "x-gzip": gunzipSync,
   deflate: inflateSync,
@@ -96,21 +96,21 @@ const UNPACK: Readonly<Record<string, (packed: Buffer, options: ZlibOptions) => 
 };
 
 /** Decompresses a body and decodes it as text. Throws `bad_request` or `too_large`. */
-function textIn(body: Buffer, request: FastifyRequest): string {
+function decodeBody(body: Buffer, request: FastifyRequest): string {
   const encoding = request.headers["content-encoding"]?.trim().toLowerCase();
-  const bytes = encoding === undefined ? body : unpacked(body, encoding, request.routeOptions.bodyLimit);
+  const bytes = encoding === undefined ? body : decompress(body, encoding, request.routeOptions.bodyLimit);
   try {
-    return textOf(bytes);
+    return decodeTextFile(bytes);
   } catch {
     throw badBody("must be UTF-8 (RFC 8259, section 8.1)");
   }
 }
 
-function unpacked(body: Buffer, encoding: string, bytesMax: number): Buffer {
+function decompress(body: Buffer, encoding: string, bytesMax: number): Buffer {
   if (encoding === "identity" || encoding === "") return body;
-  const unpack = Object.hasOwn(UNPACK, encoding) ? UNPACK[encoding] : undefined;
+  const unpack = Object.hasOwn(DECOMPRESSORS, encoding) ? DECOMPRESSORS[encoding] : undefined;
   const bad = (rule: string): AppError => new AppError("bad_request", { field: "Content-Encoding", rule });
-  if (unpack === undefined) throw bad(`must be one of ${Object.keys(UNPACK).join(", ")}, or left out`);
+  if (unpack === undefined) throw bad(`must be one of ${Object.keys(DECOMPRESSORS).join(", ")}, or left out`);
   try {
     return unpack(body, { maxOutputLength: bytesMax });
   } catch (error) {

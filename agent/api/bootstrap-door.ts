@@ -1,13 +1,13 @@
 import type { IncomingHttpHeaders } from "node:http";
 
-import { isLocal, isWithin, toBlock, type Caller, type Network } from "#agent/api/callers.ts";
+import { isLocal, isWithin, toCidrBlock, type Caller, type Network } from "#agent/api/callers.ts";
 import { isBrowser, isForeignHost } from "#agent/api/web-pages.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 
 /** Decides who may bootstrap this host before it is in a cluster, when no users exist yet. */
-export class BootstrapDoor {
+export class BootstrapAccess {
   readonly #ownNames: () => readonly string[];
-  readonly #allowed: ReadonlyArray<ReturnType<typeof toBlock>>;
+  readonly #allowed: ReadonlyArray<ReturnType<typeof toCidrBlock>>;
   readonly #socketOnly: boolean;
 
   /** @param deps.ownNames Returns the host names that clients may use for this host. */
@@ -16,12 +16,12 @@ export class BootstrapDoor {
     options: { readonly allowFrom: readonly Network[]; readonly socketOnly: boolean },
   ) {
     this.#ownNames = deps.ownNames;
-    this.#allowed = options.allowFrom.map(toBlock);
+    this.#allowed = options.allowFrom.map(toCidrBlock);
     this.#socketOnly = options.socketOnly;
   }
 
   /** Throws `forbidden` unless the caller may bootstrap. Not for unix socket callers, who always may. */
-  refuse(caller: Caller, headers: IncomingHttpHeaders): void {
+  requireAllowed(caller: Caller, headers: IncomingHttpHeaders): void {
     if (this.#socketOnly) {
       throw new AppError(
         "forbidden",

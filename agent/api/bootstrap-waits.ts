@@ -1,14 +1,14 @@
 import type { FastifyInstance } from "fastify";
 
-import { holderOf } from "#agent/api/callers.ts";
-import { hangUpSignal } from "#agent/api/hang-up.ts";
+import { quotaKeyOf } from "#agent/api/callers.ts";
+import { disconnectSignal } from "#agent/api/hang-up.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import { parseWait } from "#agent/api/read-wishes.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { BootstrapState } from "#shared/bootstrap/machine.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { BOOTSTRAP_WAIT_MS_MAX, BOOTSTRAP_WAITERS_MAX } from "#shared/lib/limits.ts";
-import { Shares } from "#shared/lib/shares.ts";
+import { FairShareLimiter } from "#shared/lib/shares.ts";
 
 declare module "fastify" {
   interface FastifyContextConfig {
@@ -30,9 +30,9 @@ interface Deps {
  * Adds long polling to the bootstrap status routes. Call before registering the freshness hooks. If `min_index` is
  * given, `wait` applies to the index.
  */
-export function registerBootstrapWaits(
+export function registerBootstrapLongPoll(
   app: FastifyInstance,
-  { queries, bootstrapWaits: waits }: Pick<Deps, "queries"> & { readonly bootstrapWaits: BootstrapWaits },
+  { queries, bootstrapWaits: waits }: Pick<Deps, "queries"> & { readonly bootstrapWaits: BootstrapWaiters },
 ): void {
   app.addHook("preHandler", (request, _reply, done) => {
     const { waitsFor } = request.routeOptions.config;
@@ -42,16 +42,20 @@ export function registerBootstrapWaits(
     const known = state ?? waitsFor(queries.bootstrap.state);
     request.waited = true;
     return waits
-      .untilNot(known, waitsFor, { timeoutMs, signal: hangUpSignal(request), holder: holderOf(request) })
-      .then(() => app.keeper.admitStill(request));
+      .waitForChange(known, waitsFor, {
+        timeoutMs,
+        signal: disconnectSignal(request),
+        holder: quotaKeyOf(request),
+      })
+      .then(() => app.accessControl.reauthorize(request));
   });
 }
 
 /** Long-poll requests waiting for the bootstrap state to change. */
-export class BootstrapWaits implements Disposable {
+export class BootstrapWaiters implements Disposable {
   readonly #deps: Deps;
   readonly #releases = new Set<() => void>();
-  readonly #places = new Shares(BOOTSTRAP_WAITERS_MAX);
+  readonly #slots = new FairShareLimiter(BOOTSTRAP_WAITERS_MAX);
   #closed = false;
 
   constructor(deps: Deps) {
@@ -62,9 +66,9 @@ export class BootstrapWaits implements Disposable {
    * Resolves when the state's name differs from `known`, on timeout, or when the server closes. Rejects with
    * `overloaded` or the signal's reason.
    */
-  async untilNot(
+  async waitForChange(
     known: string,
-    wordOf: (state: BootstrapState) => string,
+    stateNameOf: (state: BootstrapState) => string,
     {
       timeoutMs,
       signal,
@@ -72,24 +76,24 @@ export class BootstrapWaits implements Disposable {
     }: { readonly timeoutMs: number; readonly signal: AbortSignal; readonly holder: string },
   ): Promise<void> {
     const { bootstrap } = this.#deps.queries;
-    if (this.#closed || wordOf(bootstrap.state) !== known) return;
-    const leave = this.#places.take(holder);
-    if (leave === null) {
+    if (this.#closed || stateNameOf(bootstrap.state) !== known) return;
+    const releaseSlot = this.#slots.take(holder);
+    if (releaseSlot === null) {
       throw new AppError("overloaded", { what: "the number of callers that wait for the bootstrap" });
     }
     const { promise: released, resolve: release } = Promise.withResolvers<void>();
-    const over = new AbortController();
+    const finished = new AbortController();
     using _ = bootstrap.onChange((state) => {
-      if (wordOf(state) !== known) release();
+      if (stateNameOf(state) !== known) release();
     });
     this.#releases.add(release);
     try {
-      const late = this.#deps.clock.sleep(timeoutMs, AbortSignal.any([signal, over.signal]));
-      await Promise.race([released, late]);
+      const timeout = this.#deps.clock.sleep(timeoutMs, AbortSignal.any([signal, finished.signal]));
+      await Promise.race([released, timeout]);
     } finally {
       this.#releases.delete(release);
-      leave();
-      over.abort();
+      releaseSlot();
+      finished.abort();
     }
   }
 

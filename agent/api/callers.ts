@@ -3,7 +3,7 @@ import type { Socket } from "node:net";
 import type { FastifyRequest } from "fastify";
 import ipaddr from "ipaddr.js";
 
-import { sourceOfAddress } from "#shared/lib/source.ts";
+import { rateLimitKeyOf } from "#shared/lib/source.ts";
 
 type Address = ipaddr.IPv4 | ipaddr.IPv6;
 
@@ -14,7 +14,7 @@ export interface Network {
 }
 
 /** A network, parsed. An IPv4-mapped IPv6 network is kept as the IPv4 network it means. */
-type Block = readonly [base: Address, bits: number];
+type CidrBlock = readonly [base: Address, bits: number];
 
 /** Where a request came from. `unknown`: the connection is gone already; nothing is granted to it. */
 export type Caller =
@@ -41,16 +41,16 @@ export function markUnixConnection(socket: Socket): void {
 }
 
 /** Fake sockets of the requests that this agent makes to itself. */
-const inner = new WeakSet<Socket>();
+const internalSockets = new WeakSet<Socket>();
 
 /** Marks a fake socket so that its request inherits the caller of `request` and skips logs and metrics. */
-export function markInnerConnection(socket: Socket, request: FastifyRequest): void {
+export function markInternalConnection(socket: Socket, request: FastifyRequest): void {
   callers.set(socket, callerOf(request));
-  inner.add(socket);
+  internalSockets.add(socket);
 }
 
-export function isInner(request: FastifyRequest): boolean {
-  return inner.has(request.raw.socket);
+export function isInternalRequest(request: FastifyRequest): boolean {
+  return internalSockets.has(request.raw.socket);
 }
 
 export function callerOf(request: FastifyRequest): Caller {
@@ -60,7 +60,7 @@ export function callerOf(request: FastifyRequest): Caller {
   const text = socket.remoteAddress;
   if (text === undefined || !ipaddr.isValid(text)) return UNKNOWN;
   const address = ipaddr.process(text);
-  const caller: Caller = { kind: "tcp", address, source: sourceOfAddress(address.toString()) };
+  const caller: Caller = { kind: "tcp", address, source: rateLimitKeyOf(address.toString()) };
   callers.set(socket, caller);
   return caller;
 }
@@ -76,7 +76,7 @@ export function isLoopback(address: string): boolean {
 }
 
 /** Parses a network. Throws if its address is invalid. */
-export function toBlock({ address, prefixLength }: Network): Block {
+export function toCidrBlock({ address, prefixLength }: Network): CidrBlock {
   const base = ipaddr.parse(address);
   if (base instanceof ipaddr.IPv6 && base.isIPv4MappedAddress() && prefixLength >= 96) {
     return [base.toIPv4Address(), prefixLength - 96];
@@ -85,7 +85,7 @@ export function toBlock({ address, prefixLength }: Network): Block {
 }
 
 /** Whether a TCP caller's address is in one of the blocks. */
-export function isWithin(caller: Caller, blocks: readonly Block[]): boolean {
+export function isWithin(caller: Caller, blocks: readonly CidrBlock[]): boolean {
   if (caller.kind !== "tcp") return false;
   const { address } = caller;
   return blocks.some(([base, bits]) => {
@@ -94,12 +94,12 @@ export function isWithin(caller: Caller, blocks: readonly Block[]): boolean {
   });
 }
 
-/** Returns the key for per-client limits; see `sourceOfAddress`. */
+/** Returns the key for per-client limits; see `rateLimitKeyOf`. */
 export function sourceOf(caller: Caller): string {
   return caller.kind === "tcp" ? caller.source : caller.kind;
 }
 
-/** Returns the key, user plus address, to which a request's slots in `Shares` are charged. */
-export function holderOf(request: FastifyRequest): string {
+/** Returns the key, user plus address, to which a request's slots in `FairShareLimiter` are charged. */
+export function quotaKeyOf(request: FastifyRequest): string {
   return JSON.stringify([request.principal?.name ?? null, sourceOf(callerOf(request))]);
 }

@@ -5,8 +5,8 @@ import {
   CERTIFICATE_FILE,
   type CertificateOptions,
   ensureCertificate,
-  factsOf,
-  namesUnder,
+  inspectCertificate,
+  partitionNamesByConstraints,
   type TlsIdentity,
 } from "#agent/api/certificate.ts";
 import { CROSS_FILE, servedChain } from "#agent/api/served-chain.ts";
@@ -16,7 +16,7 @@ import type { ApiListener } from "#agent/ports/listen.ts";
 import type { Log } from "#agent/ports/log.ts";
 import { isKind } from "#shared/errors/app-error.ts";
 import { epochMs, isoSeconds, type EpochMs } from "#shared/lib/time.ts";
-import { type Maker, makerOf, validityAt } from "#shared/model/api-certificate.ts";
+import { type CertificateOrigin, certificateOriginOf, validityAt } from "#shared/model/api-certificate.ts";
 import type { Authority } from "#shared/registry/records/cluster.ts";
 
 const DAY_MS = 86_400_000;
@@ -35,11 +35,15 @@ interface Options extends Pick<CertificateOptions, "directory" | "hostname" | "c
 }
 
 /** Reloads the API certificate on request and daily, to report expiry and renew agent-generated certificates. */
-export class CertificateKeeper implements ServedCertificate, Disposable {
+export class CertificateRenewer implements ServedCertificate, Disposable {
   readonly #deps: Deps;
   readonly #options: Options;
-  #served: { readonly certificate: string; readonly notAfter: EpochMs; readonly maker: Maker } | null = null;
-  #turn: Promise<void> = Promise.resolve();
+  #served: {
+    readonly certificate: string;
+    readonly notAfter: EpochMs;
+    readonly maker: CertificateOrigin;
+  } | null = null;
+  #queue: Promise<void> = Promise.resolve();
   #daily: Disposable | null = null;
   #retry: Disposable | null = null;
   #issuer: Authority | null = null;
@@ -55,7 +59,7 @@ export class CertificateKeeper implements ServedCertificate, Disposable {
   }
 
   /** Who issued the served certificate; null if none is served. */
-  get maker(): Maker | null {
+  get maker(): CertificateOrigin | null {
     return this.#served?.maker ?? null;
   }
 
@@ -64,8 +68,8 @@ export class CertificateKeeper implements ServedCertificate, Disposable {
     return this.#forbidden;
   }
 
-  namesUnder(chain: string): ReturnType<typeof namesUnder> {
-    return namesUnder(chain, { ...this.#options, addresses: this.#options.addresses() });
+  namesUnder(chain: string): ReturnType<typeof partitionNamesByConstraints> {
+    return partitionNamesByConstraints(chain, { ...this.#options, addresses: this.#options.addresses() });
   }
 
   /** Loads the certificate and schedules the daily reload. Rejects like `ensureCertificate`. */
@@ -77,8 +81,8 @@ export class CertificateKeeper implements ServedCertificate, Disposable {
 
   /** Reloads the certificate. Never rejects: unusable files are logged and the previous one stays in use. */
   reload(): Promise<void> {
-    this.#turn = this.#turn.then(() => this.#refresh());
-    return this.#turn;
+    this.#queue = this.#queue.then(() => this.#refresh());
+    return this.#queue;
   }
 
   /** Sets the CA, with its plaintext key, that issues the certificate; null for none. Never rejects. */
@@ -112,17 +116,17 @@ export class CertificateKeeper implements ServedCertificate, Disposable {
 
   async #read(): Promise<TlsIdentity> {
     const { log, clock } = this.#deps;
-    const { directory, calledBy } = this.#options;
+    const { directory, calledBy: configuredApiNames } = this.#options;
     const now = clock.now();
     const { forbidden, isUsable } = await this.namesUnder(this.#issuer?.certificate ?? "");
-    this.#forbidden = isUsable ? forbidden.filter((name) => calledBy.includes(name)) : forbidden;
+    this.#forbidden = isUsable ? forbidden.filter((name) => configuredApiNames.includes(name)) : forbidden;
     const tls = await ensureCertificate({
       ...this.#options,
       addresses: this.#options.addresses(),
       now,
       issuer: isUsable ? this.#issuer : null,
     });
-    const facts = factsOf(tls.certificate, calledBy);
+    const facts = inspectCertificate(tls.certificate, configuredApiNames);
     const validity = validityAt(facts, now);
     if (validity !== "valid") {
       const [not_before, not_after] = [isoSeconds(facts.notBefore), isoSeconds(facts.notAfter)];
@@ -133,9 +137,12 @@ export class CertificateKeeper implements ServedCertificate, Disposable {
     const issuer =
       this.#issuer !== null && tls.certificate.endsWith(this.#issuer.certificate) ? this.#issuer : null;
     const notAfter = epochMs(
-      Math.min(facts.notAfter, issuer === null ? Infinity : factsOf(issuer.certificate, []).notAfter),
+      Math.min(
+        facts.notAfter,
+        issuer === null ? Infinity : inspectCertificate(issuer.certificate, []).notAfter,
+      ),
     );
-    const maker = makerOf(facts);
+    const maker = certificateOriginOf(facts);
     const cross =
       maker === "authority" ? await readFile(join(directory, CROSS_FILE), "utf8").catch(() => "") : "";
     const certificate = servedChain(tls.certificate, cross);
@@ -145,7 +152,7 @@ export class CertificateKeeper implements ServedCertificate, Disposable {
 }
 
 /** Returns the API's configured host names and IP addresses. */
-export function calledBy(api: {
+export function configuredApiNames(api: {
   readonly listen: readonly ApiListener[];
   readonly advertise: readonly string[];
 }): readonly string[] {
@@ -153,9 +160,7 @@ export function calledBy(api: {
     listen.type === "tcp" && listen.scheme === "https" ? [listen.address] : [],
   );
   const advertised = api.advertise.map((url) => new URL(url).hostname.replace(/^\[|\]$|\.$/g, ""));
-  const isSomewhere = (host: string): boolean => host !== "0.0.0.0" && !/^[0:]+$/.test(host);
+  const isSpecific = (host: string): boolean => host !== "0.0.0.0" && !/^[0:]+$/.test(host);
   // Scoped addresses (`%eth0`) are only meaningful on this host.
-  return [...new Set([...listened, ...advertised])].filter(
-    (host) => isSomewhere(host) && !host.includes("%"),
-  );
+  return [...new Set([...listened, ...advertised])].filter((host) => isSpecific(host) && !host.includes("%"));
 }

@@ -1,11 +1,11 @@
-import { lastChange, watchedNames, type Subject } from "#agent/api/shown.ts";
+import { lastChange, watchedNames, type ReadScope } from "#agent/api/shown.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { versionKey, type Change } from "#shared/registry/state.ts";
 
-const LOOK_MS = 100;
+const DEADLINE_CHECK_MS = 100;
 /** Waiters resumed per event loop turn. Responses are costly, and 5000 at once would stall consensus. */
-const WAKE_AT_ONCE = 8;
+const WAKE_BATCH_SIZE = 8;
 
 interface Waiter {
   readonly names: readonly string[];
@@ -26,7 +26,7 @@ export class ChangeWaiters implements Disposable {
   readonly #all = new Set<Waiter>();
   #ready: Waiter[] = [];
   #subscriptions: readonly Disposable[] = [];
-  #looking: Disposable | null = null;
+  #timer: Disposable | null = null;
   #closed = false;
 
   constructor(deps: { readonly registry: Registry; readonly clock: Clock }) {
@@ -47,7 +47,7 @@ export class ChangeWaiters implements Disposable {
    * with the signal's reason.
    */
   wait(
-    subject: Subject,
+    subject: ReadScope,
     after: number,
     options: { readonly timeoutMs: number; readonly signal: AbortSignal },
   ): Promise<void> {
@@ -93,7 +93,7 @@ export class ChangeWaiters implements Disposable {
     for (const waiter of this.#all) this.#wake(waiter);
   }
 
-  #look(): void {
+  #wakeExpired(): void {
     const now = this.#clock.monotonicMs();
     for (const waiter of this.#all) if (waiter.deadlineMs <= now) this.#wake(waiter);
   }
@@ -101,36 +101,36 @@ export class ChangeWaiters implements Disposable {
   #add(waiter: Waiter): void {
     this.#all.add(waiter);
     for (const name of waiter.names) {
-      const same = this.#byName.get(name);
-      if (same === undefined) this.#byName.set(name, new Set([waiter]));
-      else same.add(waiter);
+      const waiters = this.#byName.get(name);
+      if (waiters === undefined) this.#byName.set(name, new Set([waiter]));
+      else waiters.add(waiter);
     }
-    this.#looking ??= this.#clock.every(LOOK_MS, () => this.#look());
+    this.#timer ??= this.#clock.every(DEADLINE_CHECK_MS, () => this.#wakeExpired());
   }
 
   #remove(waiter: Waiter): void {
     this.#all.delete(waiter);
     for (const name of waiter.names) {
-      const same = this.#byName.get(name);
-      same?.delete(waiter);
-      if (same?.size === 0) this.#byName.delete(name);
+      const waiters = this.#byName.get(name);
+      waiters?.delete(waiter);
+      if (waiters?.size === 0) this.#byName.delete(name);
     }
     waiter.release();
     if (this.#all.size > 0) return;
-    this.#looking?.[Symbol.dispose]();
-    this.#looking = null;
+    this.#timer?.[Symbol.dispose]();
+    this.#timer = null;
   }
 
   #wake(waiter: Waiter): void {
     this.#remove(waiter);
-    if (this.#ready.length === 0) setImmediate(() => this.#resolveSome());
+    if (this.#ready.length === 0) setImmediate(() => this.#resolveBatch());
     this.#ready.push(waiter);
   }
 
-  #resolveSome(): void {
-    const some = this.#ready;
-    this.#ready = some.splice(WAKE_AT_ONCE);
-    for (const { resolve } of some) resolve();
-    if (this.#ready.length > 0) setImmediate(() => this.#resolveSome());
+  #resolveBatch(): void {
+    const batch = this.#ready;
+    this.#ready = batch.splice(WAKE_BATCH_SIZE);
+    for (const { resolve } of batch) resolve();
+    if (this.#ready.length > 0) setImmediate(() => this.#resolveBatch());
   }
 }

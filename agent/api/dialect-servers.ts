@@ -57,14 +57,14 @@ const WEBHOOKS = /^\/v1\/webhooks(?:\/|$)/;
 
 /** Returns the server for a routed path (see service-header.ts). Unclaimed paths go to the native API. */
 export function serverOf(path: string): ServerName {
-  const plain = decoded(path);
+  const plain = decodePath(path);
   const end = plain.indexOf("/", 1);
   const owner = OWNERS.get(plain.slice(1, end < 0 ? undefined : end)) ?? "native";
   return owner === "redis" && WEBHOOKS.test(plain) ? "senlin" : owner;
 }
 
 /** Decodes a path as the router does. A malformed path is left for the router to reject. */
-function decoded(path: string): string {
+function decodePath(path: string): string {
   try {
     return path.includes("%") ? decodeURI(path) : path;
   } catch {

@@ -1,20 +1,25 @@
 import type { Clock } from "#agent/ports/clock.ts";
-import type { EngineCfg, EngineFault, EngineJudges, EngineReports } from "#agent/ports/engines.ts";
+import type {
+  EngineCfg,
+  EngineOptionsError,
+  EngineOptionsValidator,
+  EngineReports,
+} from "#agent/ports/engines.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { EngineStatus } from "#shared/model/engines.ts";
 
 /** Slightly longer than a host's own timeout for a hung database. */
-const ANSWER_MS_MAX = 2500;
+const QUERY_TIMEOUT_MS = 2500;
 
 interface Deps {
-  readonly reports: EngineReports & EngineJudges;
+  readonly reports: EngineReports & EngineOptionsValidator;
   readonly clock: Clock;
 }
 
 /** Queries hosts for their database status in parallel. Concurrent queries of one host share a request. */
-export class EngineAnswers {
+export class EngineStatusCollector {
   readonly #deps: Deps;
-  readonly #underWay = new Map<MemberId, Promise<readonly EngineStatus[]>>();
+  readonly #inFlight = new Map<MemberId, Promise<readonly EngineStatus[]>>();
 
   constructor(deps: Deps) {
     this.#deps = deps;
@@ -22,35 +27,39 @@ export class EngineAnswers {
 
   /** Returns the statuses of the hosts that respond in time. Never rejects. */
   async of(peers: Iterable<MemberId>): Promise<ReadonlyMap<MemberId, readonly EngineStatus[]>> {
-    const answers = new Map<MemberId, readonly EngineStatus[]>();
-    await this.#inTime([...new Set(peers)].map(async (peer) => answers.set(peer, await this.#ask(peer))));
+    const responses = new Map<MemberId, readonly EngineStatus[]>();
+    await this.#settleWithTimeout(
+      [...new Set(peers)].map(async (peer) => responses.set(peer, await this.#query(peer))),
+    );
     // Copy the map so that late responses do not change the result.
-    return new Map(answers);
+    return new Map(responses);
   }
 
   /** Returns the databases that would reject these options, among hosts that respond in time. Never rejects. */
-  async faultsOf(cfgs: ReadonlyMap<MemberId, readonly EngineCfg[]>): Promise<readonly EngineFault[]> {
-    const faults: EngineFault[] = [];
+  async validateOptions(
+    cfgs: ReadonlyMap<MemberId, readonly EngineCfg[]>,
+  ): Promise<readonly EngineOptionsError[]> {
+    const faults: EngineOptionsError[] = [];
     const { reports } = this.#deps;
-    await this.#inTime(
-      [...cfgs].map(async ([peer, own]) => faults.push(...(await reports.judge(peer, own)))),
+    await this.#settleWithTimeout(
+      [...cfgs].map(async ([peer, own]) => faults.push(...(await reports.validate(peer, own)))),
     );
     return [...faults];
   }
 
-  async #inTime(asked: readonly Promise<unknown>[]): Promise<void> {
-    if (asked.length === 0) return;
+  async #settleWithTimeout(pending: readonly Promise<unknown>[]): Promise<void> {
+    if (pending.length === 0) return;
     const done = new AbortController();
-    const late = this.#deps.clock.sleep(ANSWER_MS_MAX, done.signal).catch(() => undefined);
-    await Promise.race([Promise.allSettled(asked), late]);
+    const timeout = this.#deps.clock.sleep(QUERY_TIMEOUT_MS, done.signal).catch(() => undefined);
+    await Promise.race([Promise.allSettled(pending), timeout]);
     done.abort();
   }
 
-  #ask(peer: MemberId): Promise<readonly EngineStatus[]> {
-    const known = this.#underWay.get(peer);
+  #query(peer: MemberId): Promise<readonly EngineStatus[]> {
+    const known = this.#inFlight.get(peer);
     if (known !== undefined) return known;
-    const asked = this.#deps.reports.of(peer).finally(() => this.#underWay.delete(peer));
-    this.#underWay.set(peer, asked);
-    return asked;
+    const pending = this.#deps.reports.of(peer).finally(() => this.#inFlight.delete(peer));
+    this.#inFlight.set(peer, pending);
+    return pending;
   }
 }

@@ -3,12 +3,12 @@ import type { FastifyRequest } from "fastify";
 import { parseBasic } from "#agent/api/auth/basic.ts";
 import type { LoginTokens } from "#agent/api/auth/login-tokens.ts";
 import { SESSION_HEADER, type Sessions } from "#agent/api/auth/sessions.ts";
-import type { Verifier } from "#agent/api/auth/verifier.ts";
-import { BootstrapDoor } from "#agent/api/bootstrap-door.ts";
+import type { PasswordVerifier } from "#agent/api/auth/verifier.ts";
+import { BootstrapAccess } from "#agent/api/bootstrap-door.ts";
 import { callerOf, isLocal, type Network, sourceOf } from "#agent/api/callers.ts";
-import { hangUpSignal } from "#agent/api/hang-up.ts";
-import type { GoodToken, Principal, Queries } from "#agent/api/ports.ts";
-import { isForeignPage } from "#agent/api/web-pages.ts";
+import { disconnectSignal } from "#agent/api/hang-up.ts";
+import type { ValidToken, Principal, Queries } from "#agent/api/ports.ts";
+import { isCrossSite } from "#agent/api/web-pages.ts";
 import type { Credentials, FileUsers } from "#agent/ports/credentials.ts";
 import type { Registry, RegistryStatus } from "#agent/ports/registry.ts";
 import { isMember } from "#shared/bootstrap/machine.ts";
@@ -36,7 +36,7 @@ export interface Gate {
   /** `quorum` marks a write, which fails fast with 503 if it cannot succeed. */
   readonly needs: "quorum" | "nothing";
   /**
-   * `bootstrap`: callers that `BootstrapDoor` admits until this agent is in a cluster; then only administrators, since
+   * `bootstrap`: callers that `BootstrapAccess` admits until this agent is in a cluster; then only administrators, since
    * a member can start a recovery. `socket`: unix socket callers only, for host-local routes.
    */
   readonly callers?: "bootstrap" | "socket";
@@ -67,7 +67,7 @@ export const CHANGES_CLUSTER: Gate = { ...CHANGES_REGISTRY, certain: true };
  * The registry data behind a route's response. A blocking read waits for it to change, and the index of its last change
  * is the ETag.
  */
-export type Shown =
+export type ResponseSource =
   | {
       /** All records of these topics. */
       readonly topics: readonly [Topic, ...Topic[]];
@@ -81,7 +81,7 @@ export type Shown =
   | { readonly record: { readonly topic: Topic; readonly param: string } };
 
 /** Maximum wait for up-to-date user records. */
-const CERTAIN_MS_MAX = 5000;
+const READ_BARRIER_TIMEOUT_MS = 5000;
 
 /** RFC 6750, section 2.1. */
 const BEARER = /^Bearer +(\S+)$/i;
@@ -89,17 +89,17 @@ const BEARER = /^Bearer +(\S+)$/i;
 type Dialect = "redis" | "orchestrator" | "ganeti" | "cinder" | "senlin" | "identity" | "native";
 
 /** Returns whether the API accepts OpenStack's `X-Auth-Token` instead of a password. */
-export function takesTokens(dialect: Dialect | undefined): boolean {
+export function acceptsAuthToken(dialect: Dialect | undefined): boolean {
   return dialect === "cinder" || dialect === "senlin" || dialect === "identity";
 }
 
 declare module "fastify" {
   interface FastifyInstance {
-    keeper: GateKeeper;
+    accessControl: AccessControl;
   }
   interface FastifyContextConfig {
     gate?: Gate;
-    shows?: Shown;
+    shows?: ResponseSource;
     /** Name of the dialect, for error bodies: set by the plugin that registers the route. */
     dialect?: Dialect;
     /** Marks a stub route that exists only to return a more helpful error. */
@@ -113,13 +113,13 @@ const LOCAL_ADMIN: Principal = { name: "local", role: "admin" };
 const LOCAL_VIEWER: Principal = { name: "local", role: "viewer" };
 
 /** Enforces each route's access requirements before the request body is read. */
-export class GateKeeper {
+export class AccessControl {
   readonly sessions: Sessions;
   readonly #queries: Queries;
   readonly #registry: Pick<Registry, "readBarrier">;
-  readonly #verifier: Verifier;
+  readonly #verifier: PasswordVerifier;
   readonly #tokens: LoginTokens;
-  readonly #door: BootstrapDoor;
+  readonly #bootstrapAccess: BootstrapAccess;
   readonly #openStatus: boolean;
   readonly #fileUsers: Readonly<Partial<Record<Dialect, FileUsers>>>;
 
@@ -127,7 +127,7 @@ export class GateKeeper {
     deps: {
       readonly queries: Queries;
       readonly registry: Pick<Registry, "readBarrier">;
-      readonly verifier: Verifier;
+      readonly verifier: PasswordVerifier;
       readonly tokens: LoginTokens;
       readonly sessions: Sessions;
       /** Additional users from host-local files, each valid for one API only. */
@@ -144,7 +144,7 @@ export class GateKeeper {
     this.#verifier = deps.verifier;
     this.#tokens = deps.tokens;
     this.sessions = deps.sessions;
-    this.#door = new BootstrapDoor(
+    this.#bootstrapAccess = new BootstrapAccess(
       { ownNames: () => namesOf(deps.queries) },
       { allowFrom: options.bootstrapAllowFrom, socketOnly: options.bootstrapSocketOnly ?? false },
     );
@@ -164,7 +164,7 @@ export class GateKeeper {
    */
   admit(request: FastifyRequest, gate: Gate): void | Promise<void> {
     const member = isMember(this.#queries.bootstrap.state);
-    refuseForeignPages(request);
+    rejectCrossSiteWrites(request);
     if (gate.before === "member" && !member) throw new AppError("not_in_cluster", {});
     const who = this.#identify(request, gate, member);
     if (who instanceof Promise) {
@@ -177,7 +177,7 @@ export class GateKeeper {
    * Rechecks a long-running request. Throws like `admit` if the user was changed or deleted, the token is no longer
    * valid, or this host left its cluster.
    */
-  admitStill(request: FastifyRequest): void {
+  reauthorize(request: FastifyRequest): void {
     const { gate } = request.routeOptions.config;
     if (gate === undefined) return;
     const member = isMember(this.#queries.bootstrap.state);
@@ -185,17 +185,17 @@ export class GateKeeper {
     const { principal } = request;
     if (!member || principal?.login === undefined) return;
     const { name, login, token, session } = principal;
-    if (session !== undefined) return this.#enter(request, gate, this.sessions.stillGood(session));
-    this.#enter(
+    if (session !== undefined) return this.#authorize(request, gate, this.sessions.revalidate(session));
+    this.#authorize(
       request,
       gate,
-      token === undefined ? this.#verifier.stillGood(name, login) : this.#tokens.stillGood(token),
+      token === undefined ? this.#verifier.revalidate(name, login) : this.#tokens.revalidate(token),
     );
   }
 
   /** Authenticates credentials from a request body. Throws or rejects like `admit`. */
   logIn(request: FastifyRequest, credentials: Credentials): Principal | Promise<Principal> {
-    this.#demandUsers();
+    this.#requireUsers();
     request.claimedUser = credentials.username;
     // Pass a dummy connection so that the login is not cached on the real one.
     return this.#verifier.check(credentials, {
@@ -206,34 +206,37 @@ export class GateKeeper {
   }
 
   /** Validates a token from this request. Throws or rejects like `admit`. */
-  tokenOf(request: FastifyRequest, text: string): GoodToken | Promise<GoodToken> {
-    this.#demandUsers();
+  tokenOf(request: FastifyRequest, text: string): ValidToken | Promise<ValidToken> {
+    this.#requireUsers();
     request.claimedUser ??= "";
     return this.#tokens.check(text, sourceOf(callerOf(request)));
   }
 
   /** After a restart, users are unknown until the log is replayed; "wrong password" would be misleading. */
-  #demandUsers(): void {
+  #requireUsers(): void {
     if (this.#queries.registry.cluster === null) throw this.#quorumLost();
   }
 
   #admitAs(principal: Principal | null, request: FastifyRequest, gate: Gate): void | Promise<void> {
-    this.#enter(request, gate, principal);
-    if (gate.certain === true && principal?.login !== undefined) return this.#makeCertain(request);
+    this.#authorize(request, gate, principal);
+    if (gate.certain === true && principal?.login !== undefined) return this.#confirmWithQuorum(request);
   }
 
-  async #makeCertain(request: FastifyRequest): Promise<void> {
+  async #confirmWithQuorum(request: FastifyRequest): Promise<void> {
     const lost = (): AppError =>
       this.#quorumLost(
         "only a majority knows who may do this; without one, ask on the host's own unix socket",
       );
-    if (isHopeless(this.#queries.status())) throw lost();
+    if (isWriteUnavailable(this.#queries.status())) throw lost();
     try {
-      await this.#registry.readBarrier({ timeoutMs: CERTAIN_MS_MAX, signal: hangUpSignal(request) });
+      await this.#registry.readBarrier({
+        timeoutMs: READ_BARRIER_TIMEOUT_MS,
+        signal: disconnectSignal(request),
+      });
     } catch (error) {
       throw isKind(error, "quorum_lost") ? lost() : error;
     }
-    this.admitStill(request);
+    this.reauthorize(request);
   }
 
   #identify(request: FastifyRequest, gate: Gate, member: boolean): Principal | null | Promise<Principal> {
@@ -244,7 +247,7 @@ export class GateKeeper {
       throw new AppError("forbidden", { needs: "open the unix socket" }, why);
     }
     if (gate.callers === "bootstrap" && !member) {
-      this.#door.refuse(caller, request.headers);
+      this.#bootstrapAccess.requireAllowed(caller, request.headers);
       return null;
     }
     if (gate.auth === "open" || (gate.auth === "once_member" && !member)) return null;
@@ -265,32 +268,32 @@ export class GateKeeper {
     if (SESSION_HEADER in request.headers) return this.sessions.check(request.headers);
     const { authorization: header, "x-auth-token": token } = request.headers;
     const { dialect } = request.routeOptions.config;
-    if (header === undefined && typeof token === "string" && takesTokens(dialect))
-      return this.#holderOf(request, token);
+    if (header === undefined && typeof token === "string" && acceptsAuthToken(dialect))
+      return this.#tokenPrincipal(request, token);
     if (header === undefined) throw new AppError("unauthenticated", {});
     const { socket: connection } = request.raw;
     const isLoaded = this.#queries.registry.cluster !== null;
-    const known = isLoaded ? this.#verifier.recall(connection, header) : null;
+    const known = isLoaded ? this.#verifier.cachedPrincipal(connection, header) : null;
     if (known !== null) return known;
     const bearer = BEARER.exec(header)?.[1];
-    if (bearer !== undefined) return this.#holderOf(request, bearer, { ofScript: true });
+    if (bearer !== undefined) return this.#tokenPrincipal(request, bearer, { ofScript: true });
     const credentials = parseBasic(header);
     if (credentials === null) throw new AppError("unauthenticated", {});
-    this.#demandUsers();
+    this.#requireUsers();
     const origin = { source, connection, header };
     const users = dialect === undefined ? undefined : this.#fileUsers[dialect];
     return users === undefined
       ? this.#verifier.check(credentials, origin)
-      : this.#verifier.checkBeside(users, credentials, origin);
+      : this.#verifier.checkWithUsersFile(users, credentials, origin);
   }
 
   /** OpenStack tokens are valid only in the OpenStack APIs, so they are rejected as bearer tokens. */
-  #holderOf(
+  #tokenPrincipal(
     request: FastifyRequest,
     text: string,
     { ofScript = false } = {},
   ): Principal | Promise<Principal> {
-    const holder = ({ token, principal }: GoodToken): Principal => {
+    const holder = ({ token, principal }: ValidToken): Principal => {
       if (ofScript && token.note === undefined) throw new AppError("unauthenticated", {});
       return principal;
     };
@@ -298,7 +301,7 @@ export class GateKeeper {
     return found instanceof Promise ? found.then(holder) : holder(found);
   }
 
-  #enter(request: FastifyRequest, gate: Gate, principal: Principal | null): void {
+  #authorize(request: FastifyRequest, gate: Gate, principal: Principal | null): void {
     const adminsOnly = gate.auth === "write" || (gate.callers === "bootstrap" && principal !== null);
     if (adminsOnly && principal?.role !== "admin") throw new AppError("forbidden", { needs: "write" });
     if (gate.auth === "operate" && principal?.role !== "admin" && principal?.role !== "operator")
@@ -316,7 +319,7 @@ export class GateKeeper {
     // A quarantined registry may be corrupt, so it serves nothing, not even stale reads.
     if (gate.before === "member" && quarantined) throw this.#quorumLost(halted ?? undefined);
     if (gate.needs === "quorum" && diskFull !== undefined) throw new AppError("disk_full", diskFull);
-    if (gate.needs === "quorum" && isHopeless(status)) throw this.#quorumLost(halted ?? undefined);
+    if (gate.needs === "quorum" && isWriteUnavailable(status)) throw this.#quorumLost(halted ?? undefined);
     request.principal = principal;
   }
 
@@ -328,7 +331,7 @@ export class GateKeeper {
 }
 
 /** Returns whether writes should fail fast. During an election they wait for the new leader instead. */
-function isHopeless({ quorum, electing }: RegistryStatus): boolean {
+function isWriteUnavailable({ quorum, electing }: RegistryStatus): boolean {
   return !quorum && !electing;
 }
 
@@ -339,7 +342,7 @@ function namesOf({ agent, inventory }: Queries): readonly string[] {
 }
 
 /** CSRF protection: browsers attach cached credentials to cross-site requests, and local ones may need none. */
-function refuseForeignPages({ method, headers }: FastifyRequest): void {
-  if (method === "GET" || method === "HEAD" || !isForeignPage(headers)) return;
+function rejectCrossSiteWrites({ method, headers }: FastifyRequest): void {
+  if (method === "GET" || method === "HEAD" || !isCrossSite(headers)) return;
   throw new AppError("forbidden", { needs: "write" }, "pages of other sites may not change anything here");
 }

@@ -9,7 +9,7 @@ const ID_CHARS = 8;
  * Qualifies log indexes for ETags and event ids as `CLUSTER-INCARNATION-INDEX`, the same on all agents. A bare index is
  * ambiguous: a new cluster starts a new log history, and so does a recovery, which may lose the latest entries.
  */
-export class History {
+export class IndexStamps {
   readonly #queries: Pick<Queries, "registry">;
   readonly #incarnation: () => number | null;
 
@@ -36,7 +36,7 @@ export class History {
   }
 
   /** Returns whether the expected version is certainly outdated: this agent can only lag, and versions only grow. */
-  isPast({ topic, id, version }: Expectation): boolean {
+  isOutdated({ topic, id, version }: Expectation): boolean {
     return versionOf(this.#queries.registry, topic, id) > version;
   }
 

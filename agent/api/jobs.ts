@@ -7,11 +7,11 @@ import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { jobOf } from "#shared/jobs/listed.ts";
-import { jobCommand, type JobWish } from "#shared/jobs/wish.ts";
+import { jobCommand, type JobSpec } from "#shared/jobs/wish.ts";
 import { INDEX_WAITERS_MAX, JOB_WAIT_MS_MAX } from "#shared/lib/limits.ts";
 import { Prng } from "#shared/lib/prng.ts";
-import { Shares } from "#shared/lib/shares.ts";
-import { submitted } from "#shared/orders/planner.ts";
+import { FairShareLimiter } from "#shared/lib/shares.ts";
+import { prepareJob } from "#shared/orders/planner.ts";
 import { hasEnded, type Job, type JobStatus } from "#shared/registry/records/job.ts";
 import { versionOf } from "#shared/registry/versions.ts";
 
@@ -26,7 +26,7 @@ interface Deps {
 export class ApiJobs implements Jobs, Disposable {
   readonly #deps: Deps;
   readonly #waiters: ChangeWaiters;
-  readonly #places = new Shares(INDEX_WAITERS_MAX);
+  readonly #slots = new FairShareLimiter(INDEX_WAITERS_MAX);
   #closed = false;
 
   constructor(deps: Deps) {
@@ -38,18 +38,18 @@ export class ApiJobs implements Jobs, Disposable {
     this.#waiters.start();
   }
 
-  async submit(wish: JobWish, context: WriteContext): Promise<number> {
+  async submit(spec: JobSpec, context: WriteContext): Promise<number> {
     const { commands, registry, membership, clock } = this.#deps;
     const { state } = registry;
     const random = new Prng(randomInt(2 ** 32));
-    const planning = { scene: { registry: state, membership }, at: clock.now(), random };
-    const told = submitted(planning, wish);
+    const planning = { clusterView: { registry: state, membership }, at: clock.now(), random };
+    const prepared = prepareJob(planning, spec);
     // A plan made on this agent is valid only for the elastic cluster's current version.
-    const cluster = told === wish ? undefined : wish.ops[0]?.params["cluster"];
+    const cluster = prepared === spec ? undefined : spec.ops[0]?.params["cluster"];
     const version = typeof cluster === "string" ? versionOf(state, "elasticClusters", cluster) : null;
     const expect =
       version === null ? {} : { expect: { topic: "elasticClusters", id: String(cluster), version } as const };
-    const { result } = await commands.submit(jobCommand(told, context.by), { ...expect, ...context });
+    const { result } = await commands.submit(jobCommand(prepared, context.by), { ...expect, ...context });
     return result.value.id;
   }
 
@@ -60,12 +60,12 @@ export class ApiJobs implements Jobs, Disposable {
 
   async wait(
     id: number,
-    isNews: (job: Job) => boolean,
+    hasChanged: (job: Job) => boolean,
     options: { readonly by: Principal; readonly signal: AbortSignal; readonly timeoutMs?: number },
   ): Promise<Job | null> {
     const { registry, clock } = this.#deps;
     const { by, signal, timeoutMs = JOB_WAIT_MS_MAX } = options;
-    const release = this.#places.take(by.name);
+    const release = this.#slots.take(by.name);
     if (release === null)
       throw new AppError("overloaded", { what: "the number of callers that wait for jobs" });
     const subject = { kind: "record", topic: "jobs", id: String(id) } as const;
@@ -74,7 +74,7 @@ export class ApiJobs implements Jobs, Disposable {
       for (;;) {
         const job = jobOf(registry.state, id);
         const leftMs = untilMs - clock.monotonicMs();
-        if (job === null || hasEnded(job) || isNews(job) || leftMs <= 0 || this.#closed) return job;
+        if (job === null || hasEnded(job) || hasChanged(job) || leftMs <= 0 || this.#closed) return job;
         const version = versionOf(registry.state, "jobs", String(id));
         await this.#waiters.wait(subject, version, { timeoutMs: leftMs, signal });
       }

@@ -1,13 +1,13 @@
 import type { FastifyRequest } from "fastify";
 
-import { tagOf } from "#agent/api/wire.ts";
+import { contentEtag } from "#agent/api/wire.ts";
 
 /** The data that cached responses derive from. */
-export interface Source {
+export interface CacheSource {
   /** Returns a string that changes whenever the data does. */
   readonly version: () => string;
   /** Counts frequent updates, which expensive responses may lag behind. */
-  readonly news?: () => number;
+  readonly updateCount?: () => number;
 }
 
 interface Options {
@@ -17,59 +17,59 @@ interface Options {
   readonly bytesMax: number;
 }
 
-interface Made {
+interface CacheEntry {
   readonly version: string;
-  readonly news: number;
+  readonly updateCount: number;
   /** Monotonic time until which changes of `updateCount` do not invalidate the entry. */
   readonly goodUntilMs: number;
   readonly text: Buffer;
 }
 
 /** Responses slower to build than this skip frequent updates, so rebuilding takes about a tenth of the time. */
-const QUICK_MS = 20;
+const SLOW_BUILD_MS = 20;
 
 /** Returned when the client's ETag matches. */
-export const UNCHANGED = Symbol("unchanged");
+export const NOT_MODIFIED = Symbol("unchanged");
 
 /**
  * Caches large serialized responses until their data changes, since many exporters and dashboards poll the same lists.
  */
-export class KeptAnswers {
-  readonly #source: Source;
+export class ResponseCache {
+  readonly #source: CacheSource;
   readonly #options: Options;
   /** Keyed by name, oldest first. */
-  readonly #made = new Map<string, Made>();
+  readonly #entries = new Map<string, CacheEntry>();
   /** Lazily computed ETags. */
   readonly #tags = new WeakMap<Buffer, string>();
   #bytes = 0;
 
-  constructor(source: Source, options: Options) {
+  constructor(source: CacheSource, options: Options) {
     this.#source = source;
     this.#options = options;
   }
 
   /** Returns the serialized response. `build` returns a value or an already serialized buffer. */
-  text(name: string, make: () => unknown): Buffer {
+  text(name: string, build: () => unknown): Buffer {
     const version = this.#source.version();
-    const known = this.#made.get(name);
-    if (known !== undefined && this.#isGood(known, version)) return known.text;
-    const news = this.#source.news?.() ?? 0;
+    const cached = this.#entries.get(name);
+    if (cached !== undefined && this.#isFresh(cached, version)) return cached.text;
+    const updateCount = this.#source.updateCount?.() ?? 0;
     const startMs = performance.now();
-    const made = make();
-    const text = Buffer.isBuffer(made) ? made : this.#options.toText(made);
+    const value = build();
+    const text = Buffer.isBuffer(value) ? value : this.#options.toText(value);
     const endMs = performance.now();
     const tookMs = endMs - startMs;
-    this.#forget(name);
-    this.#made.set(name, {
+    this.#evict(name);
+    this.#entries.set(name, {
       version,
-      news,
-      goodUntilMs: tookMs < QUICK_MS ? 0 : endMs + 10 * tookMs,
+      updateCount,
+      goodUntilMs: tookMs < SLOW_BUILD_MS ? 0 : endMs + 10 * tookMs,
       text,
     });
     this.#bytes += text.length;
-    for (const oldest of this.#made.keys()) {
+    for (const oldest of this.#entries.keys()) {
       if (this.#bytes <= this.#options.bytesMax || oldest === name) break;
-      this.#forget(oldest);
+      this.#evict(oldest);
     }
     return text;
   }
@@ -78,28 +78,31 @@ export class KeptAnswers {
    * Like `text`, with a content-based ETag for responses that the registry's ETag does not cover. Returns
    * `NOT_MODIFIED` on a match.
    */
-  tagged(name: string, request: FastifyRequest, make: () => unknown): Buffer | typeof UNCHANGED {
-    const text = this.text(name, make);
-    const tag = this.#tags.get(text) ?? tagOf(text);
+  withEtag(name: string, request: FastifyRequest, build: () => unknown): Buffer | typeof NOT_MODIFIED {
+    const text = this.text(name, build);
+    const tag = this.#tags.get(text) ?? contentEtag(text);
     this.#tags.set(text, tag);
     request.etag = tag;
     const has = request.headers["if-none-match"]?.split(",").map((one) => one.trim().replace(/^W\//, ""));
-    return has?.includes(tag) === true ? UNCHANGED : text;
+    return has?.includes(tag) === true ? NOT_MODIFIED : text;
   }
 
   /** Returns whether a fresh entry is cached. */
   has(name: string): boolean {
-    const known = this.#made.get(name);
-    return known !== undefined && this.#isGood(known, this.#source.version());
+    const cached = this.#entries.get(name);
+    return cached !== undefined && this.#isFresh(cached, this.#source.version());
   }
 
-  #isGood(known: Made, version: string): boolean {
-    const news = this.#source.news?.() ?? 0;
-    return known.version === version && (known.news === news || performance.now() < known.goodUntilMs);
+  #isFresh(cached: CacheEntry, version: string): boolean {
+    const updateCount = this.#source.updateCount?.() ?? 0;
+    return (
+      cached.version === version &&
+      (cached.updateCount === updateCount || performance.now() < cached.goodUntilMs)
+    );
   }
 
-  #forget(name: string): void {
-    this.#bytes -= this.#made.get(name)?.text.length ?? 0;
-    this.#made.delete(name);
+  #evict(name: string): void {
+    this.#bytes -= this.#entries.get(name)?.text.length ?? 0;
+    this.#entries.delete(name);
   }
 }

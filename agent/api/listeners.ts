@@ -9,13 +9,13 @@ import { createServer as createHttpsServer } from "node:https";
 import { isIP, isIPv4, isIPv6, type AddressInfo } from "node:net";
 import { Server as TlsServer } from "node:tls";
 
-import { fairlyScheduled } from "#agent/admission/http-requests.ts";
+import { withFairScheduling } from "#agent/admission/http-requests.ts";
 import { isLoopback, markUnixConnection } from "#agent/api/callers.ts";
 import type { TlsIdentity } from "#agent/api/certificate.ts";
-import { OpenSockets } from "#agent/api/open-sockets.ts";
+import { ConnectionTracker } from "#agent/api/open-sockets.ts";
 import type { RestApi } from "#agent/api/rest-api.ts";
 import { listenOnUnixSocket } from "#agent/api/unix-socket.ts";
-import { answerUnreadable } from "#agent/api/unreadable.ts";
+import { handleMalformedRequests } from "#agent/api/unreadable.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { ApiListener } from "#agent/ports/listen.ts";
 import type { Log } from "#agent/ports/log.ts";
@@ -43,16 +43,16 @@ const HEADERS_MS_MAX = 10_000;
 /** Interval for enforcing request timeouts. Each check wakes an idle agent. */
 const CHECK_MS = 10_000;
 const KEEP_ALIVE_MS = 75_000;
-const READABLE =
+const PLAINTEXT_WARNING =
   "plain HTTP beyond this host: passwords can be read on the way; listen with https:// or on a loopback address";
 /** Socket inactivity timeout; longer than any blocking read. */
 const IDLE_MS_MAX = 15 * 60_000;
 /** How long held requests wait for the agent to restart. */
-const NEXT_MS_MAX = 20_000;
+const RESTART_WAIT_MS = 20_000;
 
 interface Listening {
   readonly server: Server;
-  readonly sockets: OpenSockets;
+  readonly sockets: ConnectionTracker;
   readonly listen: ApiListener;
 }
 
@@ -78,7 +78,7 @@ export class Listeners {
   constructor(deps: Deps, options: ListenerOptions) {
     this.#deps = deps;
     this.#options = options;
-    this.#onRequest = fairlyScheduled(deps.clock, this.#answer);
+    this.#onRequest = withFairScheduling(deps.clock, this.#handleRequest);
   }
 
   /**
@@ -100,8 +100,8 @@ export class Listeners {
       }
     }
     this.#deps.log.info({ urls: this.urls, sockets: this.sockets }, "api listening");
-    const readable = this.#options.listen.filter(isReadable).map(describe);
-    if (readable.length > 0) this.#deps.log.warn({ listen: readable }, READABLE);
+    const exposed = this.#options.listen.filter(isExposedPlaintext).map(describe);
+    if (exposed.length > 0) this.#deps.log.warn({ listen: exposed }, PLAINTEXT_WARNING);
   }
 
   /** The API's TCP URLs with actual ports and addresses, such as `https://10.0.0.1:9443`. */
@@ -118,8 +118,9 @@ export class Listeners {
       if (listen.type === "unix") return [];
       const { port } = server.address() as AddressInfo;
       const { address, scheme } = listen;
-      const meant = address === "0.0.0.0" ? addressesOf(4) : address === "::" ? addressesOf(6) : [address];
-      return meant.map((one) => `${scheme}://${hostInUrl(one)}:${port}`);
+      const addresses =
+        address === "0.0.0.0" ? addressesOf(4) : address === "::" ? addressesOf(6) : [address];
+      return addresses.map((one) => `${scheme}://${hostInUrl(one)}:${port}`);
     });
   }
 
@@ -134,15 +135,15 @@ export class Listeners {
     const next = Promise.withResolvers<Listeners>();
     next.promise.catch(() => undefined);
     this.#next = next;
-    void this.#deps.clock.sleep(NEXT_MS_MAX).then(() => next.reject(new Error("no next life in time")));
+    void this.#deps.clock.sleep(RESTART_WAIT_MS).then(() => next.reject(new Error("no next life in time")));
   }
 
   /** Shuts the app down like `close`, but leaves ports and sockets open for the restarted agent. */
-  async handOn(deadlineMs: number): Promise<void> {
+  async handOver(deadlineMs: number): Promise<void> {
     this.hold();
     const running = this.#running;
     const ended = Promise.all([...running.map(untilClosed), this.#deps.app.close()]);
-    await this.#within(deadlineMs, ended, () => {
+    await this.#waitOrAbort(deadlineMs, ended, () => {
       for (const response of running) response.destroy();
     });
   }
@@ -157,10 +158,10 @@ export class Listeners {
     this.#next?.resolve(this);
     this.#next = null;
     for (const response of this.#running) closeAfter(response);
-    await this.#takeInWaiting();
+    await this.#acceptBacklog();
     const closed = this.#servers.map(({ server }) => stop(server));
     const ended = Promise.all([...closed, this.#deps.app.close()]);
-    await this.#within(deadlineMs, ended, () => {
+    await this.#waitOrAbort(deadlineMs, ended, () => {
       for (const { sockets } of this.#servers) sockets.destroy();
     });
   }
@@ -170,14 +171,14 @@ export class Listeners {
   }
 
   /** Uses this certificate for new connections. */
-  secure(tls: TlsIdentity): void {
+  setCertificate(tls: TlsIdentity): void {
     for (const { server } of this.#servers)
       if (server instanceof TlsServer) server.setSecureContext(tlsOptions(tls));
   }
 
   #takeOver(former: Listeners): void {
     this.#servers.push(...former.#servers.splice(0));
-    if (this.#options.tls !== null) this.secure(this.#options.tls);
+    if (this.#options.tls !== null) this.setCertificate(this.#options.tls);
     this.#files.push(...former.#files.splice(0));
     for (const { server } of this.#servers) {
       server.off("request", former.#onRequest);
@@ -190,13 +191,13 @@ export class Listeners {
    * Closing a listener drops connections in the kernel's backlog. Unlinking the unix socket first blocks new ones; one
    * event loop turn then accepts those queued.
    */
-  async #takeInWaiting(): Promise<void> {
+  async #acceptBacklog(): Promise<void> {
     for (const file of this.#files) await file[Symbol.asyncDispose]();
     await nextTurn();
   }
 
   /** Waits for `ended`, calling `cut` if the deadline passes first. */
-  async #within(deadlineMs: number, ended: Promise<unknown>, cut: () => void): Promise<void> {
+  async #waitOrAbort(deadlineMs: number, ended: Promise<unknown>, cut: () => void): Promise<void> {
     const finished = new AbortController();
     const late = this.#deps.clock.sleep(deadlineMs, finished.signal).then(cut, () => undefined);
     await ended;
@@ -207,7 +208,7 @@ export class Listeners {
   async #openOne(listen: ApiListener): Promise<void> {
     const { log } = this.#deps;
     const server = this.#createServer(listen);
-    const sockets = new OpenSockets(server, HTTP_CONNECTIONS_MAX);
+    const sockets = new ConnectionTracker(server, HTTP_CONNECTIONS_MAX);
     if (listen.type === "unix") {
       server.on("connection", markUnixConnection);
       this.#files.push(await listenOnUnixSocket(server, listen.path));
@@ -215,7 +216,7 @@ export class Listeners {
       try {
         await listenOnPort(server, listen.address, listen.port);
       } catch (error) {
-        if (!this.#isSpare(listen, error)) throw error;
+        if (!this.#isOptionalIpv6(listen, error)) throw error;
         log.info({ listen: describe(listen) }, "IPv6 unavailable on this host; skipping the api listener");
         return;
       }
@@ -226,7 +227,7 @@ export class Listeners {
   }
 
   /** Returns whether binding failed for lack of IPv6 while an IPv4 listener covers the same port. */
-  #isSpare(listen: ApiListener & { readonly type: "tcp" }, error: unknown): boolean {
+  #isOptionalIpv6(listen: ApiListener & { readonly type: "tcp" }, error: unknown): boolean {
     const code = errorCode(error);
     if (listen.address !== "::" || (code !== "EAFNOSUPPORT" && code !== "EADDRNOTAVAIL")) return false;
     return this.#options.listen.some(
@@ -249,15 +250,15 @@ export class Listeners {
         )
       : createHttpServer(options, this.#onRequest);
     server.timeout = IDLE_MS_MAX;
-    answerUnreadable(server);
+    handleMalformedRequests(server);
     return server;
   }
 
-  readonly #answer = (request: IncomingMessage, response: ServerResponse): void => {
+  readonly #handleRequest = (request: IncomingMessage, response: ServerResponse): void => {
     if (this.#next !== null) {
       this.#next.promise.then(
         // Skip a disconnected client's request: it may have been retried elsewhere.
-        (next) => (response.closed ? undefined : next.#answer(request, response)),
+        (next) => (response.closed ? undefined : next.#handleRequest(request, response)),
         () => response.destroy(),
       );
       return;
@@ -272,11 +273,11 @@ export class Listeners {
 
   #track(response: ServerResponse): void {
     if (this.#closing) closeAfter(response);
-    const place: { response: ServerResponse | null } = { response };
-    this.#open.add(place);
+    const slot: { response: ServerResponse | null } = { response };
+    this.#open.add(slot);
     response.on("close", () => {
-      this.#open.delete(place);
-      place.response = null;
+      this.#open.delete(slot);
+      slot.response = null;
     });
   }
 }
@@ -310,7 +311,7 @@ function stop(server: Server): Promise<void> {
 }
 
 /** Returns whether the listener serves plain HTTP beyond loopback. */
-function isReadable(listen: ApiListener): boolean {
+function isExposedPlaintext(listen: ApiListener): boolean {
   return listen.type === "tcp" && listen.scheme === "http" && !isLoopback(listen.address);
 }
 

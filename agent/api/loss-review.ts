@@ -1,6 +1,6 @@
 import { DryRunEnded } from "#agent/api/dry-run.ts";
 import type { ApiDeps, Commands, Jobs, WriteContext } from "#agent/api/ports.ts";
-import { placesOf } from "#shared/databases/seats.ts";
+import { nodeLocationsOf } from "#shared/databases/seats.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import type { EngineStatus } from "#shared/model/engines.ts";
@@ -38,22 +38,22 @@ async function review(deps: Deps, intent: Intent, { review: mode, signal }: Writ
   await deps.registry.readBarrier({ timeoutMs: BARRIER_MS_MAX, ...(signal && { signal }) });
   const { losses, refusal } = await forecastWithReports(deps, intent);
   if (mode === "dry_run") throw refusal === null ? new DryRunEnded(losses) : AppError.of(refusal);
-  const unnamed = losses.filter((loss) => loss.needs_force).map(({ text }) => text);
-  if (unnamed.length === 0) return;
-  const reason = `${unnamed.join(" ")} To accept this, repeat with --force (API: force=true).`;
+  const needingForce = losses.filter((loss) => loss.needs_force).map(({ text }) => text);
+  if (needingForce.length === 0) return;
+  const reason = `${needingForce.join(" ")} To accept this, repeat with --force (API: force=true).`;
   throw new AppError("change_refused", { what: "make this change without losing data", reason });
 }
 
 /** A first pass finds the databases whose reports matter, so that only their hosts are asked. */
 async function forecastWithReports({ queries, registry, clock }: Deps, intent: Intent): Promise<Forecast> {
   const run = (statusOf: (node: string) => EngineStatus | undefined): Forecast => {
-    const scene = { registry: registry.state, membership: queries.membership };
-    return forecast({ scene, at: clock.now(), random: new Prng(0) }, intent, statusOf);
+    const clusterView = { registry: registry.state, membership: queries.membership };
+    return forecast({ clusterView, at: clock.now(), random: new Prng(0) }, intent, statusOf);
   };
   const nodes = new Set<string>();
   const first = run((node) => void nodes.add(node));
   if (nodes.size === 0) return first;
-  const places = placesOf(registry.state);
+  const places = nodeLocationsOf(registry.state);
   const peers = [...nodes].flatMap((node) => places.get(node)?.peer ?? []);
   const statuses = [...((await queries.engines?.of(peers))?.values() ?? [])].flat();
   return run((node) => statuses.find(({ uuid }) => uuid === node));

@@ -1,20 +1,20 @@
 import type { FastifyInstance } from "fastify";
 
-import { isInner } from "#agent/api/callers.ts";
+import { isInternalRequest } from "#agent/api/callers.ts";
 import type { Metrics } from "#agent/ports/metrics.ts";
 
 /** All other HTTP methods share one label, so clients cannot inflate metric cardinality. */
 const METHODS = new Set(["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"]);
 
 /** Records metrics for completed requests, except streams and blocking reads, whose duration is meaningless. */
-export function registerMeasure(app: FastifyInstance, metrics: Metrics): void {
+export function registerRequestMetrics(app: FastifyInstance, metrics: Metrics): void {
   app.addHook("onResponse", (request, reply, done) => {
     const { url: route, config } = request.routeOptions;
     const { dialect = "none", routine } = config;
-    if (routine !== "stream" && !request.waited && !isInner(request)) {
+    if (routine !== "stream" && !request.waited && !isInternalRequest(request)) {
       const method = METHODS.has(request.method) ? request.method : "other";
       const seconds = reply.elapsedTime / 1000;
-      metrics.answered({ dialect, method, route, status: reply.statusCode, seconds });
+      metrics.recordRequest({ dialect, method, route, status: reply.statusCode, seconds });
     }
     done();
   });

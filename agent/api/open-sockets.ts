@@ -1,7 +1,7 @@
 import type { Server, Socket } from "node:net";
 
-import { Shares } from "#shared/lib/shares.ts";
-import { sourceOfAddress } from "#shared/lib/source.ts";
+import { FairShareLimiter } from "#shared/lib/shares.ts";
+import { rateLimitKeyOf } from "#shared/lib/source.ts";
 
 /**
  * Tracks all of a server's connections. Node's `closeAllConnections` misses those in the TLS handshake, and rejected
@@ -9,7 +9,7 @@ import { sourceOfAddress } from "#shared/lib/source.ts";
  *
  * Each address gets a share of the connection limit; excess connections are dropped.
  */
-export class OpenSockets {
+export class ConnectionTracker {
   /**
    * Open sockets, in wrappers that are cleared on close, because V8 retains deleted Set entries until a full GC
    * (agent/registry/writes/pending-commands.ts).
@@ -18,23 +18,23 @@ export class OpenSockets {
 
   constructor(server: Server, max: number) {
     server.maxConnections = max;
-    const places = new Shares(max);
+    const slots = new FairShareLimiter(max);
     server.on("connection", (socket: Socket) => {
       // Unix socket clients have no address and are trusted.
       const { remoteAddress } = socket;
       if (remoteAddress !== undefined) {
-        const release = places.take(sourceOfAddress(remoteAddress));
+        const release = slots.take(rateLimitKeyOf(remoteAddress));
         if (release === null) {
           socket.destroy();
           return;
         }
         socket.once("close", release);
       }
-      const place: { socket: Socket | null } = { socket };
-      this.#open.add(place);
+      const entry: { socket: Socket | null } = { socket };
+      this.#open.add(entry);
       socket.once("close", () => {
-        this.#open.delete(place);
-        place.socket = null;
+        this.#open.delete(entry);
+        entry.socket = null;
       });
     });
   }

@@ -1,8 +1,8 @@
 import type { BackupHealth } from "#agent/ports/backup.ts";
-import type { Bootstrap, Validation, Yielded } from "#agent/ports/bootstrap.ts";
+import type { Bootstrap, Validation, YieldResult } from "#agent/ports/bootstrap.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { DatabaseBackups } from "#agent/ports/database-backups.ts";
-import type { EngineCfg, EngineFault } from "#agent/ports/engines.ts";
+import type { EngineCfg, EngineOptionsError } from "#agent/ports/engines.ts";
 import type { Inventory } from "#agent/ports/inventory.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Logins } from "#agent/ports/logins.ts";
@@ -11,11 +11,11 @@ import type { Registry } from "#agent/ports/registry.ts";
 import type { BootstrapAction } from "#shared/bootstrap/machine.ts";
 import type { Split } from "#shared/bootstrap/split.ts";
 import type { BootstrapRequest } from "#shared/bootstrap/config.ts";
-import type { JobWish } from "#shared/jobs/wish.ts";
+import type { JobSpec } from "#shared/jobs/wish.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { EngineStatus } from "#shared/model/engines.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
-import type { AnswerOf, Command } from "#shared/registry/commands.ts";
+import type { ResponseOf, Command } from "#shared/registry/commands.ts";
 import type { Expectation } from "#shared/registry/envelope.ts";
 import type { Via } from "#shared/registry/records/audit.ts";
 import type { Job, JobStatus } from "#shared/registry/records/job.ts";
@@ -40,7 +40,7 @@ export interface Principal {
 }
 
 /** A validated login token and its owner. */
-export interface GoodToken {
+export interface ValidToken {
   readonly token: LoginToken;
   readonly principal: Principal;
 }
@@ -65,7 +65,7 @@ export interface WriteContext {
 /** The log index and result of a successful command. */
 interface Committed<C extends Command = Command> {
   readonly index: number;
-  readonly result: { readonly ok: true; readonly value: AnswerOf<C["type"]> };
+  readonly result: { readonly ok: true; readonly value: ResponseOf<C["type"]> };
 }
 
 /** The write operations available to API routes. */
@@ -86,17 +86,17 @@ export interface Commands {
   verifierOf(password: string, context: WriteContext): Promise<PasswordVerifier>;
   /** Creates a join token; its secret is returned only here. Rejects like `submit`. */
   createToken(
-    wish: { readonly ttlMs: number; readonly note: string },
+    spec: { readonly ttlMs: number; readonly note: string },
     context: WriteContext,
   ): Promise<{ readonly id: string; readonly token: string; readonly expiresAt: EpochMs }>;
   /** Creates a login token for `context.by`; its secret is returned only here. Rejects like `submit`. */
   createLoginToken(
-    wish: { readonly ttlMs: number; readonly parent?: string },
+    spec: { readonly ttlMs: number; readonly parent?: string },
     context: WriteContext,
   ): Promise<string>;
   /** Creates a login token for scripts, on behalf of any user. */
   issueLoginToken(
-    wish: { readonly user: string; readonly login: Login; readonly note: string; readonly ttlMs: number },
+    spec: { readonly user: string; readonly login: Login; readonly note: string; readonly ttlMs: number },
     context: WriteContext,
   ): Promise<{ readonly id: string; readonly token: string; readonly expiresAt: number }>;
   /** Transfers leadership and returns the new leader; see `Voting.lead`. */
@@ -104,7 +104,7 @@ export interface Commands {
   /** Removes this host from its cluster; see `Departure.leave`. */
   leave(context: WriteContext & { readonly force: boolean }): Promise<void>;
   /** Ends a split brain by removing all hosts of this cluster incarnation; see `Departure.giveWay`. */
-  giveWay(): Promise<Yielded>;
+  giveWay(): Promise<YieldResult>;
   /** Removes a member permanently; see `Departure.remove`. */
   removeMember(peer: MemberId, context: WriteContext & { readonly force: boolean }): Promise<void>;
 }
@@ -124,7 +124,7 @@ interface EngineQueries {
   /** Queries hosts in parallel with a short timeout, omitting unresponsive ones. Never rejects. */
   of(peers: Iterable<MemberId>): Promise<ReadonlyMap<MemberId, readonly EngineStatus[]>>;
   /** Returns the databases that would reject these options, and why. Changes nothing; times out like `of`. */
-  faultsOf?(cfgs: ReadonlyMap<MemberId, readonly EngineCfg[]>): Promise<readonly EngineFault[]>;
+  validateOptions?(cfgs: ReadonlyMap<MemberId, readonly EngineCfg[]>): Promise<readonly EngineOptionsError[]>;
 }
 
 /**
@@ -137,7 +137,7 @@ export interface Queries {
   readonly inventory: Inventory;
   readonly membership: Membership;
   readonly agent: AgentInfo;
-  readonly logins: Pick<Logins, "open" | "seal" | "status">;
+  readonly logins: Pick<Logins, "open" | "encrypt" | "status">;
   status(): ReturnType<Registry["status"]>;
   /** Returns the cluster's other live incarnation during a split brain, otherwise null. */
   split(): Split | null;
@@ -158,7 +158,7 @@ export interface Jobs {
    * Returns the job id after its immediate steps have run. Failures of the work are recorded in the job. Rejects like
    * `Commands.submit`, or with `overloaded` if too many jobs are active.
    */
-  submit(wish: JobWish, context: WriteContext): Promise<number>;
+  submit(spec: JobSpec, context: WriteContext): Promise<number>;
   /**
    * Returns `canceled`, `canceling` while hosts still run its tasks, or a finished job's final status. Rejects with
    * `not_found`.
@@ -170,7 +170,7 @@ export interface Jobs {
    */
   wait(
     id: number,
-    isNews: (job: Job) => boolean,
+    hasChanged: (job: Job) => boolean,
     options: { readonly by: Principal; readonly signal: AbortSignal; readonly timeoutMs?: number },
   ): Promise<Job | null>;
 }

@@ -1,8 +1,8 @@
 import type { FastifyRequest } from "fastify";
 
-import type { History } from "#agent/api/history.ts";
+import type { IndexStamps } from "#agent/api/history.ts";
 import type { Target } from "#agent/api/ports.ts";
-import { checked } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/check.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { Expectation } from "#shared/registry/envelope.ts";
 
@@ -13,24 +13,24 @@ import { Expectation } from "#shared/registry/envelope.ts";
 const TAG = /^(W\/)?"([\x21\x23-\x7e]*)"$/;
 
 /** The ETag of an index; null outside a cluster. */
-export function entityTag(history: History, version: number | null): string | null {
+export function entityTag(history: IndexStamps, version: number | null): string | null {
   const stamp = version === null ? null : history.stamp(version);
   return stamp === null ? null : `"${stamp}"`;
 }
 
 /** Returns whether If-None-Match is `*` or weakly matches the current ETag. */
-export function isKnown(request: FastifyRequest, tag: string): boolean {
+export function isNotModified(request: FastifyRequest, tag: string): boolean {
   const header = request.headers["if-none-match"];
   if (header === undefined) return false;
-  return header.trim() === "*" || tagsIn("If-None-Match", header).some(({ text }) => text === tag);
+  return header.trim() === "*" || parseTags("If-None-Match", header).some(({ text }) => text === tag);
 }
 
 /** Throws `precondition_failed` if a GET's If-Match does not include the current ETag. */
-export function demandMatch(request: FastifyRequest, tag: string): void {
+export function requireMatch(request: FastifyRequest, tag: string): void {
   const header = request.headers["if-match"];
   if (header === undefined || header.trim() === "*") return;
-  const registered = (text: string): string => text.replace(/\.\w+"$/, '"');
-  if (!tagsIn("If-Match", header).some(({ text, weak }) => !weak && registered(text) === tag))
+  const withoutSuffix = (text: string): string => text.replace(/\.\w+"$/, '"');
+  if (!parseTags("If-Match", header).some(({ text, weak }) => !weak && withoutSuffix(text) === tag))
     throw failed(request.originalUrl);
 }
 
@@ -41,7 +41,7 @@ export function demandMatch(request: FastifyRequest, tag: string): void {
  */
 export function expectationOf(
   request: FastifyRequest,
-  history: History,
+  history: IndexStamps,
   target: Target | null,
 ): Expectation | undefined {
   if (request.headers["if-none-match"] !== undefined) {
@@ -51,11 +51,11 @@ export function expectationOf(
   if (header === undefined) return undefined;
   if (target === null) throw bad("If-Match", "has no meaning here: nothing with an ETag is changed");
   if (header.trim() === "*") return undefined;
-  const [tag, ...others] = tagsIn("If-Match", header);
+  const [tag, ...others] = parseTags("If-Match", header);
   if (tag === undefined || others.length > 0) throw bad("If-Match", "must be one entity tag, or *");
   const version = tag.weak ? null : history.indexOf(tag.opaque);
   // An id too long for the `Expectation` schema cannot belong to any record.
-  const expectation = version === null ? null : checked(Expectation, { ...target, version });
+  const expectation = version === null ? null : validOrNull(Expectation, { ...target, version });
   if (expectation === null) throw preconditionFailed(target);
   return expectation;
 }
@@ -68,7 +68,7 @@ interface Tag {
 }
 
 /** Parses an ETag list. It cannot be split at commas, which tags may contain. */
-function tagsIn(field: string, header: string): Tag[] {
+function parseTags(field: string, header: string): Tag[] {
   const parts = header.match(/(?:W\/)?"[^"]*"|[^\s,]+/g) ?? [];
   return parts.map((part) => {
     const found = TAG.exec(part);

@@ -2,7 +2,7 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { durationMs } from "#shared/lib/duration.ts";
 
 /** Consistency and blocking options that reads accept in every API. */
-export interface Wishes {
+export interface ReadOptions {
   /** The response must reflect every write committed before the request. */
   readonly linearizable: boolean;
   /** A log index that this agent must have applied first. */
@@ -27,10 +27,10 @@ const WAIT_MS_MAX = 10 * 60_000;
  * `consistency` and `min_index` are always consumed; `index` only on routes that can block on the registry; `wait` on
  * those routes or together with an index. No emulated API defines these names so far.
  */
-export function takeWishes(
+export function takeReadOptions(
   query: Record<string, unknown>,
   { blocks }: { readonly blocks: boolean },
-): Wishes | null {
+): ReadOptions | null {
   const consistency = take(query, "consistency") ?? "default";
   if (consistency !== "linearizable" && consistency !== "default" && consistency !== "stale") {
     throw bad("consistency", "must be one of linearizable, default, stale");

@@ -1,18 +1,18 @@
 import type { FastifyInstance, FastifyReply, FastifyRequest } from "fastify";
 
 import { ChangeWaiters } from "#agent/api/change-waiters.ts";
-import { holderOf } from "#agent/api/callers.ts";
-import { hangUpSignal } from "#agent/api/hang-up.ts";
+import { quotaKeyOf } from "#agent/api/callers.ts";
+import { disconnectSignal } from "#agent/api/hang-up.ts";
 import type { Queries } from "#agent/api/ports.ts";
-import { demandMatch, entityTag, isKnown } from "#agent/api/preconditions.ts";
-import { takeWishes, type Wishes } from "#agent/api/read-wishes.ts";
-import { lastChange, subjectOf, versionShown, type Subject } from "#agent/api/shown.ts";
+import { requireMatch, entityTag, isNotModified } from "#agent/api/preconditions.ts";
+import { takeReadOptions, type ReadOptions } from "#agent/api/read-wishes.ts";
+import { lastChange, readScopeOf, etagVersionOf, type ReadScope } from "#agent/api/shown.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { INDEX_WAITERS_MAX } from "#shared/lib/limits.ts";
-import { Shares } from "#shared/lib/shares.ts";
+import { FairShareLimiter } from "#shared/lib/shares.ts";
 
 /** Timeout of a linearizable read's barrier. */
 const BARRIER_MS = 5000;
@@ -30,7 +30,7 @@ declare module "fastify" {
   }
 }
 
-interface Seen {
+interface StateDeps {
   readonly registry: Registry;
   readonly queries: Queries;
 }
@@ -46,7 +46,10 @@ interface Deps {
  * Handlers must read the registry before their first `await`, so that the data matches `readIndex` and `etag`, which
  * are set in the same event loop turn.
  */
-export function registerReads(app: FastifyInstance, deps: Seen & { readonly reads: Reads }): void {
+export function registerReads(
+  app: FastifyInstance,
+  deps: StateDeps & { readonly reads: ReadCoordinator },
+): void {
   const { registry, reads } = deps;
   app.decorateRequest("readIndex", null);
   app.decorateRequest("etag", null);
@@ -55,27 +58,29 @@ export function registerReads(app: FastifyInstance, deps: Seen & { readonly read
   app.addHook("preValidation", (request, _reply, done) => {
     if (!isRead(request) || request.is404) return done();
     request.readIndex = registry.state.index;
-    const subject = subjectOf(request);
-    const wishes = takeWishes(request.query as Record<string, unknown>, { blocks: subject !== null });
-    if (wishes === null) return done();
-    return reads.fulfil(wishes, subject, request);
+    const subject = readScopeOf(request);
+    const readOptions = takeReadOptions(request.query as Record<string, unknown>, {
+      blocks: subject !== null,
+    });
+    if (readOptions === null) return done();
+    return reads.waitUntilReadable(readOptions, subject, request);
   });
 
   app.addHook("preHandler", (request, reply, done) => {
     if (!isRead(request) || request.is404) return done();
     request.readIndex = registry.state.index;
-    const subject = subjectOf(request);
-    const version = subject === null ? null : versionShown(registry.state, subject);
+    const subject = readScopeOf(request);
+    const version = subject === null ? null : etagVersionOf(registry.state, subject);
     const tag = entityTag(app.history, version);
     request.etag = tag;
     if (tag === null) return done();
-    demandMatch(request, tag);
-    if (!isKnown(request, tag)) return done();
+    requireMatch(request, tag);
+    if (!isNotModified(request, tag)) return done();
     void reply.code(304).send();
   });
 
   app.addHook("onSend", (request, reply, _payload, done) => {
-    if (request.readIndex !== null) sayFreshness(request, reply, deps);
+    if (request.readIndex !== null) setFreshnessHeaders(request, reply, deps);
     else if (!isRead(request) && request.principal !== null) {
       // The write is applied locally by now, so a read with this `min_index` sees it on any agent.
       reply.header("x-muster-index", registry.state.index);
@@ -84,7 +89,11 @@ export function registerReads(app: FastifyInstance, deps: Seen & { readonly read
   });
 }
 
-function sayFreshness(request: FastifyRequest, reply: FastifyReply, { registry, queries }: Seen): void {
+function setFreshnessHeaders(
+  request: FastifyRequest,
+  reply: FastifyReply,
+  { registry, queries }: StateDeps,
+): void {
   // Captured before the handler ran, so the body is at least this recent.
   reply.header("x-muster-index", request.readIndex);
   const { leader, ageMs } = registry.status();
@@ -94,12 +103,12 @@ function sayFreshness(request: FastifyRequest, reply: FastifyReply, { registry, 
 }
 
 /** Delays reads until their consistency and blocking options are satisfied. */
-export class Reads implements Disposable {
+export class ReadCoordinator implements Disposable {
   readonly #deps: Deps & { readonly waiters: ChangeWaiters };
   /** Limits the requests waiting for an index or a change. */
-  readonly #waiting = new Shares(INDEX_WAITERS_MAX);
+  readonly #waitSlots = new FairShareLimiter(INDEX_WAITERS_MAX);
   /** A separate limit for read barriers, which finish quickly. */
-  readonly #proving = new Shares(INDEX_WAITERS_MAX);
+  readonly #barrierSlots = new FairShareLimiter(INDEX_WAITERS_MAX);
 
   constructor({ registry, clock }: Deps) {
     this.#deps = { registry, clock, waiters: new ChangeWaiters({ registry, clock }) };
@@ -114,15 +123,19 @@ export class Reads implements Disposable {
   }
 
   /** Rejects with `quorum_lost`, `index_not_reached`, `overloaded`, `not_in_cluster`, or on client disconnect. */
-  async fulfil(wishes: Wishes, subject: Subject | null, request: FastifyRequest): Promise<void> {
+  async waitUntilReadable(
+    readOptions: ReadOptions,
+    subject: ReadScope | null,
+    request: FastifyRequest,
+  ): Promise<void> {
     const { registry, waiters, clock } = this.#deps;
-    const signal = hangUpSignal(request);
+    const signal = disconnectSignal(request);
     const startMs = clock.monotonicMs();
-    if (wishes.linearizable) {
-      using _ = placeFor(request, this.#proving);
+    if (readOptions.linearizable) {
+      using _ = acquireSlot(request, this.#barrierSlots);
       await registry.readBarrier({ timeoutMs: BARRIER_MS, signal });
     }
-    const { minIndex, changedAfter } = wishes;
+    const { minIndex, changedAfter } = readOptions;
     if (minIndex !== null && minIndex.index > registry.state.index) {
       const options = { timeoutMs: minIndex.waitMs, signal };
       await this.#asWaiter(request, () => registry.waitForIndex(minIndex.index, options));
@@ -133,24 +146,24 @@ export class Reads implements Disposable {
       const options = { timeoutMs, signal };
       await this.#asWaiter(request, () => waiters.wait(subject, changedAfter.index, options));
     }
-    request.server.keeper.admitStill(request);
+    request.server.accessControl.reauthorize(request);
     request.readIndex = registry.state.index;
   }
 
-  #unchanged(subject: Subject, after: number): boolean {
+  #unchanged(subject: ReadScope, after: number): boolean {
     return lastChange(this.#deps.registry.state, subject) <= after;
   }
 
   async #asWaiter(request: FastifyRequest, wait: () => Promise<unknown>): Promise<void> {
-    using _ = placeFor(request, this.#waiting);
+    using _ = acquireSlot(request, this.#waitSlots);
     request.waited = true;
     await wait();
   }
 }
 
 /** Throws `overloaded` if no slot is free. */
-function placeFor(request: FastifyRequest, places: Shares): Disposable {
-  const release = places.take(holderOf(request));
+function acquireSlot(request: FastifyRequest, slots: FairShareLimiter): Disposable {
+  const release = slots.take(quotaKeyOf(request));
   if (release === null) throw new AppError("overloaded", { what: "the number of reads that wait" });
   return { [Symbol.dispose]: release };
 }

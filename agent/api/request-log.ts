@@ -1,6 +1,6 @@
 import type { FastifyBaseLogger, FastifyContextConfig, FastifyInstance } from "fastify";
 
-import { callerOf, isInner, sourceOf } from "#agent/api/callers.ts";
+import { callerOf, isInternalRequest, sourceOf } from "#agent/api/callers.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 
@@ -91,7 +91,7 @@ export function registerRequestLog(
     return counted.lines > UNPRIVILEGED_LINES_MAX;
   };
   app.addHook("onResponse", (request, reply, done) => {
-    if (isInner(request)) return done();
+    if (isInternalRequest(request)) return done();
     const { method } = request;
     const routine = request.waited ? "stream" : request.routeOptions.config.routine;
     const status = reply.statusCode;
@@ -115,13 +115,13 @@ export function registerRequestLog(
 }
 
 /** Returns `warn` for server errors; `info` for writes, client errors and slow requests; otherwise `debug`. */
-export function requestLevel(answered: {
+export function requestLevel(completed: {
   readonly method: string;
   readonly status: number;
   readonly ms: number;
   readonly routine: FastifyContextConfig["routine"];
 }): "warn" | "info" | "debug" {
-  const { method, status, ms, routine } = answered;
+  const { method, status, ms, routine } = completed;
   if (routine === "probe") return "debug";
   if (status >= 500) return "warn";
   if (status >= 400 || (method !== "GET" && method !== "HEAD")) return "info";

@@ -6,23 +6,23 @@ import { WorkQueue } from "#agent/admission/work-queue.ts";
 import { AccessAudit } from "#agent/api/access-audit.ts";
 import { LoginTokens } from "#agent/api/auth/login-tokens.ts";
 import { Sessions } from "#agent/api/auth/sessions.ts";
-import { Verifier } from "#agent/api/auth/verifier.ts";
-import { BootstrapWaits } from "#agent/api/bootstrap-waits.ts";
+import { PasswordVerifier } from "#agent/api/auth/verifier.ts";
+import { BootstrapWaiters } from "#agent/api/bootstrap-waits.ts";
 import type { Network } from "#agent/api/callers.ts";
 import { DIALECT_SERVERS, serverOf } from "#agent/api/dialect-servers.ts";
 import type { DialectOptions, ServerName } from "#agent/api/dialect-servers.ts";
-import { GateKeeper } from "#agent/api/gate.ts";
-import { History } from "#agent/api/history.ts";
+import { AccessControl } from "#agent/api/gate.ts";
+import { IndexStamps } from "#agent/api/history.ts";
 import { ApiJobs } from "#agent/api/jobs.ts";
 import { withLossReview } from "#agent/api/loss-review.ts";
 import type { NativeDeps } from "#agent/api/native/index.ts";
 import { openApiRoutes } from "#agent/api/openapi/routes.ts";
-import { Reads } from "#agent/api/reads.ts";
+import { ReadCoordinator } from "#agent/api/reads.ts";
 import { pathOf } from "#agent/api/request-log.ts";
-import { createServer, urlOf, type Common } from "#agent/api/server.ts";
-import type { FileUsers, GuessLimit, Passwords, TokenSecrets } from "#agent/ports/credentials.ts";
+import { createServer, urlOf, type SharedServerDeps } from "#agent/api/server.ts";
+import type { FileUsers, LoginThrottle, Passwords, TokenSecrets } from "#agent/ports/credentials.ts";
 import { LARGE_BODIES_MAX } from "#shared/lib/limits.ts";
-import { Shares } from "#shared/lib/shares.ts";
+import { FairShareLimiter } from "#shared/lib/shares.ts";
 
 // Routes and validators are built on first use, since most agents need few of them. The code of all APIs is still
 // loaded at startup, because an upgrade replaces the files of a running agent.
@@ -36,9 +36,9 @@ declare module "fastify" {
 
 export interface RestApiDeps extends NativeDeps {
   readonly passwords: Passwords;
-  readonly tokens: Pick<TokenSecrets, "fits">;
+  readonly tokens: Pick<TokenSecrets, "matches">;
   /** Throttles failed logins on the REST API. */
-  readonly guesses: GuessLimit;
+  readonly guesses: LoginThrottle;
   /** Ganeti API users from this host's configuration, if any. */
   readonly ganetiUsers?: FileUsers;
   /** Called with each server before its routes are registered. */
@@ -64,29 +64,29 @@ const CATCH_UP_MS_MAX = 3000;
 export class RestApi {
   readonly #deps: RestApiDeps;
   readonly #options: RestApiOptions;
-  readonly #common: Common;
+  readonly #common: SharedServerDeps;
   readonly #jobs: ApiJobs;
   /** Components that hold blocked requests and release them on close. */
-  readonly #waits = new DisposableStack();
-  readonly #made = new Map<ServerName, Promise<FastifyInstance>>();
+  readonly #disposables = new DisposableStack();
+  readonly #servers = new Map<ServerName, Promise<FastifyInstance>>();
   readonly #ready = new Map<ServerName, FastifyInstance>();
 
   constructor(deps: RestApiDeps, options: RestApiOptions) {
     this.#deps = deps;
     this.#options = options;
-    this.#jobs = this.#waits.use(new ApiJobs({ ...deps, membership: deps.queries.membership }));
+    this.#jobs = this.#disposables.use(new ApiJobs({ ...deps, membership: deps.queries.membership }));
     this.#jobs.start();
-    const reads = this.#waits.use(new Reads(deps));
+    const reads = this.#disposables.use(new ReadCoordinator(deps));
     reads.start();
     this.#common = {
       ...deps,
       reads,
-      accessAudit: this.#waits.use(new AccessAudit(deps)),
+      accessAudit: this.#disposables.use(new AccessAudit(deps)),
       parsing: new WorkQueue(deps),
-      largeBodies: new Shares(LARGE_BODIES_MAX),
-      bootstrapWaits: this.#waits.use(new BootstrapWaits(deps)),
-      history: new History(deps),
-      keeper: gateKeeper(deps, options),
+      largeBodies: new FairShareLimiter(LARGE_BODIES_MAX),
+      bootstrapWaits: this.#disposables.use(new BootstrapWaiters(deps)),
+      history: new IndexStamps(deps),
+      accessControl: createAccessControl(deps, options),
     };
   }
 
@@ -101,7 +101,7 @@ export class RestApi {
     if (server !== undefined) return server.routing(request, response);
     this.#server(name).then(
       // Skip a disconnected client's request: it may have been retried elsewhere.
-      (made) => (response.closed ? undefined : made.routing(request, response)),
+      (instance) => (response.closed ? undefined : instance.routing(request, response)),
       (err: unknown) => {
         this.#deps.log.error({ err, dialect: name }, "failed to build the dialect's server");
         response.destroy();
@@ -111,17 +111,17 @@ export class RestApi {
 
   /** Completes blocked requests with the current state and ends streams. */
   async close(): Promise<void> {
-    this.#waits.dispose();
-    await Promise.allSettled(this.#made.values().map(async (made) => (await made).close()));
+    this.#disposables.dispose();
+    await Promise.allSettled(this.#servers.values().map(async (instance) => (await instance).close()));
   }
 
   #server(name: ServerName): Promise<FastifyInstance> {
-    const made = this.#made.get(name) ?? this.#make(name);
-    this.#made.set(name, made);
-    return made;
+    const instance = this.#servers.get(name) ?? this.#build(name);
+    this.#servers.set(name, instance);
+    return instance;
   }
 
-  async #make(name: ServerName): Promise<FastifyInstance> {
+  async #build(name: ServerName): Promise<FastifyInstance> {
     const app = createServer(this.#common, (path) => serverOf(path) === name);
     app.decorate("anyDialect", this.routing);
     this.#deps.onServer?.(app);
@@ -140,12 +140,18 @@ export class RestApi {
   }
 }
 
-function gateKeeper(deps: RestApiDeps, options: RestApiOptions): GateKeeper {
+function createAccessControl(deps: RestApiDeps, options: RestApiOptions): AccessControl {
   const { queries, registry, clock, passwords, guesses } = deps;
   const catchUp = async (): Promise<void> => {
     await registry.readBarrier({ timeoutMs: CATCH_UP_MS_MAX }).catch(() => undefined);
   };
-  const verifier = new Verifier({ clock, passwords, guesses, users: () => registry.state.users, catchUp });
+  const verifier = new PasswordVerifier({
+    clock,
+    passwords,
+    guesses,
+    users: () => registry.state.users,
+    catchUp,
+  });
   const leaderAheadMs = (): number => {
     const { leader } = queries.status();
     return (leader === null ? null : queries.membership.view(leader).clockOffsetMs) ?? 0;
@@ -154,5 +160,5 @@ function gateKeeper(deps: RestApiDeps, options: RestApiOptions): GateKeeper {
   const tokens = new LoginTokens({ clock, secrets, guesses, verifier, registry, catchUp, leaderAheadMs });
   const fileUsers = deps.ganetiUsers === undefined ? {} : { ganeti: deps.ganetiUsers };
   const sessions = new Sessions({ clock, verifier }, { agent: queries.agent.peer });
-  return new GateKeeper({ queries, registry, verifier, tokens, sessions, fileUsers }, options);
+  return new AccessControl({ queries, registry, verifier, tokens, sessions, fileUsers }, options);
 }

@@ -5,41 +5,42 @@ import Fastify, { type FastifyInstance, type FastifyRequest, LogController } fro
 
 import type { AccessAudit } from "#agent/api/access-audit.ts";
 import { registerJsonBodies, type BodyBudget } from "#agent/api/bodies.ts";
-import { registerBootstrapWaits, type BootstrapWaits } from "#agent/api/bootstrap-waits.ts";
+import { registerBootstrapLongPoll, type BootstrapWaiters } from "#agent/api/bootstrap-waits.ts";
 import { registerDryRuns, withoutDryRun } from "#agent/api/dry-run.ts";
-import type { GateKeeper } from "#agent/api/gate.ts";
-import { registerHangUps } from "#agent/api/hang-up.ts";
-import type { History } from "#agent/api/history.ts";
-import { registerMeasure } from "#agent/api/measure.ts";
-import { toStrayError } from "#agent/api/native/errors.ts";
+import type { AccessControl } from "#agent/api/gate.ts";
+import { registerDisconnectTracking } from "#agent/api/hang-up.ts";
+import type { IndexStamps } from "#agent/api/history.ts";
+import { registerRequestMetrics } from "#agent/api/measure.ts";
+import { toUnknownPathError } from "#agent/api/native/errors.ts";
 import type { NativeDeps } from "#agent/api/native/index.ts";
-import { registerReads, type Reads } from "#agent/api/reads.ts";
+import { registerReads, type ReadCoordinator } from "#agent/api/reads.ts";
 import { pathOf, registerRequestLog, RequestLog } from "#agent/api/request-log.ts";
 import { collectRoutes, type RouteTable } from "#agent/api/routes.ts";
 import { routedUrl } from "#agent/api/service-header.ts";
 import { registerValidation } from "#agent/api/validation.ts";
-import { wantsPage } from "#agent/api/web-pages.ts";
-import { ErrorForms, sendError, type ToWire } from "#agent/api/wire.ts";
+import { isPageNavigation } from "#agent/api/web-pages.ts";
+import { ErrorFormats, sendError, type ErrorFormatter } from "#agent/api/wire.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { HTTP_BODY_BYTES_MAX, HTTP_URL_BYTES_MAX } from "#shared/lib/limits.ts";
 
-export interface Common
+export interface SharedServerDeps
   extends BodyBudget, Pick<NativeDeps, "queries" | "registry" | "clock" | "log" | "metrics"> {
   readonly accessAudit: AccessAudit;
-  readonly keeper: GateKeeper;
-  readonly history: History;
-  readonly reads: Reads;
-  readonly bootstrapWaits: BootstrapWaits;
+  readonly accessControl: AccessControl;
+  readonly history: IndexStamps;
+  readonly reads: ReadCoordinator;
+  readonly bootstrapWaits: BootstrapWaiters;
 }
 
 /** Maximum length of a path parameter. */
 const PARAM_CHARS_MAX = 1024;
 
 /** Creates a server with all common hooks and no routes. `owns` selects the paths dispatched to it. */
-export function createServer(common: Common, owns: (path: string) => boolean): FastifyInstance {
-  const { keeper, log } = common;
-  const forms = new ErrorForms();
-  const formOf = (request: FastifyRequest): ToWire => forms.of(pathOf(request.url))?.toWire ?? toStrayError;
+export function createServer(common: SharedServerDeps, owns: (path: string) => boolean): FastifyInstance {
+  const { accessControl, log } = common;
+  const formats = new ErrorFormats();
+  const formatterOf = (request: FastifyRequest): ErrorFormatter =>
+    formats.of(pathOf(request.url))?.toWire ?? toUnknownPathError;
   const app = Fastify({
     loggerInstance: new RequestLog(() => log),
     logController: new LogController({ disableRequestLogging: true, requestIdLogLabel: "request" }),
@@ -50,31 +51,31 @@ export function createServer(common: Common, owns: (path: string) => boolean): F
     rewriteUrl: urlOf,
     routerOptions: { ignoreTrailingSlash: true, maxParamLength: PARAM_CHARS_MAX },
     // Malformed URLs bypass all routes and hooks.
-    frameworkErrors: (error, request, reply) => void sendError(request, reply, formOf(request), error),
+    frameworkErrors: (error, request, reply) => void sendError(request, reply, formatterOf(request), error),
   }) as unknown as FastifyInstance; // The cast hides the concrete logger type.
-  app.decorate("errorForms", forms);
+  app.decorate("errorForms", formats);
   app.decorate("history", common.history);
-  app.decorate("keeper", keeper);
+  app.decorate("accessControl", accessControl);
   app.decorate("accessAudit", common.accessAudit);
   app.decorateRequest("claimedUser", null);
   app.decorateRequest("principal", null);
   const routes = collectRoutes(app, owns);
 
-  registerHangUps(app);
+  registerDisconnectTracking(app);
   registerValidation(app);
   registerJsonBodies(app, common);
   registerHeaders(app);
-  registerGate(app, keeper);
+  registerGate(app, accessControl);
   registerDryRuns(app);
-  registerBootstrapWaits(app, common);
+  registerBootstrapLongPoll(app, common);
   registerReads(app, common);
   registerRequestLog(app, common);
-  registerMeasure(app, common.metrics);
+  registerRequestMetrics(app, common.metrics);
 
-  app.setErrorHandler((error, request, reply) => sendError(request, reply, formOf(request), error));
+  app.setErrorHandler((error, request, reply) => sendError(request, reply, formatterOf(request), error));
   app.setNotFoundHandler(async (request, reply) => {
-    const error = await missing(request, forms, routes, keeper);
-    return sendError(request, reply, formOf(request), error);
+    const error = await unmatchedRouteError(request, formats, routes, accessControl);
+    return sendError(request, reply, formatterOf(request), error);
   });
   return app;
 }
@@ -83,7 +84,7 @@ const ROOT = /^\/(?:\?|$)/;
 
 /** Returns the URL used for routing. `/` is the dashboard for browsers and Ganeti's root for other clients. */
 export function urlOf({ url = "/", headers }: Pick<IncomingMessage, "url" | "headers">): string {
-  if (ROOT.test(url) && wantsPage(headers)) return "/muster/v1/dashboard";
+  if (ROOT.test(url) && isPageNavigation(headers)) return "/muster/v1/dashboard";
   return routedUrl({ url: withSingleSlashes(withoutDryRun(url)), headers });
 }
 
@@ -93,35 +94,36 @@ function withSingleSlashes(url: string): string {
 }
 
 /** Returns the error for an unmatched request: 401, 405, the API's access error, or 404, in that order. */
-async function missing(
+async function unmatchedRouteError(
   request: FastifyRequest,
-  forms: ErrorForms,
+  formats: ErrorFormats,
   routes: RouteTable,
-  keeper: GateKeeper,
+  accessControl: AccessControl,
 ): Promise<unknown> {
   const path = pathOf(request.url);
-  const owner = forms.of(path);
-  if (owner?.loginFirst === true && keeper.lacksLogin(request)) return new AppError("unauthenticated", {});
+  const owner = formats.of(path);
+  if (owner?.loginFirst === true && accessControl.lacksLogin(request))
+    return new AppError("unauthenticated", {});
   const allowed = routes.methodsOf(path);
   if (allowed.length > 0) return new AppError("method_not_allowed", { allowed });
   const what = withSingleSlashes(pathOf(request.originalUrl));
   const gate = owner?.unknown ?? null;
   try {
-    if (gate !== null) await keeper.admit(request, gate);
+    if (gate !== null) await accessControl.admit(request, gate);
   } catch (error) {
     return error;
   }
   return new AppError("not_found", { what });
 }
 
-function registerGate(app: FastifyInstance, keeper: GateKeeper): void {
+function registerGate(app: FastifyInstance, accessControl: AccessControl): void {
   app.addHook("onRequest", (request, _reply, done) => {
     if (request.originalUrl.length > HTTP_URL_BYTES_MAX) {
       return done(new AppError("too_large", { what: "the URL", limit_bytes: HTTP_URL_BYTES_MAX }));
     }
     const { gate } = request.routeOptions.config;
     if (gate === undefined) return done(); // Left to the not-found handler.
-    const admitted = keeper.admit(request, gate);
+    const admitted = accessControl.admit(request, gate);
     if (admitted === undefined) return done();
     return admitted;
   });

@@ -33,18 +33,18 @@ const KEYSTONEAUTH = /\bkeystoneauth/i;
  * Senlin-only paths under `/v1`, which its reference calls without a header. Senlin action ids are UUIDs; numeric ones
  * belong to the Redis Enterprise API.
  */
-const CLUSTERING_ALONE =
+const CLUSTERING_ONLY =
   /^\/v1\/(?:actions(?!\/(?:\d{1,16}|bdb\/[^/?]*)(?:[/?]|$))|build-info|clusters|events|policies|policy-types|profile-types|profiles|receivers|services)(?:[/?]|$)/;
 
 /** Prefixes the URL if its headers or path identify an OpenStack service. */
 export function routedUrl({ url = "/", headers }: Pick<IncomingMessage, "url" | "headers">): string {
   const versions = headers["openstack-api-version"];
   if (versions === undefined) {
-    const isMeant = CLUSTERING.shared.test(url) && KEYSTONEAUTH.test(headers["user-agent"] ?? "");
-    return isMeant || CLUSTERING_ALONE.test(url) ? `${CLUSTERING.own}${url}` : url;
+    const isSenlinClient = CLUSTERING.shared.test(url) && KEYSTONEAUTH.test(headers["user-agent"] ?? "");
+    return isSenlinClient || CLUSTERING_ONLY.test(url) ? `${CLUSTERING.own}${url}` : url;
   }
-  const meant = [VOLUME, CLUSTERING].find(
+  const service = [VOLUME, CLUSTERING].find(
     ({ named, shared }) => shared.test(url) && named.test(String(versions)),
   );
-  return meant === undefined ? url : `${meant.own}${url}`;
+  return service === undefined ? url : `${service.own}${url}`;
 }

@@ -3,7 +3,7 @@ import { chmod, lstat, rename, rm } from "node:fs/promises";
 import { connect } from "node:net";
 import { dirname } from "node:path";
 
-import { makeFolder } from "#agent/files/make-folder.ts";
+import { makeDirectory } from "#agent/files/make-folder.ts";
 
 /** Owner and group only: anyone who can open the socket is an administrator. */
 const SOCKET_MODE = 0o660;
@@ -14,7 +14,7 @@ const PROBE_MS_MAX = 1000;
  * or any other file. Binds under a temporary name and renames, so that the mode is set before clients connect.
  */
 export async function listenOnUnixSocket(server: Server, path: string): Promise<AsyncDisposable> {
-  await makeFolder(dirname(path), 0o750);
+  await makeDirectory(dirname(path), 0o750);
   await refuseIfTaken(path);
   const temporary = `${path}.${process.pid}`;
   await rm(temporary, { force: true });
@@ -41,10 +41,10 @@ async function refuseIfTaken(path: string): Promise<void> {
   const found = await lstat(path).catch(() => null);
   if (found === null) return;
   if (!found.isSocket()) throw new Error(`${path} is there and is no socket`);
-  if (await isAnswered(path)) throw new Error(`${path} is in use by another process`);
+  if (await isListening(path)) throw new Error(`${path} is in use by another process`);
 }
 
-function isAnswered(path: string): Promise<boolean> {
+function isListening(path: string): Promise<boolean> {
   return new Promise((resolve, reject) => {
     const socket = connect({ path });
     // A connect timeout means that a process still holds the socket.

@@ -1,8 +1,8 @@
 import type { Server } from "node:http";
 import { Socket } from "node:net";
 
-const LATE = "ERR_HTTP_REQUEST_TIMEOUT";
-const PLAIN = "ERR_SSL_HTTP_REQUEST";
+const REQUEST_TIMEOUT = "ERR_HTTP_REQUEST_TIMEOUT";
+const HTTP_ON_TLS_PORT = "ERR_SSL_HTTP_REQUEST";
 /** Time for the client to read the error and disconnect. */
 const LINGER_MS_MAX = 5000;
 
@@ -15,21 +15,21 @@ const LINGER_MS_MAX = 5000;
  * The connection closes at once if no response is possible (failed or slow TLS handshake), otherwise on client
  * disconnect or after `lingerMs`.
  */
-export function answerUnreadable(server: Server, { lingerMs = LINGER_MS_MAX } = {}): void {
+export function handleMalformedRequests(server: Server, { lingerMs = LINGER_MS_MAX } = {}): void {
   const refuse = (error: NodeJS.ErrnoException, caller: Socket): void => {
-    const socket = error.code === PLAIN ? beneathTls(caller) : caller;
-    const text = isAnswered(error) && socket.writable ? refusalOf(error) : null;
+    const socket = error.code === HTTP_ON_TLS_PORT ? rawSocketOf(caller) : caller;
+    const text = isHttpError(error) && socket.writable ? errorResponseOf(error) : null;
     if (text === null) {
       socket.destroy();
       return;
     }
-    const late = setTimeout(() => socket.destroy(), lingerMs);
-    late.unref();
-    socket.once("close", () => clearTimeout(late));
+    const timer = setTimeout(() => socket.destroy(), lingerMs);
+    timer.unref();
+    socket.once("close", () => clearTimeout(timer));
     socket.end(text);
   };
   server.on("clientError", (error: NodeJS.ErrnoException, socket: Socket) => {
-    if (error.code !== LATE || socket.bytesRead > 0) {
+    if (error.code !== REQUEST_TIMEOUT || socket.bytesRead > 0) {
       refuse(error, socket);
       return;
     }
@@ -41,23 +41,23 @@ export function answerUnreadable(server: Server, { lingerMs = LINGER_MS_MAX } = 
 }
 
 /** Returns the TCP socket under a TLS socket, for responding to a plaintext client. */
-function beneathTls(socket: Socket): Socket {
+function rawSocketOf(socket: Socket): Socket {
   const { _parent: beneath } = socket as { _parent?: unknown };
   return beneath instanceof Socket ? beneath : socket;
 }
 
 /** Returns whether the error is at the HTTP level and not a transport error. */
-function isAnswered({ code }: NodeJS.ErrnoException): boolean {
-  return code === LATE || code === PLAIN || code?.startsWith("HPE_") === true;
+function isHttpError({ code }: NodeJS.ErrnoException): boolean {
+  return code === REQUEST_TIMEOUT || code === HTTP_ON_TLS_PORT || code?.startsWith("HPE_") === true;
 }
 
-function refusalOf(error: NodeJS.ErrnoException): string {
+function errorResponseOf(error: NodeJS.ErrnoException): string {
   const [status, code, message] =
     error.code === "HPE_HEADER_OVERFLOW"
       ? (["431 Request Header Fields Too Large", "too_large", "the headers are too large"] as const)
-      : error.code === LATE
+      : error.code === REQUEST_TIMEOUT
         ? (["408 Request Timeout", "bad_request", "the request took too long to arrive"] as const)
-        : error.code === PLAIN
+        : error.code === HTTP_ON_TLS_PORT
           ? ([
               "400 Bad Request",
               "bad_request",

@@ -22,63 +22,65 @@ export function registerValidation(app: FastifyInstance): void {
   let strict: Ajv | undefined;
   let coercing: Ajv | undefined;
   app.setValidatorCompiler(({ schema, httpPart, url }) =>
-    onFirstUse(() => {
+    lazyValidator(() => {
       if (httpPart !== "body")
         return (coercing ??= new Ajv({ ...COMMON, coerceTypes: "array" })).compile(schema as object);
       const check = (strict ??= new Ajv({ ...COMMON, coerceTypes: false })).compile(schema as object);
-      return FROM_TEMPLATES.test(url) ? withoutNothing(check, { texts: BOOTSTRAP.test(url) }) : check;
+      return NULL_TOLERANT_PATHS.test(url)
+        ? ignoringEmptyValues(check, { texts: BOOTSTRAP.test(url) })
+        : check;
     }),
   );
   const serializerOf = SerializerSelector()({}, {});
-  app.setSerializerCompiler(({ httpStatus = "", ...answer }) => {
+  app.setSerializerCompiler(({ httpStatus = "", ...response }) => {
     let write: ReturnType<typeof serializerOf> | null = null;
-    return (value) => (write ??= serializerOf({ ...answer, httpStatus }))(value);
+    return (value) => (write ??= serializerOf({ ...response, httpStatus }))(value);
   });
 }
 
 type Check = ((value: unknown) => unknown) & { errors?: ValidateFunction["errors"] };
 
 /** Compiles a schema on first use, so that hundreds of them do not delay startup. */
-function onFirstUse(compile: () => Check) {
+function lazyValidator(compile: () => Check) {
   let check: Check | null = null;
-  const judge = (value: unknown): boolean => {
+  const validate = (value: unknown): boolean => {
     check ??= compile();
-    const isGood = check(value) === true;
-    judge.errors = check.errors ?? null;
-    return isGood;
+    const isValid = check(value) === true;
+    validate.errors = check.errors ?? null;
+    return isValid;
   };
-  judge.errors = null as NonNullable<ValidateFunction["errors"]> | null;
-  return judge;
+  validate.errors = null as NonNullable<ValidateFunction["errors"]> | null;
+  return validate;
 }
 
 /** Paths where client templates send null for unset fields. The other APIs define their own meaning of null. */
-const FROM_TEMPLATES = /^\/(v1|bootstrap|muster)\//;
+const NULL_TOLERANT_PATHS = /^\/(v1|bootstrap|muster)\//;
 /** Paths where an empty string also means unset. */
 const BOOTSTRAP = /^(\/v1)?\/boo(t)?strap\//;
 /** Exceeds the number of fields in any request body. */
-const NOTHINGS_MAX = 256;
+const DROPPED_FIELDS_MAX = 256;
 
 /** Treats null, and with `texts` the empty string, as omitted wherever the schema rejects it. */
-function withoutNothing(check: ValidateFunction, { texts }: { readonly texts: boolean }) {
-  const judge = (body: unknown): boolean => {
+function ignoringEmptyValues(check: ValidateFunction, { texts }: { readonly texts: boolean }) {
+  const validate = (body: unknown): boolean => {
     for (let dropped = 0; !check(body); dropped += 1) {
-      judge.errors = check.errors ?? null;
-      const found = (check.errors ?? []).some(({ instancePath }) => dropNothing(body, instancePath, texts));
-      if (!found || dropped === NOTHINGS_MAX) return false;
+      validate.errors = check.errors ?? null;
+      const found = (check.errors ?? []).some(({ instancePath }) => dropIfEmpty(body, instancePath, texts));
+      if (!found || dropped === DROPPED_FIELDS_MAX) return false;
     }
     return true;
   };
-  judge.errors = null as NonNullable<ValidateFunction["errors"]> | null;
-  return judge;
+  validate.errors = null as NonNullable<ValidateFunction["errors"]> | null;
+  return validate;
 }
 
 /** Removes the value at a JSON pointer if it counts as unset. Returns whether it did. */
-function dropNothing(body: unknown, pointer: string, texts: boolean): boolean {
+function dropIfEmpty(body: unknown, pointer: string, texts: boolean): boolean {
   const steps = pointer.split("/").slice(1);
   const last = steps.pop();
   let holder = body;
-  for (const step of steps) holder = isHolder(holder) ? holder[step] : undefined;
-  if (last === undefined || !isHolder(holder) || !Object.hasOwn(holder, last)) return false;
+  for (const step of steps) holder = isContainer(holder) ? holder[step] : undefined;
+  if (last === undefined || !isContainer(holder) || !Object.hasOwn(holder, last)) return false;
   const value = holder[last];
   if (value !== null && !(texts && value === "")) return false;
   if (Array.isArray(holder)) holder.splice(Number(last), 1);
@@ -86,6 +88,6 @@ function dropNothing(body: unknown, pointer: string, texts: boolean): boolean {
   return true;
 }
 
-function isHolder(value: unknown): value is Record<string, unknown> {
+function isContainer(value: unknown): value is Record<string, unknown> {
   return typeof value === "object" && value !== null;
 }

@@ -10,7 +10,7 @@ const WITH_SECRETS = /receivers|webhooks|tokens/;
  * Returns the request details to audit. Null for reads, even Ganeti's that create a job, and for viewers, who could
  * flush the audit log by creating and revoking their own tokens.
  */
-export function viaOf(request: FastifyRequest): Via | null {
+export function auditContextOf(request: FastifyRequest): Via | null {
   const { method, principal } = request;
   return method === "GET" || method === "HEAD" || principal?.role === "viewer"
     ? null

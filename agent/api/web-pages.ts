@@ -4,7 +4,7 @@ import { isIP } from "node:net";
 // Classifies browser requests by headers that a web page cannot forge.
 
 /** Returns whether another site's page sent the request; browsers attach cached credentials to those. */
-export function isForeignPage({ "sec-fetch-site": site, origin, host = "" }: IncomingHttpHeaders): boolean {
+export function isCrossSite({ "sec-fetch-site": site, origin, host = "" }: IncomingHttpHeaders): boolean {
   // W3C Fetch Metadata Request Headers: sent only over HTTPS and to localhost.
   if (site !== undefined) return site !== "same-origin" && site !== "none";
   // `Origin` (RFC 6454, section 7) is sent with every write, even over plain HTTP.
@@ -12,13 +12,18 @@ export function isForeignPage({ "sec-fetch-site": site, origin, host = "" }: Inc
   if (!URL.canParse(origin)) return true;
   const page = new URL(origin);
   // Parse both as URLs to drop default ports.
-  const asked = `${page.protocol}//${host}`;
-  return page.host === "" || !URL.canParse(asked) || new URL(asked).host !== page.host;
+  const target = `${page.protocol}//${host}`;
+  return page.host === "" || !URL.canParse(target) || new URL(target).host !== page.host;
 }
 
 /** Returns whether a browser is loading a page. `text/html` is not enough: Java's client sends it by default. */
-export function wantsPage({ "sec-fetch-dest": place, accept = "" }: IncomingHttpHeaders): boolean {
-  return place === undefined ? accept.startsWith("text/html,application/xhtml+xml") : place === "document";
+export function isPageNavigation({
+  "sec-fetch-dest": destination,
+  accept = "",
+}: IncomingHttpHeaders): boolean {
+  return destination === undefined
+    ? accept.startsWith("text/html,application/xhtml+xml")
+    : destination === "document";
 }
 
 /** Detects a browser by headers that it sends with every write. */
@@ -34,15 +39,15 @@ export function isForeignHost(headers: IncomingHttpHeaders, ownNames: readonly s
   const { host } = headers;
   if (host === undefined) return false;
   if (!URL.canParse(`http://${host}`)) return true;
-  const name = plain(new URL(`http://${host}`).hostname);
+  const name = normalizeHost(new URL(`http://${host}`).hostname);
   if (isIP(name) !== 0 || name === "localhost" || name.endsWith(".localhost")) return false;
-  const own = ownNames.map(plain);
+  const own = ownNames.map(normalizeHost);
   if (own.includes(name)) return false;
   return isBrowser(headers) || !own.some((one) => firstLabel(one) === firstLabel(name));
 }
 
 /** Lowercases a host name and strips brackets and the trailing dot. */
-function plain(name: string): string {
+function normalizeHost(name: string): string {
   return name.toLowerCase().replace(/^\[|\]$|\.$/g, "");
 }
 

@@ -5,12 +5,12 @@ import type { FastifyError, FastifyInstance, FastifyReply, FastifyRequest } from
 import type { Gate } from "#agent/api/gate.ts";
 import { SESSION_HEADER } from "#agent/api/auth/sessions.ts";
 import { DryRunEnded, reviewOf, sendLosses } from "#agent/api/dry-run.ts";
-import { hangUpSignal } from "#agent/api/hang-up.ts";
-import type { History } from "#agent/api/history.ts";
+import { disconnectSignal } from "#agent/api/hang-up.ts";
+import type { IndexStamps } from "#agent/api/history.ts";
 import type { Principal, Target, WriteContext } from "#agent/api/ports.ts";
 import { expectationOf, preconditionFailed } from "#agent/api/preconditions.ts";
 import { pathOf } from "#agent/api/request-log.ts";
-import { viaOf } from "#agent/api/via.ts";
+import { auditContextOf } from "#agent/api/via.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import type { ErrorClass } from "#shared/errors/classes.ts";
 import type { BadField } from "#shared/errors/kinds.ts";
@@ -23,14 +23,14 @@ export interface WireError {
 }
 
 /** The request's method and path, for APIs that echo them in errors. */
-export interface Asked {
+export interface RequestLine {
   readonly method: string;
   /** The original path, without the query. */
   readonly path: string;
 }
 
 /** Converts an `AppError` to one API's error format. */
-export type ToWire = (error: AppError, asked: Asked) => WireError;
+export type ErrorFormatter = (error: AppError, request: RequestLine) => WireError;
 
 /** Default HTTP status per error class (RFC 9110, section 15; RFC 6585, section 4). APIs may override it. */
 export const HTTP_STATUS = {
@@ -54,7 +54,7 @@ export const HTTP_STATUS = {
 } as const satisfies Record<ErrorClass, number>;
 
 /** Path prefixes that use an API's error format even when no route matches. */
-export interface OwnPaths {
+export interface OwnedPaths {
   /** Prefixes without a trailing slash; each covers itself and all paths below. */
   readonly paths: readonly string[];
   /** Access check that runs before a 404 is returned. Default: none. */
@@ -64,18 +64,18 @@ export interface OwnPaths {
 }
 
 /** The error format of one path prefix. */
-interface Form {
+interface ErrorFormat {
   readonly path: string;
-  readonly toWire: ToWire;
+  readonly toWire: ErrorFormatter;
   readonly unknown: Gate | null;
   readonly loginFirst: boolean;
 }
 
 declare module "fastify" {
   interface FastifyInstance {
-    errorForms?: ErrorForms;
+    errorForms?: ErrorFormats;
     /** Qualifies log indexes with the cluster id and incarnation. */
-    history: History;
+    history: IndexStamps;
   }
   interface FastifyRequest {
     /** The authenticated caller; null if the route needs no credentials. */
@@ -84,27 +84,27 @@ declare module "fastify" {
 }
 
 /** Selects the error format for an unmatched path by longest prefix. */
-export class ErrorForms {
-  readonly #forms: Form[] = [];
+export class ErrorFormats {
+  readonly #formats: ErrorFormat[] = [];
 
-  add(toWire: ToWire, { paths, unknown, loginFirst = false }: OwnPaths): void {
-    for (const path of paths) this.#forms.push({ path, toWire, unknown: unknown ?? null, loginFirst });
-    this.#forms.sort((a, b) => b.path.length - a.path.length);
+  add(toWire: ErrorFormatter, { paths, unknown, loginFirst = false }: OwnedPaths): void {
+    for (const path of paths) this.#formats.push({ path, toWire, unknown: unknown ?? null, loginFirst });
+    this.#formats.sort((a, b) => b.path.length - a.path.length);
   }
 
   /** `path` must not include the query. */
-  of(path: string): Form | undefined {
-    return this.#forms.find((form) => path === form.path || path.startsWith(`${form.path}/`));
+  of(path: string): ErrorFormat | undefined {
+    return this.#formats.find((format) => path === format.path || path.startsWith(`${format.path}/`));
   }
 }
 
 /** Whether the caller may see passwords, and secrets in options and parameters. */
-export function seesSecrets({ principal }: FastifyRequest): boolean {
+export function canSeeSecrets({ principal }: FastifyRequest): boolean {
   return principal?.role === "admin";
 }
 
 /** Printable ASCII, used verbatim: any quotes are part of the key. */
-const KEY = /^[\x21-\x7e]{1,128}$/;
+const IDEMPOTENCY_KEY = /^[\x21-\x7e]{1,128}$/;
 
 /**
  * Builds a write's context: caller, Idempotency-Key, If-Match condition and disconnect signal. `target` is the record
@@ -118,8 +118,9 @@ export function writeContext(request: FastifyRequest, target: Target | null = nu
   const { history } = request.server;
   const expect = expectationOf(request, history, target);
   // Fail an outdated If-Match early, except with an idempotency key: a retry must get the original result.
-  if (expect !== undefined && key === undefined && history.isPast(expect)) throw preconditionFailed(expect);
-  const via = viaOf(request);
+  if (expect !== undefined && key === undefined && history.isOutdated(expect))
+    throw preconditionFailed(expect);
+  const via = auditContextOf(request);
   const review = reviewOf(request);
   return {
     by,
@@ -127,13 +128,13 @@ export function writeContext(request: FastifyRequest, target: Target | null = nu
     ...(via === null ? {} : { via }),
     ...(key === undefined ? {} : { key }),
     ...(expect === undefined ? {} : { expect }),
-    signal: hangUpSignal(request),
+    signal: disconnectSignal(request),
   };
 }
 
 function idempotencyKey({ headers }: FastifyRequest): string | undefined {
   const key = headers["idempotency-key"];
-  if (key === undefined || (typeof key === "string" && KEY.test(key))) return key;
+  if (key === undefined || (typeof key === "string" && IDEMPOTENCY_KEY.test(key))) return key;
   throw new AppError("bad_request", {
     field: "Idempotency-Key",
     rule: "must be 1 to 128 visible ASCII characters",
@@ -144,7 +145,7 @@ function idempotencyKey({ headers }: FastifyRequest): string | undefined {
  * Sets the error format for a plugin's routes. Call once, before registering them. `own` also applies it to unmatched
  * requests (404, 405, malformed URLs) under those paths.
  */
-export function registerErrorForm(app: FastifyInstance, toWire: ToWire, own?: OwnPaths): void {
+export function registerErrorFormat(app: FastifyInstance, toWire: ErrorFormatter, own?: OwnedPaths): void {
   if (own !== undefined) app.errorForms?.add(toWire, own);
   app.setErrorHandler<FastifyError>((error, request, reply) => sendError(request, reply, toWire, error));
 }
@@ -161,17 +162,17 @@ export function trimBodies(
     if (typeof value === "string") return value.trim();
     return Array.isArray(value) ? value.map(trim) : value;
   };
-  const look = (value: unknown): void => {
+  const visit = (value: unknown): void => {
     if (typeof value !== "object" || value === null) return;
     const holder = value as Record<string, unknown>;
     for (const [key, part] of Object.entries(holder)) {
       if (whole.includes(key)) continue;
       if (!Array.isArray(value) && fields.includes(key)) holder[key] = trim(part);
-      look(part);
+      visit(part);
     }
   };
   app.addHook("preValidation", (request, _reply, done) => {
-    look(request.body);
+    visit(request.body);
     done();
   });
 }
@@ -180,7 +181,7 @@ export function trimBodies(
 export function sendError(
   request: FastifyRequest,
   reply: FastifyReply,
-  toWire: ToWire,
+  toWire: ErrorFormatter,
   error: unknown,
 ): FastifyReply {
   if (error instanceof DryRunEnded) return sendLosses(reply, error.losses);
@@ -189,11 +190,11 @@ export function sendError(
   // An error caused by a client disconnect is not a bug, so it is not logged.
   if (known === null && !request.raw.socket.destroyed)
     request.log.error({ err: error, incident }, "request failed");
-  const said = known ?? new AppError("internal_error", { incident });
-  if (isKind(said, "unauthenticated") || isKind(said, "too_many_attempts"))
+  const appError = known ?? new AppError("internal_error", { incident });
+  if (isKind(appError, "unauthenticated") || isKind(appError, "too_many_attempts"))
     request.server.accessAudit.loginRefused(request);
-  const wire = toWire(said, { method: request.method, path: pathOf(request.originalUrl) });
-  reply.code(wire.status).headers({ ...standardHeaders(said, wire.status), ...wire.headers });
+  const wire = toWire(appError, { method: request.method, path: pathOf(request.originalUrl) });
+  reply.code(wire.status).headers({ ...standardHeaders(appError, wire.status), ...wire.headers });
   // A Basic challenge would open the browser's own login dialog.
   if (wire.status === 401 && SESSION_HEADER in request.headers)
     reply.header("www-authenticate", 'Session realm="muster"');
@@ -201,7 +202,7 @@ export function sendError(
 }
 
 /** Returns a content hash ETag, for responses with data that the registry does not version. */
-export function tagOf(text: Buffer): string {
+export function contentEtag(text: Buffer): string {
   return `"${hash("sha256", text, "base64url").slice(0, 22)}"`;
 }
 
@@ -257,13 +258,13 @@ function unescapePointer(step: string): string {
   return step.replaceAll("~1", "/").replaceAll("~0", "~");
 }
 
-type Broken = NonNullable<FastifyError["validation"]>[number];
+type Violation = NonNullable<FastifyError["validation"]>[number];
 
-function depthOf({ instancePath }: Broken): number {
+function depthOf({ instancePath }: Violation): number {
   return instancePath.split("/").length;
 }
 
-function ruleOf(first: Broken, all: readonly Broken[]): string {
+function ruleOf(first: Violation, all: readonly Violation[]): string {
   if (first.keyword === "required") return "is required";
   if (first.keyword === "additionalProperties") return "is not known here";
   const allowed = first.params["allowedValues"];

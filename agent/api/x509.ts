@@ -25,7 +25,7 @@ export interface CertificateSubject {
 }
 
 /** All fields are PEM-encoded. */
-export interface MadeCertificate {
+export interface GeneratedCertificate {
   /** Includes the issuer's chain, or the host CA for an agent's self-signed certificate; see served-chain.ts. */
   readonly certificate: string;
   readonly key: string;
@@ -39,7 +39,7 @@ const ALGORITHM = { name: "ECDSA", namedCurve: "P-256", hash: "SHA-256" } as con
 const NAME_CHARS_MAX = 64;
 
 /** Generates an X.509 certificate (RFC 5280). */
-export async function makeCertificate(subject: CertificateSubject): Promise<MadeCertificate> {
+export async function makeCertificate(subject: CertificateSubject): Promise<GeneratedCertificate> {
   const keys =
     subject.key === null
       ? await webcrypto.subtle.generateKey(ALGORITHM, true, ["sign", "verify"])
@@ -59,7 +59,7 @@ export async function makeCertificate(subject: CertificateSubject): Promise<Made
       notAfter,
       ...signer,
       extensions: [
-        ...usesOf(subject),
+        ...usageExtensions(subject),
         await x509.SubjectKeyIdentifierExtension.create(keys.publicKey, false, webcrypto),
         ...extensions,
       ],
@@ -91,7 +91,7 @@ async function signedByHostCa(subject: CertificateSubject, keys: webcrypto.Crypt
       notBefore,
       notAfter,
       extensions: [
-        ...usesOfCa(cluster === undefined ? 1 : 0),
+        ...caExtensions(cluster === undefined ? 1 : 0),
         new x509.AuthorityKeyIdentifierExtension(id.keyId),
         ...(cluster?.getExtensions(x509.SubjectKeyIdentifierExtension) ?? [id]),
         // Set on both the host CA and the cross-certificate: some clients ignore a trust anchor's constraints.
@@ -113,7 +113,7 @@ function nameConstraintsOf({ dnsNames, addresses }: CertificateSubject): x509.Ex
   return new x509.Extension(asn1.id_ce_nameConstraints, true, AsnConvert.serialize(value));
 }
 
-function usesOfCa(pathLength: number): x509.Extension[] {
+function caExtensions(pathLength: number): x509.Extension[] {
   return [
     new x509.BasicConstraintsExtension(true, pathLength, true),
     new x509.KeyUsagesExtension(x509.KeyUsageFlags.keyCertSign, true),
@@ -121,8 +121,8 @@ function usesOfCa(pathLength: number): x509.Extension[] {
   ];
 }
 
-function usesOf({ as, dnsNames, addresses }: CertificateSubject): x509.Extension[] {
-  if (as === "authority") return usesOfCa(0);
+function usageExtensions({ as, dnsNames, addresses }: CertificateSubject): x509.Extension[] {
+  if (as === "authority") return caExtensions(0);
   return [
     new x509.BasicConstraintsExtension(false, undefined, true),
     new x509.KeyUsagesExtension(x509.KeyUsageFlags.digitalSignature, true),

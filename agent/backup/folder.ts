@@ -4,7 +4,7 @@ import { dirname, isAbsolute, join } from "node:path";
 
 import { packBackup, unpackBackup, type PackedBackup } from "./form.ts";
 import { verifyBackup } from "./verify.ts";
-import { syncFolder, writeSynced } from "#agent/files/whole-file.ts";
+import { syncDirectory, writeSynced } from "#agent/files/whole-file.ts";
 import type { BackupFile, BackupHealth, Backups } from "#agent/ports/backup.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Inventory } from "#agent/ports/inventory.ts";
@@ -12,25 +12,25 @@ import type { Log } from "#agent/ports/log.ts";
 import type { ClusterIdentity } from "#agent/ports/store.ts";
 import {
   BACKUP_BYTES_MAX,
-  BACKUP_HEAD_BYTES_MAX,
+  BACKUP_HEADER_BYTES_MAX,
   BACKUP_NAME,
   backupName,
-  readHead,
-  type BackupHead,
+  parseBackupHeader,
+  type BackupHeader,
 } from "#shared/contract/backup.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
-import { BACKUPS_KEPT } from "#shared/lib/limits.ts";
+import { BACKUPS_RETAINED } from "#shared/lib/limits.ts";
 import { epochMs, type EpochMs } from "#shared/lib/time.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /** Backup directory, relative to the persistent storage path, which survives the loss of the host. */
-const FOLDER = "backups";
+const DIRECTORY = "backups";
 const FIELD = "recovery_filename";
 /** Advice for the operator, appended to path errors. */
-const TO_READ = "name a backup that the agent's user can read";
-const TO_SAVE = "give the agent's user a folder there that it can write, with room";
-const TO_OPEN = "mount it for writing; muster config check tells what the service has to be allowed";
+const READ_ADVICE = "name a backup that the agent's user can read";
+const WRITE_ADVICE = "give the agent's user a folder there that it can write, with room";
+const READ_ONLY_ADVICE = "mount it for writing; muster config check tells what the service has to be allowed";
 
 interface Deps {
   readonly inventory: Pick<Inventory, "paths">;
@@ -38,23 +38,23 @@ interface Deps {
   readonly log: Log;
 }
 
-interface Maker {
+interface BackupCreator {
   readonly host: string;
   readonly softwareVersion: string;
 }
 
 /** Stores registry backups as files in this host's persistent storage. */
-export class BackupFolder implements Backups, BackupHealth {
+export class BackupDirectory implements Backups, BackupHealth {
   readonly #deps: Deps;
-  readonly #maker: Maker;
-  #turn: Promise<unknown> = Promise.resolve();
+  readonly #creator: BackupCreator;
+  #saveQueue: Promise<unknown> = Promise.resolve();
   #lastSuccessAt: EpochMs | null = null;
   #failures = 0;
   #failure: string | null = null;
 
-  constructor(deps: Deps, options: Maker) {
+  constructor(deps: Deps, options: BackupCreator) {
     this.#deps = deps;
-    this.#maker = options;
+    this.#creator = options;
   }
 
   get lastSuccessAt(): EpochMs | null {
@@ -78,15 +78,15 @@ export class BackupFolder implements Backups, BackupHealth {
   /** Builds a backup in memory without writing it. */
   pack(state: Readonly<RegistryState>, identity: ClusterIdentity): Promise<PackedBackup> {
     const { clock } = this.#deps;
-    return packBackup(state, identity, { ...this.#maker, at: clock.now() }, clock);
+    return packBackup(state, identity, { ...this.#creator, at: clock.now() }, clock);
   }
 
   /** Writes a backup. The state is captured before the first await; concurrent saves run in sequence. */
   save(state: Readonly<RegistryState>, identity: ClusterIdentity): Promise<BackupFile> {
     const packed = this.pack(state, identity);
-    const turn = this.#turn.then(async () => this.#save(await packed));
-    this.#turn = turn.catch(() => undefined);
-    return turn;
+    const saving = this.#saveQueue.then(async () => this.#save(await packed));
+    this.#saveQueue = saving.catch(() => undefined);
+    return saving;
   }
 
   /**
@@ -94,44 +94,44 @@ export class BackupFolder implements Backups, BackupHealth {
    * headers. Never rejects: an unreadable directory counts as empty.
    */
   async newest(clusterId: string | null): Promise<BackupFile | null> {
-    const [newest = null] = await this.#own(clusterId).catch(() => []);
+    const [newest = null] = await this.#listOwnBackups(clusterId).catch(() => []);
     if (newest !== null) this.#lastSuccessAt ??= epochMs(newest.head.taken_at_ms);
     return newest;
   }
 
-  async read(path: string): Promise<{ head: BackupHead; path: string; state: RegistryState }> {
+  async read(path: string): Promise<{ head: BackupHeader; path: string; state: RegistryState }> {
     const found = await this.#find(path);
     const bytes = await readWhole(found);
     try {
       return { ...unpackBackup(bytes), path: found };
     } catch (error) {
-      throw unusable(found, error instanceof Error ? error.message : String(error));
+      throw unusableBackupError(found, error instanceof Error ? error.message : String(error));
     }
   }
 
-  get #folder(): string {
-    return join(this.#deps.inventory.paths().persistent, FOLDER);
+  get #directory(): string {
+    return join(this.#deps.inventory.paths().persistent, DIRECTORY);
   }
 
   async #save({ head, bytes }: PackedBackup): Promise<BackupFile> {
-    const folder = this.#folder;
-    const path = join(folder, backupName(head));
+    const directory = this.#directory;
+    const path = join(directory, backupName(head));
     try {
-      await makeOwnFolder(folder);
+      await makeOwnDirectory(directory);
       // One temporary name per host: the next backup overwrites a file left by a crash, and the name is never mistaken
       // for a backup's.
-      const draft = join(folder, `.muster-${this.#maker.host}.draft`);
-      await rm(draft, { force: true });
+      const tempPath = join(directory, `.muster-${this.#creator.host}.draft`);
+      await rm(tempPath, { force: true });
       try {
-        await writeSynced(draft, bytes, 0o600);
-        await this.#demandSame(draft, head);
-        await rename(draft, path);
+        await writeSynced(tempPath, bytes, 0o600);
+        await this.#verifyWritten(tempPath, head);
+        await rename(tempPath, path);
       } finally {
-        await rm(draft, { force: true });
+        await rm(tempPath, { force: true });
       }
-      await syncFolder(folder);
+      await syncDirectory(directory);
     } catch (error) {
-      const refusal = pathError(path, error, errorCode(error) === "EROFS" ? TO_OPEN : TO_SAVE);
+      const refusal = pathError(path, error, errorCode(error) === "EROFS" ? READ_ONLY_ADVICE : WRITE_ADVICE);
       this.#failures += 1;
       this.#failure = refusal.message;
       throw refusal;
@@ -143,7 +143,7 @@ export class BackupFolder implements Backups, BackupHealth {
   }
 
   /** Reads the temporary file back before the rename, so a file with a backup name is always complete. */
-  async #demandSame(path: string, head: BackupHead): Promise<void> {
+  async #verifyWritten(path: string, head: BackupHeader): Promise<void> {
     const verdict = await verifyBackup(path, head.bytes, this.#deps);
     if ("problem" in verdict) throw new Error(`what was written, read back, ${verdict.problem}`);
     if (verdict.head.sha256 !== head.sha256) throw new Error("what was read back is not what was written");
@@ -153,13 +153,14 @@ export class BackupFolder implements Backups, BackupHealth {
    * Deletes backups beyond the retention limit. A failed deletion does not fail the new backup. Backups of other
    * incarnations are retained: after a recovery they may be the only copy of the earlier data.
    */
-  async #removeOldest({ cluster_id, incarnation }: BackupHead, keep: string): Promise<void> {
+  async #removeOldest({ cluster_id, incarnation }: BackupHeader, keep: string): Promise<void> {
     try {
-      const own = await this.#own(cluster_id);
+      const own = await this.#listOwnBackups(cluster_id);
       const others = own.filter(({ path, head }) => path !== keep && head.incarnation === incarnation);
-      for (const { path } of againLast(others).slice(BACKUPS_KEPT - 1)) await rm(path, { force: true });
+      for (const { path } of duplicatesLast(others).slice(BACKUPS_RETAINED - 1))
+        await rm(path, { force: true });
     } catch (error) {
-      this.#deps.log.warn({ err: error, folder: this.#folder }, "failed to remove old backups");
+      this.#deps.log.warn({ err: error, folder: this.#directory }, "failed to remove old backups");
     }
   }
 
@@ -167,14 +168,14 @@ export class BackupFolder implements Backups, BackupHealth {
    * Lists this host's readable backups of the cluster (of any cluster if `clusterId` is null), newest first. Sorts by
    * log position because the wall clock can be changed.
    */
-  async #own(clusterId: string | null): Promise<BackupFile[]> {
-    const folder = this.#folder;
+  async #listOwnBackups(clusterId: string | null): Promise<BackupFile[]> {
+    const directory = this.#directory;
     const own: BackupFile[] = [];
-    for (const name of await readdir(folder)) {
+    for (const name of await readdir(directory)) {
       if (!BACKUP_NAME.test(name)) continue;
-      const path = join(folder, name);
-      const head = await headOf(path);
-      if (head === null || head.host !== this.#maker.host) continue;
+      const path = join(directory, name);
+      const head = await readHeader(path);
+      if (head === null || head.host !== this.#creator.host) continue;
       if (clusterId === null || head.cluster_id === clusterId) own.push({ path, head });
     }
     return own.toSorted(({ head: a }, { head: b }) => newerFirst(a, b));
@@ -183,16 +184,18 @@ export class BackupFolder implements Backups, BackupHealth {
   async #find(path: string): Promise<string> {
     if (isAbsolute(path)) return path;
     const { persistent, ephemeral } = this.#deps.inventory.paths();
-    const tried = [persistent, join(persistent, FOLDER), ephemeral].map((folder) => join(folder, path));
+    const tried = [persistent, join(persistent, DIRECTORY), ephemeral].map((directory) =>
+      join(directory, path),
+    );
     for (const one of tried) {
       if (await exists(one)) return one;
     }
     const cause = `is none of ${tried.join(", ")}`;
-    throw new AppError("path_error", { path, cause, errno: "ENOENT" }, `${path}: ${cause}; ${TO_READ}`);
+    throw new AppError("path_error", { path, cause, errno: "ENOENT" }, `${path}: ${cause}; ${READ_ADVICE}`);
   }
 }
 
-function newerFirst(a: BackupHead, b: BackupHead): number {
+function newerFirst(a: BackupHeader, b: BackupHeader): number {
   return (
     b.incarnation - a.incarnation || b.term - a.term || b.index - a.index || b.taken_at_ms - a.taken_at_ms
   );
@@ -202,7 +205,7 @@ function newerFirst(a: BackupHead, b: BackupHead): number {
  * Moves backups that duplicate an earlier backup to the end of the list. A repeatedly failing recovery backs up the
  * same content each time and must not evict the file it recovers from.
  */
-function againLast(newest: readonly BackupFile[]): readonly BackupFile[] {
+function duplicatesLast(newest: readonly BackupFile[]): readonly BackupFile[] {
   const seen = new Set<string>();
   const firsts = new Set<BackupFile>();
   for (const one of newest.toSorted((a, b) => a.head.taken_at_ms - b.head.taken_at_ms)) {
@@ -215,28 +218,28 @@ function againLast(newest: readonly BackupFile[]): readonly BackupFile[] {
 }
 
 /** Creates the directory but not its parents, so that unmounted persistent storage is not recreated on another disk. */
-async function makeOwnFolder(path: string): Promise<void> {
+async function makeOwnDirectory(path: string): Promise<void> {
   try {
     await mkdir(path, { mode: 0o700 });
   } catch (error) {
     if (errorCode(error) !== "EEXIST" || !(await stat(path)).isDirectory()) throw error;
     return;
   }
-  await syncFolder(dirname(path));
+  await syncDirectory(dirname(path));
 }
 
 /** Returns the backup header, or null if the path is unreadable, not a regular file or not a backup. */
-async function headOf(path: string): Promise<BackupHead | null> {
+async function readHeader(path: string): Promise<BackupHeader | null> {
   try {
-    await using file = await openPlain(path);
+    await using file = await openRegularFile(path);
     const { buffer, bytesRead } = await file.read(
-      Buffer.alloc(BACKUP_HEAD_BYTES_MAX),
+      Buffer.alloc(BACKUP_HEADER_BYTES_MAX),
       0,
-      BACKUP_HEAD_BYTES_MAX,
+      BACKUP_HEADER_BYTES_MAX,
       0,
     );
     const end = buffer.subarray(0, bytesRead).indexOf("\n");
-    const found = end === -1 ? null : readHead(buffer.toString("utf8", 0, end));
+    const found = end === -1 ? null : parseBackupHeader(buffer.toString("utf8", 0, end));
     return found !== null && "head" in found ? found.head : null;
   } catch {
     return null;
@@ -246,21 +249,21 @@ async function headOf(path: string): Promise<BackupHead | null> {
 /** Reads a backup file. Rejects with `path_error`, or `config_error` if it is too large or not a regular file. */
 async function readWhole(path: string): Promise<Buffer> {
   try {
-    await using file = await openPlain(path);
+    await using file = await openRegularFile(path);
     const { size } = await file.stat();
-    if (size > BACKUP_BYTES_MAX) throw unusable(path, `is larger than any backup: ${size} bytes`);
+    if (size > BACKUP_BYTES_MAX) throw unusableBackupError(path, `is larger than any backup: ${size} bytes`);
     return await file.readFile();
   } catch (error) {
-    throw error instanceof AppError ? error : pathError(path, error, TO_READ);
+    throw error instanceof AppError ? error : pathError(path, error, READ_ADVICE);
   }
 }
 
 /** Opens a regular file for reading. Does not block if the path is a FIFO. */
-async function openPlain(path: string): Promise<FileHandle> {
+async function openRegularFile(path: string): Promise<FileHandle> {
   const file = await open(path, constants.O_RDONLY | constants.O_NONBLOCK);
   if ((await file.stat()).isFile()) return file;
   await file.close();
-  throw unusable(path, "is no file");
+  throw unusableBackupError(path, "is no file");
 }
 
 async function exists(path: string): Promise<boolean> {
@@ -269,11 +272,11 @@ async function exists(path: string): Promise<boolean> {
     return true;
   } catch (error) {
     if (errorCode(error) === "ENOENT" || errorCode(error) === "ENOTDIR") return false;
-    throw pathError(path, error, TO_READ);
+    throw pathError(path, error, READ_ADVICE);
   }
 }
 
-function unusable(path: string, problem: string): AppError {
+function unusableBackupError(path: string, problem: string): AppError {
   return new AppError("config_error", { field: FIELD, rule: `${path} ${problem}` });
 }
 

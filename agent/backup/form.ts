@@ -1,13 +1,19 @@
 import { createHash } from "node:crypto";
 
 import type { ClusterIdentity } from "#agent/ports/store.ts";
-import { headLine, openBackup, sealedText, stateIn, type BackupHead } from "#shared/contract/backup.ts";
-import { spread, updatedInSteps, type Pauses } from "#shared/lib/steps.ts";
+import {
+  formatBackupHeader,
+  openBackup,
+  checksummedHeader,
+  decodeBackupState,
+  type BackupHeader,
+} from "#shared/contract/backup.ts";
+import { runTimeSliced, hashInSteps, type SliceClock } from "#shared/lib/steps.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import { stateToBytes } from "#shared/registry/state-bytes.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-export interface Maker {
+export interface BackupOrigin {
   readonly host: string;
   readonly softwareVersion: string;
   readonly at: EpochMs;
@@ -15,7 +21,7 @@ export interface Maker {
 
 /** A backup's header and its complete file contents. */
 export interface PackedBackup {
-  readonly head: BackupHead;
+  readonly head: BackupHeader;
   readonly bytes: Buffer;
 }
 
@@ -23,12 +29,12 @@ export interface PackedBackup {
 export async function packBackup(
   state: Readonly<RegistryState>,
   { clusterId, incarnation }: Pick<ClusterIdentity, "clusterId" | "incarnation">,
-  { host, softwareVersion, at }: Maker,
-  clock: Pauses,
+  { host, softwareVersion, at }: BackupOrigin,
+  clock: SliceClock,
 ): Promise<PackedBackup> {
   const { cluster, term, index } = state;
   const body = await stateToBytes(state, clock);
-  const unsealed = {
+  const headerFields = {
     muster_backup: 1,
     cluster_id: clusterId,
     cluster_name: cluster?.name ?? "",
@@ -40,25 +46,28 @@ export async function packBackup(
     software_version: softwareVersion,
     bytes: body.length,
   } as const;
-  const hash = await spread(updatedInSteps(createHash("sha256").update(sealedText(unsealed)), body), clock);
-  const head = { ...unsealed, sha256: hash.digest("hex") };
-  return { head, bytes: Buffer.concat([Buffer.from(`${headLine(head)}\n`), body]) };
+  const hash = await runTimeSliced(
+    hashInSteps(createHash("sha256").update(checksummedHeader(headerFields)), body),
+    clock,
+  );
+  const head = { ...headerFields, sha256: hash.digest("hex") };
+  return { head, bytes: Buffer.concat([Buffer.from(`${formatBackupHeader(head)}\n`), body]) };
 }
 
 /** Parses a backup. If it is unusable, throws an Error whose message is worded to follow the file name. */
 export function unpackBackup(bytes: Uint8Array): {
-  readonly head: BackupHead;
+  readonly head: BackupHeader;
   readonly state: RegistryState;
 } {
   const opened = openBackup(bytes, sha256);
   if (opened.problem !== null) throw new Error(opened.problem);
-  return { head: opened.head, state: stateIn(opened) };
+  return { head: opened.head, state: decodeBackupState(opened) };
 }
 
 /** Result of validating a backup file. `problem` is worded to follow the file name. */
-export type Verdict = { readonly head: BackupHead } | { readonly problem: string };
+export type BackupValidation = { readonly head: BackupHeader } | { readonly problem: string };
 
-export function judgeBackup(bytes: Uint8Array): Verdict {
+export function validateBackup(bytes: Uint8Array): BackupValidation {
   try {
     return { head: unpackBackup(bytes).head };
   } catch (error) {

@@ -1,15 +1,15 @@
 import { readFile } from "node:fs/promises";
 import { Worker } from "node:worker_threads";
 
-import { judgeBackup, type Verdict } from "./form.ts";
+import { validateBackup, type BackupValidation } from "./form.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 
-const WORKER = new URL("./verify-worker.ts", import.meta.url);
+const WORKER_URL = new URL("./verify-worker.ts", import.meta.url);
 
-const VERIFY_MS_MAX = 120_000;
+const VERIFY_TIMEOUT_MS = 120_000;
 
 /** Backups up to this size are verified on the main thread, which is faster than starting a worker. */
-const AT_ONCE_BYTES_MAX = 256 * 1024;
+const INLINE_BYTES_MAX = 256 * 1024;
 
 /**
  * Verifies a backup by parsing all of it, as a recovery would. Uses a worker thread for large files, which would block
@@ -19,13 +19,13 @@ export async function verifyBackup(
   path: string,
   bytes: number,
   { clock }: { readonly clock: Clock },
-): Promise<Verdict> {
-  return bytes <= AT_ONCE_BYTES_MAX ? judgeBackup(await readFile(path)) : inThread(path, clock);
+): Promise<BackupValidation> {
+  return bytes <= INLINE_BYTES_MAX ? validateBackup(await readFile(path)) : verifyInWorker(path, clock);
 }
 
-function inThread(path: string, clock: Clock): Promise<Verdict> {
+function verifyInWorker(path: string, clock: Clock): Promise<BackupValidation> {
   return new Promise((resolve, reject) => {
-    const worker = new Worker(WORKER, { workerData: path });
+    const worker = new Worker(WORKER_URL, { workerData: path });
     worker.unref();
     const done = new AbortController();
     const end = (settle: () => void): void => {
@@ -33,14 +33,16 @@ function inThread(path: string, clock: Clock): Promise<Verdict> {
       void worker.terminate();
       settle();
     };
-    worker.once("message", (verdict: Verdict) => end(() => resolve(verdict)));
+    worker.once("message", (verdict: BackupValidation) => end(() => resolve(verdict)));
     worker.once("error", (error) => end(() => reject(error)));
     worker.once("exit", () =>
       end(() => reject(new Error("reading the backup back ended without an answer"))),
     );
-    clock.sleep(VERIFY_MS_MAX, done.signal).then(
+    clock.sleep(VERIFY_TIMEOUT_MS, done.signal).then(
       () =>
-        end(() => reject(new Error(`reading the backup back took longer than ${VERIFY_MS_MAX / 1000} s`))),
+        end(() =>
+          reject(new Error(`reading the backup back took longer than ${VERIFY_TIMEOUT_MS / 1000} s`)),
+        ),
       () => undefined, // The worker finished before the timeout.
     );
   });

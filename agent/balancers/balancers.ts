@@ -5,11 +5,11 @@ import type { Registry } from "#agent/ports/registry.ts";
 import { findPrivileged, type Privileged } from "#agent/supervision/privileged.ts";
 import { hasProgram } from "#agent/programs/find.ts";
 import { Supervisor } from "#agent/supervision/supervisor.ts";
-import { balancerOn } from "#shared/elastic/backends.ts";
+import { balancerSpecFor } from "#shared/elastic/backends.ts";
 import { PLAIN_UUID } from "#shared/registry/records/fields.ts";
 import type { Topic } from "#shared/registry/tables.ts";
 import { Balancer, type BalancerDeps, type BalancerOptions } from "./balancer.ts";
-import { PROGRAM } from "./haproxy.ts";
+import { HAPROXY_PROGRAM } from "./haproxy.ts";
 
 /** Registry topics that determine the balancers' backends. */
 const TOPICS: readonly Topic[] = ["elasticClusters", "elasticNodes", "instances", "members"];
@@ -26,7 +26,7 @@ interface Deps extends Omit<BalancerDeps, "supervisor" | "registry" | "membershi
 export class Balancers implements AsyncDisposable {
   readonly #deps: Deps & Pick<BalancerDeps, "supervisor">;
   readonly #options: BalancerOptions;
-  readonly #kept = new Map<string, Balancer>();
+  readonly #balancers = new Map<string, Balancer>();
   readonly #stack = new AsyncDisposableStack();
 
   private constructor(deps: Deps & { readonly privileged: Privileged | null }, options: BalancerOptions) {
@@ -37,11 +37,11 @@ export class Balancers implements AsyncDisposable {
   /** Returns null if no listen address is configured or HAProxy is not installed. */
   static async open(
     deps: Deps,
-    { listen, folder }: { readonly listen: string | null; readonly folder: string },
+    { listen, directory }: { readonly listen: string | null; readonly directory: string },
   ): Promise<Balancers | null> {
     if (listen === null) return null;
-    if (await hasProgram(PROGRAM))
-      return new Balancers({ ...deps, privileged: await findPrivileged() }, { listen, folder });
+    if (await hasProgram(HAPROXY_PROGRAM))
+      return new Balancers({ ...deps, privileged: await findPrivileged() }, { listen, directory });
     deps.log.warn({}, "load balancing is disabled on this host: install haproxy, and restart the agent");
     return null;
   }
@@ -53,39 +53,41 @@ export class Balancers implements AsyncDisposable {
 
   async start(): Promise<void> {
     const { registry, membership } = this.#deps;
-    const look = (): void => this.#look();
-    this.#stack.use(registry.watch(TOPICS, look));
+    const reconcile = (): void => this.#reconcile();
+    this.#stack.use(registry.watch(TOPICS, reconcile));
     this.#stack.use(membership.onChange(() => this.#wake()));
     // Adopt the balancers of the previous agent run, including those that are no longer needed.
-    for (const cluster of await readdir(this.#options.folder).catch(() => [])) this.#keep(cluster);
-    look();
+    for (const cluster of await readdir(this.#options.directory).catch(() => []))
+      this.#ensureBalancer(cluster);
+    reconcile();
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    await Promise.all([...this.#kept.values()].map((balancer) => balancer[Symbol.asyncDispose]()));
+    await Promise.all([...this.#balancers.values()].map((balancer) => balancer[Symbol.asyncDispose]()));
     await this.#stack.disposeAsync();
   }
 
-  #look(): void {
+  #reconcile(): void {
     const { registry, membership, self } = this.#deps;
-    const scene = { registry: registry.state, membership };
+    const clusterView = { registry: registry.state, membership };
     for (const cluster of registry.state.elasticClusters.values())
-      if (!this.#kept.has(cluster.id) && balancerOn(scene, self, cluster) !== null) this.#keep(cluster.id);
+      if (!this.#balancers.has(cluster.id) && balancerSpecFor(clusterView, self, cluster) !== null)
+        this.#ensureBalancer(cluster.id);
     this.#wake();
   }
 
   #wake(): void {
-    for (const balancer of this.#kept.values()) balancer.wake();
+    for (const balancer of this.#balancers.values()) balancer.wake();
   }
 
-  #keep(cluster: string): void {
+  #ensureBalancer(cluster: string): void {
     // The cluster ID becomes a directory name, and a member could have written anything to the registry.
-    if (this.#kept.has(cluster) || !PLAIN_UUID.test(cluster)) return;
+    if (this.#balancers.has(cluster) || !PLAIN_UUID.test(cluster)) return;
     const onGone = (): void => {
-      const balancer = this.#kept.get(cluster);
-      this.#kept.delete(cluster);
+      const balancer = this.#balancers.get(cluster);
+      this.#balancers.delete(cluster);
       void balancer?.[Symbol.asyncDispose]();
     };
-    this.#kept.set(cluster, new Balancer({ ...this.#deps, onGone }, this.#options, cluster));
+    this.#balancers.set(cluster, new Balancer({ ...this.#deps, onGone }, this.#options, cluster));
   }
 }

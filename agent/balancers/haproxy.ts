@@ -2,20 +2,20 @@ import { connect } from "node:net";
 import { basename, join } from "node:path";
 
 import { WorkloadPath } from "#agent/files/workload-path.ts";
-import { makeFolder } from "#agent/files/make-folder.ts";
-import { writeWhole } from "#agent/files/whole-file.ts";
-import { endOfOutput } from "#agent/supervision/output.ts";
+import { makeDirectory } from "#agent/files/make-folder.ts";
+import { writeFileAtomic } from "#agent/files/whole-file.ts";
+import { readOutputTail } from "#agent/supervision/output.ts";
 import type { Supervisor } from "#agent/supervision/supervisor.ts";
 import type { Backend } from "#shared/elastic/backends.ts";
-import { ADMIN_SOCKET, slotChanges, slotsIn } from "#shared/elastic/haproxy.ts";
+import { ADMIN_SOCKET, slotUpdateCommands, parseServerSlots } from "#shared/elastic/haproxy.ts";
 
-export const PROGRAM = "haproxy";
+export const HAPROXY_PROGRAM = "haproxy";
 const CONFIG = "haproxy.cfg";
-const END_MS_MAX = 2000;
-const ANSWER_MS_MAX = 2000;
+const STOP_TIMEOUT_MS = 2000;
+const COMMAND_TIMEOUT_MS = 2000;
 /** HAProxy reads at most 16 kB per command line. */
-const COMMANDS_AT_ONCE = 100;
-const WORDS_MAX = 500;
+const COMMANDS_PER_LINE = 100;
+const OUTPUT_TAIL_CHARS = 500;
 
 interface Deps {
   readonly supervisor: Pick<Supervisor, "run" | "end">;
@@ -26,59 +26,62 @@ interface Deps {
 /** One HAProxy process in its own directory. It outlives the agent, which adopts it after a restart. */
 export class Haproxy {
   readonly #deps: Deps;
-  readonly #folder: string;
+  readonly #directory: string;
   #config: string | null = null;
 
-  constructor(deps: Deps, options: { readonly folder: string }) {
+  constructor(deps: Deps, options: { readonly directory: string }) {
     this.#deps = deps;
-    this.#folder = options.folder;
+    this.#directory = options.directory;
   }
 
   /** Resolves once HAProxy routes to exactly these backends. Rejects if it cannot be configured yet. */
   async serve(config: string, backends: readonly Backend[]): Promise<void> {
     if (config !== this.#config) await this.#run(config);
-    const changes = slotChanges(slotsIn(await this.#ask("show servers state nodes")), backends);
-    for (let from = 0; from < changes.length; from += COMMANDS_AT_ONCE)
-      await this.#ask(changes.slice(from, from + COMMANDS_AT_ONCE).join(";"));
+    const changes = slotUpdateCommands(
+      parseServerSlots(await this.#sendCommand("show servers state nodes")),
+      backends,
+    );
+    for (let from = 0; from < changes.length; from += COMMANDS_PER_LINE)
+      await this.#sendCommand(changes.slice(from, from + COMMANDS_PER_LINE).join(";"));
   }
 
-  async end(): Promise<void> {
+  async stop(): Promise<void> {
     this.#config = null;
-    await this.#deps.supervisor.end(this.#folder, { timeoutMs: END_MS_MAX });
-    await WorkloadPath.entry(this.#folder).remove();
+    await this.#deps.supervisor.end(this.#directory, { timeoutMs: STOP_TIMEOUT_MS });
+    await WorkloadPath.entry(this.#directory).remove();
   }
 
-  async lastWords(): Promise<string> {
-    return (await endOfOutput(this.#folder)).trim().slice(-WORDS_MAX);
+  async outputTail(): Promise<string> {
+    return (await readOutputTail(this.#directory)).trim().slice(-OUTPUT_TAIL_CHARS);
   }
 
   async #run(config: string): Promise<void> {
     const { supervisor, onStart } = this.#deps;
-    const path = join(this.#folder, CONFIG);
+    const path = join(this.#directory, CONFIG);
     if (
       (await WorkloadPath.entry(path)
         .readText()
         .catch(() => null)) !== config
     ) {
-      await supervisor.end(this.#folder, { timeoutMs: END_MS_MAX });
-      await makeFolder(this.#folder, 0o700);
+      await supervisor.end(this.#directory, { timeoutMs: STOP_TIMEOUT_MS });
+      await makeDirectory(this.#directory, 0o700);
     }
-    const command = [PROGRAM, "-db", "-f", CONFIG] as const;
+    const command = [HAPROXY_PROGRAM, "-db", "-f", CONFIG] as const;
     const prepare = async (): Promise<readonly string[]> => {
-      await writeWhole(path, config, 0o600);
+      await writeFileAtomic(path, config, 0o600);
       return [];
     };
-    const folders = [{ path: this.#folder }];
-    const apart = { unit: `balancer-${basename(this.#folder)}`, folders, lowPorts: true };
-    supervisor.run({ command, workDir: this.#folder, prepare, apart }, { started: onStart });
+    const directories = [{ path: this.#directory }];
+    const isolated = { unit: `balancer-${basename(this.#directory)}`, folders: directories, lowPorts: true };
+    supervisor.run({ command, workDir: this.#directory, prepare, isolated }, { started: onStart });
     this.#config = config;
   }
 
-  #ask(line: string): Promise<string> {
+  #sendCommand(line: string): Promise<string> {
     return new Promise((resolve, reject) => {
       const chunks: Buffer[] = [];
-      const socket = connect(join(this.#folder, ADMIN_SOCKET));
-      socket.setTimeout(ANSWER_MS_MAX, () => socket.destroy(new Error("it does not answer")));
+      const socket = connect(join(this.#directory, ADMIN_SOCKET));
+      socket.setTimeout(COMMAND_TIMEOUT_MS, () => socket.destroy(new Error("it does not answer")));
       socket.on("data", (chunk) => chunks.push(chunk));
       socket.once("error", reject);
       socket.once("end", () => resolve(Buffer.concat(chunks).toString("utf8")));

@@ -1,4 +1,4 @@
-import { rehearse } from "./actions/rehearse.ts";
+import { dryRunBootstrap } from "./actions/rehearse.ts";
 import { runAction } from "./actions/run.ts";
 import type { DriverDeps } from "./attempt/deps.ts";
 import { AttemptFailed, failureOf, withIncident } from "./attempt/failure.ts";
@@ -10,11 +10,11 @@ import type { Bootstrap, Validation } from "#agent/ports/bootstrap.ts";
 import type { ClusterIdentity } from "#agent/ports/store.ts";
 import { attemptMsMax } from "#shared/bootstrap/check.ts";
 import type { BootstrapRequest } from "#shared/bootstrap/config.ts";
-import { doubtOf } from "#shared/bootstrap/doubt.ts";
+import { unverifiedClusterWarning } from "#shared/bootstrap/doubt.ts";
 import {
   hasRecovered,
   isMember,
-  isUnderWay,
+  isAttemptInProgress,
   stepBootstrap,
   type BootstrapAction,
   type BootstrapEffect,
@@ -22,13 +22,13 @@ import {
   type BootstrapState,
   type BootstrapStepRecord,
 } from "#shared/bootstrap/machine.ts";
-import { GIVE_UP } from "#shared/bootstrap/ways-out.ts";
+import { DISSOLVE_CLUSTER_ADVICE } from "#shared/bootstrap/ways-out.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 
 /** Interval at which the attempt's elapsed time is reported to the bootstrap state machine. */
 const TICK_MS = 1000;
 
-const SAVE_AGAIN_MS = 1000;
+const SAVE_RETRY_MS = 1000;
 
 /** Finds the agents at a request's addresses. The default uses DNS and their REST API. */
 interface Discovery {
@@ -56,7 +56,7 @@ export class BootstrapDriver implements Bootstrap, AsyncDisposable {
   #attempt: Attempt | null = null;
   readonly #closing = new AbortController();
   /** Resolves once every event so far has been processed. */
-  #turns: Promise<unknown> = Promise.resolve();
+  #eventQueue: Promise<unknown> = Promise.resolve();
 
   constructor(deps: DriverDeps, options: Partial<Discovery> = {}) {
     this.#deps = deps;
@@ -75,7 +75,7 @@ export class BootstrapDriver implements Bootstrap, AsyncDisposable {
   get steps(): readonly BootstrapStepRecord[] {
     const state = this.#state;
     if (state.name === "idle") return [];
-    if (isUnderWay(state)) {
+    if (isAttemptInProgress(state)) {
       const attempt = this.#attempt;
       return attempt?.number === state.attempt ? attempt.recorder.steps : [];
     }
@@ -88,10 +88,10 @@ export class BootstrapDriver implements Bootstrap, AsyncDisposable {
     request: BootstrapRequest,
     signal: AbortSignal,
   ): Promise<Validation> {
-    const step = stepBootstrap(this.#state, await this.#requested(action));
+    const step = stepBootstrap(this.#state, await this.#requestedEvent(action));
     if ("refused" in step) throw this.#refusal(step.refused);
     this.#check(action, request);
-    return rehearse({ ...this.#deps, ...this.#discovery }, action, request, signal);
+    return dryRunBootstrap({ ...this.#deps, ...this.#discovery }, action, request, signal);
   }
 
   onChange(listener: (state: BootstrapState) => void): Disposable {
@@ -122,7 +122,7 @@ export class BootstrapDriver implements Bootstrap, AsyncDisposable {
       const text = "this agent is out of its cluster and starts anew with another key; try again in a moment";
       throw new AppError("overloaded", { what: "this agent" }, text);
     }
-    await this.#send(await this.#requested(action), request);
+    await this.#send(await this.#requestedEvent(action), request);
   }
 
   /**
@@ -147,7 +147,7 @@ export class BootstrapDriver implements Bootstrap, AsyncDisposable {
   /** Stops a running attempt, which undoes its changes and ends in `error`. */
   async [Symbol.asyncDispose](): Promise<void> {
     this.#closing.abort();
-    await this.#turns;
+    await this.#eventQueue;
     const message = "the agent was stopped during the attempt; what it had begun is undone, try again";
     this.#attempt?.stop.abort(new AttemptFailed({ code: "internal_error", details: { message } }));
     await this.#attempt?.done;
@@ -158,14 +158,16 @@ export class BootstrapDriver implements Bootstrap, AsyncDisposable {
     const { cluster, members } = this.#deps.runtime.registry.state;
     const where = `this node is already part of a cluster${cluster === null ? "" : `, ${cluster.name}`}`;
     const out =
-      members.size === 1 ? `, as its only member; ${GIVE_UP}` : "; to take it out, run `muster leave` here";
+      members.size === 1
+        ? `, as its only member; ${DISSOLVE_CLUSTER_ADVICE}`
+        : "; to take it out, run `muster leave` here";
     return new AppError(kind, {}, where + out);
   }
 
   /** Processes an event after all earlier ones. Rejects with `AppError` if the state machine refuses it. */
   #send(event: BootstrapEvent, request?: BootstrapRequest): Promise<void> {
-    const turn = this.#turns.then(() => this.#process(event, request));
-    this.#turns = turn.catch(() => undefined);
+    const turn = this.#eventQueue.then(() => this.#process(event, request));
+    this.#eventQueue = turn.catch(() => undefined);
     return turn;
   }
 
@@ -233,7 +235,7 @@ export class BootstrapDriver implements Bootstrap, AsyncDisposable {
       this.#adopt(await runAction(deps, action, request, stop.signal));
     } catch (error) {
       failure = failureOf(stop.signal.aborted ? stop.signal.reason : error, log);
-      const recovered = await this.#recovered();
+      const recovered = await this.#recoveredIdentity();
       if (recovered !== null) {
         const text =
           "the recovered cluster is on the disk, but the recovery was stopped there; restart the agent if it does not lead";
@@ -245,20 +247,27 @@ export class BootstrapDriver implements Bootstrap, AsyncDisposable {
       ticking[Symbol.dispose]();
     }
     const tookMs = Math.round(clock.monotonicMs() - began);
-    const doubt = doubtOf(action, request.credentials);
+    const doubt = unverifiedClusterWarning(action, request.credentials);
     if (failure === null) log.info({ action, attempt, tookMs }, "bootstrap completed");
     else
       log.warn({ action, attempt, tookMs, code: failure.code, details: failure.details }, "bootstrap failed");
     if (failure === null && doubt !== null)
       log.warn({ action, doubt }, "the cluster's identity was not verified");
-    await this.#end({ type: "ended", attempt, failure, at: clock.now(), steps: recorder.close(), doubt });
+    await this.#saveOutcome({
+      type: "ended",
+      attempt,
+      failure,
+      at: clock.now(),
+      steps: recorder.close(),
+      doubt,
+    });
   }
 
   /**
    * Saves the attempt's outcome, retrying indefinitely; no new attempt can start until then. If the agent stops first,
    * the next start ends the attempt.
    */
-  async #end(event: BootstrapEvent): Promise<void> {
+  async #saveOutcome(event: BootstrapEvent): Promise<void> {
     const { clock, log } = this.#deps;
     for (;;) {
       try {
@@ -267,13 +276,13 @@ export class BootstrapDriver implements Bootstrap, AsyncDisposable {
       } catch (error) {
         log.error({ event: event.type, err: error }, "failed to save the bootstrap outcome; retrying");
       }
-      await clock.sleep(SAVE_AGAIN_MS, this.#closing.signal).catch(() => undefined);
+      await clock.sleep(SAVE_RETRY_MS, this.#closing.signal).catch(() => undefined);
       if (this.#closing.signal.aborted) return;
     }
   }
 
   /** The event for a request. On a member without a leader, `lost` is the incarnation of its cluster. */
-  async #requested(action: BootstrapAction): Promise<BootstrapEvent> {
+  async #requestedEvent(action: BootstrapAction): Promise<BootstrapEvent> {
     const { clock, identity, runtime } = this.#deps;
     const lost = this.#state.name === "completed" && runtime.registry.status().leader === null;
     const incarnation = lost ? ((await identity.cluster())?.incarnation ?? null) : null;
@@ -282,11 +291,11 @@ export class BootstrapDriver implements Bootstrap, AsyncDisposable {
 
   /** The incarnation that a recovery on a member is about to replace; null in every other attempt. */
   #formerIncarnation(): number | null {
-    return isUnderWay(this.#state) ? (this.#state.member?.incarnation ?? null) : null;
+    return isAttemptInProgress(this.#state) ? (this.#state.member?.incarnation ?? null) : null;
   }
 
   /** Returns the recovered cluster's identity if an interrupted recovery had already saved it, otherwise null. */
-  async #recovered(): Promise<ClusterIdentity | null> {
+  async #recoveredIdentity(): Promise<ClusterIdentity | null> {
     const identity = await this.#deps.identity.cluster().catch(() => null);
     return hasRecovered(this.#state, identity?.incarnation ?? null) ? identity : null;
   }

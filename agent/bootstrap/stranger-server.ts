@@ -1,25 +1,25 @@
 import { Type } from "typebox";
 import { Value } from "typebox/value";
 
-import { Sponsor, type SponsorDeps, type SponsorOptions } from "./admission/sponsor.ts";
+import { JoinServer, type JoinServerDeps, type JoinServerOptions } from "./admission/sponsor.ts";
 import { failureOf } from "./attempt/failure.ts";
 import { MembershipServer, type MembershipServerDeps } from "./leaving/membership-server.ts";
-import { CopyQuestion } from "./protocol/copy-messages.ts";
+import { CopyQuery } from "./protocol/copy-messages.ts";
 import { AnyVersion, JoinHello } from "./protocol/join-messages.ts";
-import { MembershipQuestion } from "./protocol/membership-messages.ts";
+import { MembershipQuery } from "./protocol/membership-messages.ts";
 import { receive } from "./protocol/receive.ts";
-import type { CopyServer } from "./recovery/copy-server.ts";
-import type { StrangerChannel, StrangerTransport, Wire } from "#agent/ports/transport.ts";
+import type { RegistryCopyServer } from "./recovery/copy-server.ts";
+import type { NonMemberChannel, JoinTransport, Wire } from "#agent/ports/transport.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 
-const OPENING_MS_MAX = 10_000;
+const FIRST_MESSAGE_TIMEOUT_MS = 10_000;
 
-const Opening = Type.Union([MembershipQuestion, CopyQuestion, JoinHello, AnyVersion]);
+const Opening = Type.Union([MembershipQuery, CopyQuery, JoinHello, AnyVersion]);
 
-interface Deps extends SponsorDeps, MembershipServerDeps {
-  readonly transport: SponsorDeps["transport"] & Pick<StrangerTransport, "onJoin">;
-  readonly copies: Pick<CopyServer, "answer">;
+interface Deps extends JoinServerDeps, MembershipServerDeps {
+  readonly transport: JoinServerDeps["transport"] & Pick<JoinTransport, "onJoin">;
+  readonly copies: Pick<RegistryCopyServer, "handle">;
   /** Called with the address of a host whose password, token or certificate was refused. */
   readonly onDenied?: ((source: string) => void) | undefined;
 }
@@ -28,30 +28,30 @@ interface Deps extends SponsorDeps, MembershipServerDeps {
  * Serves hosts that are not cluster members. The first message selects a join, a membership query, or a registry
  * download for recovery.
  */
-export class StrangerServer {
+export class NonMemberServer {
   readonly #deps: Deps;
-  readonly #sponsor: Sponsor;
+  readonly #joinServer: JoinServer;
   readonly #memberships: MembershipServer;
 
-  constructor(deps: Deps, options: SponsorOptions = {}) {
+  constructor(deps: Deps, options: JoinServerOptions = {}) {
     this.#deps = deps;
-    this.#sponsor = new Sponsor(deps, options);
+    this.#joinServer = new JoinServer(deps, options);
     this.#memberships = new MembershipServer(deps);
   }
 
   /** Starts accepting join channels, which get `not_in_cluster` while this agent is not a member. Call once. */
   start(): void {
-    this.#deps.transport.onJoin((channel) => this.#answer(channel));
+    this.#deps.transport.onJoin((channel) => this.#handle(channel));
   }
 
-  async #answer(channel: StrangerChannel): Promise<void> {
+  async #handle(channel: NonMemberChannel): Promise<void> {
     const { copies, log } = this.#deps;
     const joiner = channel.remote;
     try {
-      const opening = await receive(channel, Opening, { timeoutMs: OPENING_MS_MAX });
-      if (Value.Check(MembershipQuestion, opening)) await this.#memberships.answer(channel, opening);
-      else if (Value.Check(CopyQuestion, opening)) await copies.answer(channel, opening);
-      else await this.#sponsor.answer(channel, opening);
+      const opening = await receive(channel, Opening, { timeoutMs: FIRST_MESSAGE_TIMEOUT_MS });
+      if (Value.Check(MembershipQuery, opening)) await this.#memberships.handle(channel, opening);
+      else if (Value.Check(CopyQuery, opening)) await copies.handle(channel, opening);
+      else await this.#joinServer.handle(channel, opening);
     } catch (error) {
       if (isKind(error, "peer_unreachable") || isKind(error, "peer_timeout")) {
         log.info({ joiner, reason: error.message }, "joining host disconnected");

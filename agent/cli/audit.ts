@@ -1,15 +1,15 @@
 import { InvalidArgumentError, type Command } from "commander";
 
 import { AuditList, type AuditEntry } from "#shared/contract/audit.ts";
-import { checked } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/check.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 
-import { demand } from "./client.ts";
-import { connecting, print, targetOf, type Connection } from "./connection.ts";
+import { callAndParse } from "./client.ts";
+import { withConnection, print, targetOf, type ConnectionOptions } from "./connection.ts";
 import { table } from "./print.ts";
-import { moment } from "./revoke.ts";
+import { parsePastTime } from "./revoke.ts";
 
-interface Options extends Connection {
+interface Options extends ConnectionOptions {
   readonly by?: string;
   readonly since?: number;
   readonly limit?: number;
@@ -17,19 +17,19 @@ interface Options extends Connection {
 
 /** Registers `muster audit`. */
 export function auditCommand(program: Command): void {
-  connecting(program.command("audit").description("show who changed what, through which agent and API"))
+  withConnection(program.command("audit").description("show who changed what, through which agent and API"))
     .argument("[text]", "only changes with this text in their request, action or objects")
     .option("--by <user>", "only those of this user")
-    .option("--since <time>", "only those since a day, or so long ago: 2026-12-20, 36h", moment)
-    .option("--limit <count>", "the newest so many (default: 100)", count)
+    .option("--since <time>", "only those since a day, or so long ago: 2026-12-20, 36h", parsePastTime)
+    .option("--limit <count>", "the newest so many (default: 100)", parseCount)
     .action(async (about: string | undefined, options: Options) => {
-      const wishes = { about, user: options.by, since_ms: options.since, limit: options.limit };
-      const given = Object.entries(wishes).flatMap(([key, value]): [string, string][] =>
+      const filters = { about, user: options.by, since_ms: options.since, limit: options.limit };
+      const params = Object.entries(filters).flatMap(([key, value]): [string, string][] =>
         value === undefined ? [] : [[key, String(value)]],
       );
-      const path = `/muster/v1/audit?${new URLSearchParams(given).toString()}`;
-      const { entries } = await demand(await targetOf(options), "GET", path, (body) =>
-        checked(AuditList, body),
+      const path = `/muster/v1/audit?${new URLSearchParams(params).toString()}`;
+      const { entries } = await callAndParse(await targetOf(options), "GET", path, (body) =>
+        validOrNull(AuditList, body),
       );
       print(options, entries, () => auditTable(entries));
     });
@@ -50,7 +50,7 @@ function auditTable(entries: readonly AuditEntry[]): string {
   );
 }
 
-function count(text: string): number {
+function parseCount(text: string): number {
   if (/^[1-9]\d{0,8}$/.test(text)) return Number(text);
   throw new InvalidArgumentError("a whole number, 1 or more.");
 }

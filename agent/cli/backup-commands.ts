@@ -1,9 +1,9 @@
 import type { Command } from "commander";
 
-import { inspectBackup, inspectedText } from "./backup-inspect.ts";
+import { inspectBackup, formatBackupSummary } from "./backup-inspect.ts";
 import { saveBackup } from "./backup-save.ts";
-import { NoAnswer } from "./client.ts";
-import { connecting, print, targetOf, type Connection } from "./connection.ts";
+import { CliError } from "./client.ts";
+import { withConnection, print, targetOf, type ConnectionOptions } from "./connection.ts";
 
 /** Registers `muster backup save` and `muster backup inspect`. */
 export function backupCommands(program: Command): void {
@@ -11,10 +11,12 @@ export function backupCommands(program: Command): void {
     .command("backup")
     .description("save the cluster's registry to a file, or look into one");
 
-  connecting(backup.command("save").description("save the asked agent's copy of the registry to a new file"))
+  withConnection(
+    backup.command("save").description("save the asked agent's copy of the registry to a new file"),
+  )
     .argument("<file>", "a file that does not exist yet; it is as secret as the users' passwords")
     .option("--newest", "everything that was committed before; needs a majority")
-    .action(async (file: string, options: Connection & { newest?: true }) => {
+    .action(async (file: string, options: ConnectionOptions & { newest?: true }) => {
       const head = await saveBackup(await targetOf(options), file, { newest: options.newest === true });
       print(
         options,
@@ -30,7 +32,7 @@ export function backupCommands(program: Command): void {
     .option("--json", "print JSON")
     .action(async (file: string, options: { json?: true }) => {
       const found = await inspectBackup(file);
-      print(options, found, () => inspectedText(found));
-      if (found.problem !== null) throw new NoAnswer(`${file} ${found.problem}`);
+      print(options, found, () => formatBackupSummary(found));
+      if (found.problem !== null) throw new CliError(`${file} ${found.problem}`);
     });
 }

@@ -2,17 +2,22 @@ import { constants } from "node:fs";
 import { open } from "node:fs/promises";
 
 import { codeOf, sha256 } from "#agent/cli/backup-file.ts";
-import { NoAnswer } from "#agent/cli/client.ts";
+import { CliError } from "#agent/cli/client.ts";
 import { bytes as size, table } from "#agent/cli/print.ts";
-import { BACKUP_BYTES_MAX, openBackup, stateIn, type BackupHead } from "#shared/contract/backup.ts";
+import {
+  BACKUP_BYTES_MAX,
+  openBackup,
+  decodeBackupState,
+  type BackupHeader,
+} from "#shared/contract/backup.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 
 /** A backup's contents, excluding secrets. */
-interface Inspected {
+interface BackupSummary {
   readonly file: string;
   /** Why the backup is unusable, or null if it is intact. `content` is set if and only if this is null. */
   readonly problem: string | null;
-  readonly head: BackupHead | null;
+  readonly head: BackupHeader | null;
   readonly content: Content | null;
 }
 
@@ -35,14 +40,14 @@ interface Content {
   readonly counts: { readonly zones: number; readonly nodes: number; readonly tokens: number };
 }
 
-/** Summarizes a local backup file. Rejects with `NoAnswer` if the file cannot be read. */
-export async function inspectBackup(path: string): Promise<Inspected> {
-  const opened = openBackup(await readWhole(path), sha256);
+/** Summarizes a local backup file. Rejects with `CliError` if the file cannot be read. */
+export async function inspectBackup(path: string): Promise<BackupSummary> {
+  const opened = openBackup(await readBackupFile(path), sha256);
   const { head } = opened;
   if (opened.problem !== null) return { file: path, problem: opened.problem, head, content: null };
   try {
     // Decode the backup the same way that cluster recovery does.
-    return { file: path, problem: null, head, content: contentOf(stateIn(opened)) };
+    return { file: path, problem: null, head, content: contentOf(decodeBackupState(opened)) };
   } catch (error) {
     return {
       file: path,
@@ -53,14 +58,14 @@ export async function inspectBackup(path: string): Promise<Inspected> {
   }
 }
 
-export function inspectedText({ file, problem, head, content }: Inspected): string {
+export function formatBackupSummary({ file, problem, head, content }: BackupSummary): string {
   const verdict = problem === null ? "whole, its checksum is right" : `MUST NOT BE USED: it ${problem}`;
   const rows: (readonly [string, string])[] = [
     ["file", file],
     ["condition", verdict],
   ];
   if (head !== null) rows.push(...headRows(head));
-  if (content === null) return plain(rows);
+  if (content === null) return keyValueTable(rows);
   rows.push(...contentRows(content));
   const members = content.members.map(({ uid, name, addr, rack_id, status, failed_since_ms }) => [
     String(uid),
@@ -71,13 +76,13 @@ export function inspectedText({ file, problem, head, content }: Inspected): stri
   ]);
   const users = content.users.map(({ name, role }) => [name, role]);
   return [
-    plain(rows),
+    keyValueTable(rows),
     table(["UID", "MEMBER", "ADDRESS", "RACK", "STATUS"], members),
     table(["USER", "ROLE"], users),
   ].join("\n\n");
 }
 
-function headRows(head: BackupHead): (readonly [string, string])[] {
+function headRows(head: BackupHeader): (readonly [string, string])[] {
   return [
     ["cluster", `${head.cluster_name} (${head.cluster_id})`],
     ["incarnation", String(head.incarnation)],
@@ -108,7 +113,7 @@ function contentRows(content: Content): (readonly [string, string])[] {
   ];
 }
 
-function plain(rows: readonly (readonly [string, string])[]): string {
+function keyValueTable(rows: readonly (readonly [string, string])[]): string {
   return table(["", ""], rows).split("\n").slice(1).join("\n");
 }
 
@@ -121,7 +126,7 @@ function contentOf({
   nodes,
   users,
   tokens,
-}: ReturnType<typeof stateIn>): Content {
+}: ReturnType<typeof decodeBackupState>): Content {
   if (cluster === null) throw new Error("holds no cluster");
   return {
     at_ms: at,
@@ -143,14 +148,14 @@ function contentOf({
   };
 }
 
-async function readWhole(path: string): Promise<Buffer> {
+async function readBackupFile(path: string): Promise<Buffer> {
   try {
     await using file = await open(path, constants.O_RDONLY | constants.O_NONBLOCK);
     const found = await file.stat();
-    if (!found.isFile()) throw new NoAnswer(`${path} is no file`);
-    if (found.size > BACKUP_BYTES_MAX) throw new NoAnswer(`${path} is larger than any backup`);
+    if (!found.isFile()) throw new CliError(`${path} is no file`);
+    if (found.size > BACKUP_BYTES_MAX) throw new CliError(`${path} is larger than any backup`);
     return await file.readFile();
   } catch (error) {
-    throw error instanceof NoAnswer ? error : new NoAnswer(`${path} cannot be read (${codeOf(error)})`);
+    throw error instanceof CliError ? error : new CliError(`${path} cannot be read (${codeOf(error)})`);
   }
 }

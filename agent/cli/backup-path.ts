@@ -19,7 +19,7 @@ if (process.getuid() !== +uid) {
 try { fs.rmdirSync(fs.mkdtempSync(directory + "/.muster-probe-")); } catch (error) { process.stdout.write(error.code); }`;
 
 /** Returns the reasons why the agent, running as the owner of its data directory, cannot store backups in `path`. */
-export async function backupPathFaults(path: string, dataDir: string): Promise<readonly string[]> {
+export async function checkBackupPath(path: string, dataDir: string): Promise<readonly string[]> {
   const caller = { uid: process.getuid?.() ?? 0, gid: process.getgid?.() ?? 0 };
   const owner = await stat(dataDir).catch(() => null);
   // The service manager creates the data directory.

@@ -1,11 +1,11 @@
 import { request as httpRequest, type IncomingMessage, type RequestOptions } from "node:http";
 import { request as httpsRequest } from "node:https";
 
-import { BootstrapRefusal } from "#shared/contract/bootstrap.ts";
-import { checked } from "#shared/contract/check.ts";
+import { BootstrapErrorBody } from "#shared/contract/bootstrap.ts";
+import { validOrNull } from "#shared/contract/check.ts";
 import { NativeError } from "#shared/contract/native.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
-import { HTTP_ANSWER_BYTES_MAX } from "#shared/lib/limits.ts";
+import { HTTP_RESPONSE_BYTES_MAX } from "#shared/lib/limits.ts";
 
 /** An agent's REST API endpoint: `https://HOST:PORT`, `http://HOST:PORT` or `unix:PATH`. */
 export interface Target {
@@ -18,9 +18,9 @@ export interface Target {
   /** CA certificates to trust instead of the system's. */
   readonly ca?: string;
   /** Deadline of the whole command, in epoch milliseconds. */
-  readonly untilMs?: number;
+  readonly deadlineMs?: number;
   /** If false, the command returns without waiting for its job to finish. */
-  readonly waits?: boolean;
+  readonly waitsForJobs?: boolean;
 }
 
 export interface Credentials {
@@ -30,7 +30,7 @@ export interface Credentials {
 
 export type Method = "GET" | "POST" | "PUT" | "PATCH" | "DELETE";
 
-export interface Answer {
+export interface ApiResponse {
   readonly status: number;
   readonly text: string;
   /** The parsed body, or null if it is empty or not JSON. */
@@ -43,21 +43,21 @@ export interface Answer {
  * An expected CLI failure, such as an unreachable agent or an invalid response. The message is one sentence for the
  * operator.
  */
-export class NoAnswer extends Error {
-  override readonly name = "NoAnswer";
+export class CliError extends Error {
+  override readonly name = "CliError";
 }
 
 /** The command's `--timeout` has expired. */
-export class TimedOut extends NoAnswer {}
+export class CommandTimeoutError extends CliError {}
 
-interface Asking {
+interface CallOptions {
   readonly timeoutMs?: number;
   readonly ifMatch?: string;
   readonly headers?: Readonly<Record<string, string>>;
 }
 
 /** Default request timeout. Leaving the cluster may have to wait for a replacement voter to catch up. */
-const ANSWER_MS_MAX = 30_000;
+const RESPONSE_MS_MAX = 30_000;
 /** Margin added to the deadline, because a timer can fire slightly early by the wall clock. */
 const TIMER_SLACK_MS = 20;
 const DOWNLOAD_MS_MAX = 600_000;
@@ -68,12 +68,12 @@ export async function call(
   method: Method,
   path: string,
   body?: unknown,
-  { timeoutMs = ANSWER_MS_MAX, ...more }: Asking = {},
-): Promise<Answer> {
+  { timeoutMs = RESPONSE_MS_MAX, ...more }: CallOptions = {},
+): Promise<ApiResponse> {
   try {
     return await read(await request(target, method, path, { body, timeoutMs, ...more }));
   } catch (error) {
-    throw noAnswer(target, error, timeoutMs);
+    throw connectionError(target, error, timeoutMs);
   }
 }
 
@@ -84,24 +84,24 @@ export async function call(
 export async function download(
   target: Target,
   path: string,
-  take: (bytes: AsyncIterable<Buffer>, headers: IncomingMessage["headers"]) => Promise<void>,
-): Promise<Answer> {
+  consume: (bytes: AsyncIterable<Buffer>, headers: IncomingMessage["headers"]) => Promise<void>,
+): Promise<ApiResponse> {
   const timeoutMs = DOWNLOAD_MS_MAX;
   let response: IncomingMessage;
   try {
     response = await request(target, "GET", path, { timeoutMs });
     if (response.statusCode !== 200) return await read(response);
   } catch (error) {
-    throw noAnswer(target, error, timeoutMs);
+    throw connectionError(target, error, timeoutMs);
   }
-  await take(
-    piecesOf(response, (error) => noAnswer(target, error, timeoutMs)),
+  await consume(
+    chunksOf(response, (error) => connectionError(target, error, timeoutMs)),
     response.headers,
   );
   return { status: 200, text: "", json: null, etag: null };
 }
 
-async function* piecesOf(
+async function* chunksOf(
   response: IncomingMessage,
   explain: (error: unknown) => Error,
 ): AsyncGenerator<Buffer> {
@@ -114,15 +114,20 @@ async function* piecesOf(
 
 /** Sends a request and resolves when the response headers arrive. */
 function request(
-  { url, credentials, token, insecure, ca, untilMs = Infinity }: Target,
+  { url, credentials, token, insecure, ca, deadlineMs = Infinity }: Target,
   method: Method,
   path: string,
-  { body, timeoutMs, ifMatch, headers }: Asking & { readonly body?: unknown; readonly timeoutMs: number },
+  {
+    body,
+    timeoutMs,
+    ifMatch,
+    headers,
+  }: CallOptions & { readonly body?: unknown; readonly timeoutMs: number },
 ): Promise<IncomingMessage> {
   const payload = body === undefined ? null : Buffer.from(JSON.stringify(body));
   const unixPath = url.startsWith("unix:") ? url.slice("unix:".length) : null;
   if (unixPath === null && !isWebAddress(url)) {
-    throw new NoAnswer(`${url} is none of https://HOST:PORT, http://HOST:PORT and unix:PATH`);
+    throw new CliError(`${url} is none of https://HOST:PORT, http://HOST:PORT and unix:PATH`);
   }
   const options: RequestOptions = {
     method,
@@ -135,7 +140,7 @@ function request(
       ...(credentials === null ? {} : { authorization: basic(credentials) }),
       ...(ifMatch === undefined ? {} : { "if-match": ifMatch }),
     },
-    signal: AbortSignal.timeout(Math.max(0, Math.min(timeoutMs, untilMs + TIMER_SLACK_MS - Date.now()))),
+    signal: AbortSignal.timeout(Math.max(0, Math.min(timeoutMs, deadlineMs + TIMER_SLACK_MS - Date.now()))),
   };
   return new Promise((resolve, reject) => {
     const sent =
@@ -153,15 +158,15 @@ function request(
  * Calls the API and requires a 2xx response whose body `read` accepts. Otherwise rejects with `CliError` carrying the
  * agent's message.
  */
-export async function demand<T>(
+export async function callAndParse<T>(
   target: Target,
   method: Method,
   path: string,
   read: (body: unknown) => T | null,
   body?: unknown,
 ): Promise<T> {
-  const found = read(await succeed(target, method, path, body));
-  if (found === null) throw new NoAnswer(`${target.url}${path} answered in an unknown form`);
+  const found = read(await callOrThrow(target, method, path, body));
+  if (found === null) throw new CliError(`${target.url}${path} answered in an unknown form`);
   return found;
 }
 
@@ -169,47 +174,48 @@ export async function demand<T>(
  * Calls the API and returns the body of a 2xx response, or null if it is empty. Otherwise rejects with `CliError`
  * carrying the agent's message.
  */
-export async function succeed(
+export async function callOrThrow(
   target: Target,
   method: Method,
   path: string,
   body?: unknown,
 ): Promise<unknown> {
-  const answer = await call(target, method, path, body);
-  if (answer.status >= 200 && answer.status < 300) return answer.json;
-  throw refusedBy(target, method, path, answer);
+  const response = await call(target, method, path, body);
+  if (response.status >= 200 && response.status < 300) return response.json;
+  throw responseError(target, method, path, response);
 }
 
 /** Converts an error response into an error with a one-sentence message. */
-export function refusedBy(
+export function responseError(
   { url, credentials }: Target,
   method: Method,
   path: string,
-  { status, json, text }: Answer,
-): NoAnswer {
+  { status, json, text }: ApiResponse,
+): CliError {
   if (status === 401) {
-    return new NoAnswer(
+    return new CliError(
       credentials === null
         ? `${url} wants credentials: give --user and --password-file`
         : `${url} does not accept these credentials`,
     );
   }
-  const said = checked(NativeError, json)?.error.message ?? checked(BootstrapRefusal, json)?.description;
-  if (status === 404 && said === `${path.split("?", 1)[0]} does not exist`)
-    return new NoAnswer(`${said}; the agent at ${url} may be too old for that`);
-  return new NoAnswer(said ?? `${url} answered ${status} to ${method} ${path}: ${text.slice(0, 500)}`);
+  const message =
+    validOrNull(NativeError, json)?.error.message ?? validOrNull(BootstrapErrorBody, json)?.description;
+  if (status === 404 && message === `${path.split("?", 1)[0]} does not exist`)
+    return new CliError(`${message}; the agent at ${url} may be too old for that`);
+  return new CliError(message ?? `${url} answered ${status} to ${method} ${path}: ${text.slice(0, 500)}`);
 }
 
 function isWebAddress(url: string): boolean {
   return URL.canParse(url) && /^https?:$/.test(new URL(url).protocol);
 }
 
-async function read(response: IncomingMessage): Promise<Answer> {
+async function read(response: IncomingMessage): Promise<ApiResponse> {
   const chunks: Buffer[] = [];
   let size = 0;
   for await (const chunk of response as AsyncIterable<Buffer>) {
     size += chunk.length;
-    if (size > HTTP_ANSWER_BYTES_MAX) throw new Error("the answer is too large");
+    if (size > HTTP_RESPONSE_BYTES_MAX) throw new Error("the answer is too large");
     chunks.push(chunk);
   }
   const text = Buffer.concat(chunks).toString("utf8");
@@ -235,16 +241,22 @@ function basic({ username, password }: Credentials): string {
   return `Basic ${Buffer.from(`${username}:${password}`).toString("base64")}`;
 }
 
-function noAnswer({ url, untilMs = Infinity }: Target, error: unknown, timeoutMs: number): NoAnswer {
-  if (Date.now() >= untilMs)
-    return new TimedOut("--timeout has run out; whatever was ordered goes on (muster jobs)");
-  return error instanceof NoAnswer
+function connectionError(
+  { url, deadlineMs = Infinity }: Target,
+  error: unknown,
+  timeoutMs: number,
+): CliError {
+  if (Date.now() >= deadlineMs)
+    return new CommandTimeoutError("--timeout has run out; whatever was ordered goes on (muster jobs)");
+  return error instanceof CliError
     ? error
-    : new NoAnswer(`${url} gives no answer: ${reason(error, timeoutMs)}${wayOut(url, error)}`);
+    : new CliError(
+        `${url} gives no answer: ${describeFailure(error, timeoutMs)}${connectionHint(url, error)}`,
+      );
 }
 
 /** Suggests a fix for a failed connection to the local agent's Unix socket. */
-function wayOut(url: string, error: unknown): string {
+function connectionHint(url: string, error: unknown): string {
   if (!url.startsWith("unix:")) return "";
   switch (errorCode(error) ?? "") {
     case "ECONNREFUSED":
@@ -257,7 +269,7 @@ function wayOut(url: string, error: unknown): string {
   }
 }
 
-function reason(error: unknown, timeoutMs: number): string {
+function describeFailure(error: unknown, timeoutMs: number): string {
   if (!(error instanceof Error)) return String(error);
   switch (errorCode(error) ?? "") {
     case "ECONNREFUSED":

@@ -1,13 +1,13 @@
-import { demand, type Target } from "#agent/cli/client.ts";
+import { callAndParse, type Target } from "#agent/cli/client.ts";
 import { table } from "#agent/cli/print.ts";
-import { checked } from "#shared/contract/check.ts";
-import { visible } from "#shared/lib/visible.ts";
+import { validOrNull } from "#shared/contract/check.ts";
+import { escapeControls } from "#shared/lib/visible.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import { Cluster, Leader, Left, YieldedCluster, type ClusterPatch } from "#shared/contract/native.ts";
 
 /** Returns the cluster and its settings from the target agent's copy of the registry. */
 export function readCluster(target: Target): Promise<Cluster> {
-  return demand(target, "GET", "/muster/v1/cluster", (body) => checked(Cluster, body));
+  return callAndParse(target, "GET", "/muster/v1/cluster", (body) => validOrNull(Cluster, body));
 }
 
 /** Changes cluster settings and returns the updated cluster. */
@@ -15,24 +15,26 @@ export function changeCluster(
   target: Target,
   settings: NonNullable<ClusterPatch["settings"]>,
 ): Promise<Cluster> {
-  return demand(target, "PATCH", "/muster/v1/cluster", (body) => checked(Cluster, body), { settings });
+  return callAndParse(target, "PATCH", "/muster/v1/cluster", (body) => validOrNull(Cluster, body), {
+    settings,
+  });
 }
 
 /** Transfers leadership to the named host, or else to the best voter, and returns the new leader. */
-export function handOver(target: Target, to: string | undefined): Promise<Leader> {
-  return demand(
+export function transferLeadership(target: Target, to: string | undefined): Promise<Leader> {
+  return callAndParse(
     target,
     "POST",
     "/muster/v1/leader",
-    (body) => checked(Leader, body),
+    (body) => validOrNull(Leader, body),
     to === undefined ? {} : { to },
   );
 }
 
 /** Removes the target agent's host from its cluster. */
 export function leaveCluster(target: Target, force: boolean): Promise<Left> {
-  return demand(target, "POST", `/muster/v1/leave${force ? "?force=true" : ""}`, (body) =>
-    checked(Left, body),
+  return callAndParse(target, "POST", `/muster/v1/leave${force ? "?force=true" : ""}`, (body) =>
+    validOrNull(Left, body),
   );
 }
 
@@ -40,10 +42,12 @@ export function leaveCluster(target: Target, force: boolean): Promise<Left> {
  * Resolves a split cluster: all hosts of the target agent's incarnation abandon it in favour of the other incarnation.
  */
 export function yieldCluster(target: Target): Promise<YieldedCluster> {
-  return demand(target, "POST", "/muster/v1/cluster/yield", (body) => checked(YieldedCluster, body));
+  return callAndParse(target, "POST", "/muster/v1/cluster/yield", (body) =>
+    validOrNull(YieldedCluster, body),
+  );
 }
 
-export function yieldedTable({ cluster, incarnation, hosts, not_reached }: YieldedCluster): string {
+export function yieldResultTable({ cluster, incarnation, hosts, not_reached }: YieldedCluster): string {
   const backups = hosts.map(({ host, backup }) => [host, backup]);
   const known = hosts.flatMap(({ only_here }) => (only_here === null ? [] : [only_here]));
   const [most] = known.toSorted((a, b) => b.entries - a.entries);
@@ -55,9 +59,9 @@ export function yieldedTable({ cluster, incarnation, hosts, not_reached }: Yield
   const missed = `Not reached: ${not_reached.join(", ")}; run this command there when they are back`;
   return [
     table(["HOST", "BACKUP"], backups),
-    visible(only),
-    `${visible(cluster)} lives on as incarnation ${incarnation}; let these hosts join it again, each with its uid`,
-    ...(not_reached.length === 0 ? [] : [visible(missed)]),
+    escapeControls(only),
+    `${escapeControls(cluster)} lives on as incarnation ${incarnation}; let these hosts join it again, each with its uid`,
+    ...(not_reached.length === 0 ? [] : [escapeControls(missed)]),
   ].join("\n");
 }
 

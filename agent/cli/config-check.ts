@@ -6,24 +6,34 @@ import { promisify } from "node:util";
 
 import type { Command } from "commander";
 
-import { isPlain } from "#shared/lib/paths.ts";
+import { isSafeUnitPath } from "#shared/lib/paths.ts";
 import { REDIS_FILES } from "#shared/lib/redis-files.ts";
 
-import { backupPathFaults } from "./backup-path.ts";
-import { NoAnswer } from "./client.ts";
-import { brokenBucketKey, brokenEncryption, brokenEngineFiles, type EngineFiles } from "./engine-files.ts";
-import { lackedByGuests, lackedByVolumes, type SystemFiles } from "./guest-needs.ts";
-import { say } from "./terminal.ts";
-import { foldersElsewhere, missingLines, type UnitRights, type UnitWishes } from "./unit-needs.ts";
-import { rightsOf } from "./unit-rights.ts";
+import { checkBackupPath } from "./backup-path.ts";
+import { CliError } from "./client.ts";
+import {
+  checkBucketKeyFile,
+  checkBackupEncryption,
+  checkEngineFiles,
+  type EngineFiles,
+} from "./engine-files.ts";
+import { checkGuestPrerequisites, checkVolumePrerequisites, type SystemFiles } from "./guest-needs.ts";
+import { printLine } from "./terminal.ts";
+import {
+  externalDirectories,
+  missingDropInLines,
+  type UnitPermissions,
+  type UnitRequirements,
+} from "./unit-needs.ts";
+import { readUnitPermissions } from "./unit-rights.ts";
 
 const MAIN = fileURLToPath(new URL("../main.ts", import.meta.url));
 const UNIT = "muster.service";
 const DROP_IN = `/etc/systemd/system/${UNIT}.d/local.conf`;
 /** Directory in which systemd passes secrets to the service: systemd.exec(5), `LoadCredential=`. */
-const CREDENTIALS = `/run/credentials/${UNIT}`;
-const PRIVILEGED = "/run/muster-privileged.sock";
-const FOLDERS = [
+const CREDENTIALS_DIR = `/run/credentials/${UNIT}`;
+const ROOT_HELPER_SOCKET = "/run/muster-privileged.sock";
+const DIRECTORY_SETTINGS = [
   "data_dir",
   "persistent_path",
   "ephemeral_path",
@@ -36,7 +46,7 @@ const FOLDERS = [
 const API_FILES = ["api-certificate.pem", "api-key.pem"];
 
 /** Port that load balancers listen on unless their policy sets another. */
-const BALANCED_PORT = 80;
+const DEFAULT_BALANCER_PORT = 80;
 
 /** The effective settings that the config check reads. Any field may be missing or have another type. */
 interface Settings {
@@ -75,49 +85,56 @@ export function configCommands(program: Command): void {
     .option("--config <file>", "the file to check; /etc/muster/muster.json when left out")
     .action(async (options: { config?: string }) => {
       const { settings, advice, dropIn } = await checkSettings(options.config);
-      if (dropIn.length > 0) say(["[Service]", ...dropIn].join("\n"));
-      if (advice.length > 0) throw new NoAnswer(advice.join("; "));
-      const close = besideTheAgent(settings);
-      if (close.length > 0)
-        say(
-          `${close.join(", ")} can do all that the agent can, as they run as its user (docs/SECURITY.md, "Databases run apart")`,
+      if (dropIn.length > 0) printLine(["[Service]", ...dropIn].join("\n"));
+      if (advice.length > 0) throw new CliError(advice.join("; "));
+      const unisolated = unisolatedEngines(settings);
+      if (unisolated.length > 0)
+        printLine(
+          `${unisolated.join(", ")} can do all that the agent can, as they run as its user (docs/SECURITY.md, "Databases run apart")`,
         );
-      say("the settings can be used");
+      printLine("the settings can be used");
     });
 }
 
 /**
- * Returns the remaining setup actions and the lines needed in a systemd drop-in. Rejects with `NoAnswer` if the
+ * Returns the remaining setup actions and the lines needed in a systemd drop-in. Rejects with `CliError` if the
  * settings are invalid.
  */
 export async function checkSettings(file: string | undefined) {
-  const settings = await settingsIn(file);
-  const rights = await rightsOf(UNIT);
-  const wishes = wishesOf(settings);
+  const settings = await loadEffectiveSettings(file);
+  const permissions = await readUnitPermissions(UNIT);
+  const requirements = unitRequirementsOf(settings);
   const { backup_path: backups, backup_s3_key_file: keyFile } = settings.database ?? {};
   const advice = [
-    ...(await brokenEngineFiles(settings.engines ?? [], CREDENTIALS)),
-    ...(await brokenBucketKey(keyFile, CREDENTIALS)),
-    ...(await brokenEncryption(settings.database?.backup_encryption_key_file, CREDENTIALS)),
+    ...(await checkEngineFiles(settings.engines ?? [], CREDENTIALS_DIR)),
+    ...(await checkBucketKeyFile(keyFile, CREDENTIALS_DIR)),
+    ...(await checkBackupEncryption(settings.database?.backup_encryption_key_file, CREDENTIALS_DIR)),
     ...(backups === undefined || keyFile !== undefined
       ? []
-      : await backupPathFaults(backups, String(settings["data_dir"]))),
-    ...(await lackedByGuests(settings.systems ?? [], existsSync(PRIVILEGED))),
-    ...(await lackedByVolumes(settings.volume_group, existsSync(PRIVILEGED))),
-    ...(rights === null ? [] : adviceFor(wishes, rights)),
+      : await checkBackupPath(backups, String(settings["data_dir"]))),
+    ...(await checkGuestPrerequisites(settings.systems ?? [], existsSync(ROOT_HELPER_SOCKET))),
+    ...(await checkVolumePrerequisites(settings.volume_group, existsSync(ROOT_HELPER_SOCKET))),
+    ...(permissions === null ? [] : adviceFor(requirements, permissions)),
   ];
-  return { settings, advice, dropIn: rights === null ? [] : missingLines(wishes, rights) };
+  return {
+    settings,
+    advice,
+    dropIn: permissions === null ? [] : missingDropInLines(requirements, permissions),
+  };
 }
 
 /** Returns the names of managed engines that cannot be isolated and so run as the agent's user. */
-function besideTheAgent({ engines = [], data_dir }: Settings): readonly string[] {
-  const hasSocket = existsSync(PRIVILEGED);
+function unisolatedEngines({ engines = [], data_dir }: Settings): readonly string[] {
+  const hasSocket = existsSync(ROOT_HELPER_SOCKET);
   const agent = ownerOf(String(data_dir));
   return engines
     .filter(({ managed }) => managed !== false)
     .filter(({ isolated, work_dir = "" }) => {
       return (
-        !hasSocket || isolated === false || !isPlain(work_dir) || ![agent, null].includes(ownerOf(work_dir))
+        !hasSocket ||
+        isolated === false ||
+        !isSafeUnitPath(work_dir) ||
+        ![agent, null].includes(ownerOf(work_dir))
       );
     })
     .map(({ name = "" }) => name);
@@ -133,14 +150,14 @@ function ownerOf(path: string): number | null {
 }
 
 /** Lists what the operator must do before the service can run with these settings. */
-function adviceFor(wishes: UnitWishes, rights: UnitRights): readonly string[] {
+function adviceFor(requirements: UnitRequirements, permissions: UnitPermissions): readonly string[] {
   const advice: string[] = [];
-  if (missingLines(wishes, rights).length > 0) {
+  if (missingDropInLines(requirements, permissions).length > 0) {
     advice.push(
       `the service is not allowed what these settings need: add the lines above to ${DROP_IN}, then run systemctl daemon-reload`,
     );
   }
-  const absent = foldersElsewhere(wishes, rights).filter(isAbsent);
+  const absent = externalDirectories(requirements, permissions).filter(isAbsent);
   if (absent.length > 0) {
     advice.push(
       `a folder is missing: mount its disk, or run install -d -o muster -g muster -m 0700 ${absent.join(" ")}`,
@@ -149,8 +166,8 @@ function adviceFor(wishes: UnitWishes, rights: UnitRights): readonly string[] {
   return advice;
 }
 
-/** Returns the effective settings, as parsed by the agent itself. Rejects with `NoAnswer` if they are invalid. */
-export async function settingsIn(file: string | undefined): Promise<Settings> {
+/** Returns the effective settings, as parsed by the agent itself. Rejects with `CliError` if they are invalid. */
+export async function loadEffectiveSettings(file: string | undefined): Promise<Settings> {
   const flags = file === undefined ? [] : ["--config", file];
   try {
     const { stdout } = await promisify(execFile)(process.execPath, [MAIN, ...flags, "--print-config"]);
@@ -158,7 +175,7 @@ export async function settingsIn(file: string | undefined): Promise<Settings> {
   } catch (error) {
     const { stderr } = error as { readonly stderr?: string };
     if (stderr === undefined || stderr === "") throw error;
-    throw new NoAnswer(
+    throw new CliError(
       stderr
         .trim()
         .replaceAll(/^muster: /gm, "")
@@ -167,8 +184,8 @@ export async function settingsIn(file: string | undefined): Promise<Settings> {
   }
 }
 
-function wishesOf(settings: Settings): UnitWishes {
-  const paths = [...FOLDERS.map((key) => settings[key]), settings.database?.backup_path];
+function unitRequirementsOf(settings: Settings): UnitRequirements {
+  const paths = [...DIRECTORY_SETTINGS.map((key) => settings[key]), settings.database?.backup_path];
   const engines = settings.engines ?? [];
   const started = engines.filter(({ managed }) => managed !== false);
   const listening = [
@@ -181,31 +198,31 @@ function wishesOf(settings: Settings): UnitWishes {
     settings.database?.backup_s3_key_file,
     settings.database?.backup_encryption_key_file,
     ...engines.flatMap((engine) => REDIS_FILES.map((key) => engine[key])),
-    ...API_FILES.map((name) => linkIn(String(settings["data_dir"]), name)),
+    ...API_FILES.map((name) => symlinkTarget(String(settings["data_dir"]), name)),
   ];
   const balances = settings.balancer_listen !== undefined;
   return {
-    folders: [...paths, ...engines.map(({ work_dir }) => work_dir)]
+    directories: [...paths, ...engines.map(({ work_dir }) => work_dir)]
       .filter((path) => typeof path === "string")
       .map(normalize),
     ports: [
-      ...listening.flatMap((place) => {
-        const port = /:(\d+)\/?$/.exec(place)?.[1];
+      ...listening.flatMap((address) => {
+        const port = /:(\d+)\/?$/.exec(address)?.[1];
         return port === undefined ? [] : [Number(port)];
       }),
-      ...(balances ? [BALANCED_PORT] : []),
+      ...(balances ? [DEFAULT_BALANCER_PORT] : []),
     ],
     credentials: files
       .filter((file) => typeof file === "string")
-      .flatMap((file) => (dirname(file) === CREDENTIALS ? [basename(file)] : [])),
+      .flatMap((file) => (dirname(file) === CREDENTIALS_DIR ? [basename(file)] : [])),
     startsPrograms: balances || started.length + (settings.systems ?? []).length > 0,
   };
 }
 
 /** Returns a symlink's target, or null if the path is not a symlink or is inaccessible. */
-function linkIn(folder: string, name: string): string | null {
+function symlinkTarget(directory: string, name: string): string | null {
   try {
-    return readlinkSync(join(folder, name));
+    return readlinkSync(join(directory, name));
   } catch {
     return null;
   }

@@ -3,9 +3,9 @@ import { type Command, InvalidArgumentError, Option } from "commander";
 import { durationMs } from "#shared/lib/duration.ts";
 import { isMistypedAddress } from "#shared/lib/number-host.ts";
 
-import { NoAnswer, type Target } from "./client.ts";
-import { askPassword } from "./prompt.ts";
-import { say } from "./terminal.ts";
+import { CliError, type Target } from "./client.ts";
+import { promptPassword } from "./prompt.ts";
+import { printLine } from "./terminal.ts";
 import { readText } from "./text-file.ts";
 
 const DEFAULT_SOCKET = "unix:/run/muster/muster.sock";
@@ -13,7 +13,7 @@ const DEFAULT_SOCKET = "unix:/run/muster/muster.sock";
 const SECRET_BYTES_MAX = 64 * 1024;
 const CA_BYTES_MAX = 1024 * 1024;
 /** Environment variables that supply defaults for CLI flags. The agent ignores them: see agent/config/read.ts. */
-const VARIABLES: Readonly<Record<string, string>> = {
+const FLAG_ENV_VARS: Readonly<Record<string, string>> = {
   url: "MUSTER_URL",
   user: "MUSTER_USER",
   passwordFile: "MUSTER_PASSWORD_FILE",
@@ -22,7 +22,7 @@ const VARIABLES: Readonly<Record<string, string>> = {
 };
 
 /** Flags common to all commands that call an agent. */
-export interface Connection {
+export interface ConnectionOptions {
   readonly url: string;
   readonly user?: string;
   readonly passwordFile?: string;
@@ -44,15 +44,15 @@ const flags = (): readonly Option[] => [
   new Option("--password-file <file>", "file with the user's password; - reads it from the input"),
   new Option("--login-token-file <file>", "file with a login token, in place of a user"),
   new Option("--ca <file>", "what muster authority prints, or the agent's own certificate"),
-  new Option("--timeout <time>", "give up after so long, such as 30s or 5m").argParser(timeIn),
+  new Option("--timeout <time>", "give up after so long, such as 30s or 5m").argParser(parseTimeout),
   new Option("--insecure", "accept a self-signed certificate"),
   new Option("--json", "print JSON"),
 ];
 
 /** Adds the connection, authentication and output flags to a command. */
-export function connecting(command: Command): Command {
+export function withConnection(command: Command): Command {
   for (const flag of flags()) {
-    const variable = VARIABLES[flag.attributeName()];
+    const variable = FLAG_ENV_VARS[flag.attributeName()];
     // Treat an empty environment variable as unset.
     if (variable !== undefined && process.env[variable] !== "") flag.env(variable);
     command.addOption(flag.attributeName() === "url" ? flag.default(DEFAULT_SOCKET) : flag);
@@ -61,12 +61,12 @@ export function connecting(command: Command): Command {
 }
 
 /** Adds `--wait` and `--no-wait` to a command that submits one job. */
-export function waiting(command: Command): void {
+export function addWaitFlags(command: Command): void {
   command.option("--wait", "until it is done, as without this flag");
   command.option("--no-wait", "end as soon as it is ordered");
 }
 
-function timeIn(text: string): number {
+function parseTimeout(text: string): number {
   const ms = durationMs(/^\d+$/.test(text) ? `${text}s` : text) ?? 0;
   if (ms === 0) throw new InvalidArgumentError("a time such as 30s, 5m or 1h.");
   return ms;
@@ -76,7 +76,7 @@ function timeIn(text: string): number {
  * Accepts connection flags before the subcommand name and forwards them to the subcommand. A subcommand without these
  * flags rejects them.
  */
-export function connectingFirst(program: Command): void {
+export function allowLeadingConnectionFlags(program: Command): void {
   for (const flag of flags()) program.addOption(flag.hideHelp());
   program.hook("preAction", (_program, command) => {
     for (const { long, name } of flags().map((flag) => ({ long: flag.long, name: flag.attributeName() }))) {
@@ -89,34 +89,35 @@ export function connectingFirst(program: Command): void {
   });
 }
 
-/** Builds the agent endpoint and credentials from the flags. Rejects with `NoAnswer` if they are invalid. */
-export async function targetOf(options: Connection): Promise<Target> {
+/** Builds the agent endpoint and credentials from the flags. Rejects with `CliError` if they are invalid. */
+export async function targetOf(options: ConnectionOptions): Promise<Target> {
   const { url, user, passwordFile, loginTokenFile, ca, insecure, timeout, wait } = options;
   const host = /^https?:\/\/([^/:?#]+)/i.exec(url)?.[1] ?? "";
   // URL parsing reads an octet such as 010 as octal 8, which would address a different host.
   if (isMistypedAddress(host))
-    throw new NoAnswer(`${host} is no IP address; write its four numbers without zeros in front`);
-  const credentials = await loginOf(user, passwordFile, "--user and --password-file");
+    throw new CliError(`${host} is no IP address; write its four numbers without zeros in front`);
+  const credentials = await readCredentials(user, passwordFile, "--user and --password-file");
   return {
     url,
     credentials,
-    ...(credentials === null && loginTokenFile !== undefined && { token: await tokenIn(loginTokenFile) }),
+    ...(credentials === null &&
+      loginTokenFile !== undefined && { token: await readLoginToken(loginTokenFile) }),
     insecure: insecure === true,
-    ...(ca !== undefined && { ca: await authoritiesIn(ca) }),
-    ...(timeout !== undefined && { untilMs: Date.now() + timeout }),
-    ...(wait === false && { waits: false }),
+    ...(ca !== undefined && { ca: await readCaCertificates(ca) }),
+    ...(timeout !== undefined && { deadlineMs: Date.now() + timeout }),
+    ...(wait === false && { waitsForJobs: false }),
   };
 }
 
-async function tokenIn(file: string): Promise<string> {
+async function readLoginToken(file: string): Promise<string> {
   const token = (await readSecret(file)).trim();
-  if (!/^[!-~]+$/.test(token)) throw new NoAnswer(`${file} has no login token`);
+  if (!/^[!-~]+$/.test(token)) throw new CliError(`${file} has no login token`);
   return token;
 }
 
-async function authoritiesIn(file: string): Promise<string> {
+async function readCaCertificates(file: string): Promise<string> {
   const text = await readText(file, CA_BYTES_MAX);
-  if (!text.includes("-----BEGIN CERTIFICATE-----")) throw new NoAnswer(`${file} has no certificate in PEM`);
+  if (!text.includes("-----BEGIN CERTIFICATE-----")) throw new CliError(`${file} has no certificate in PEM`);
   return text;
 }
 
@@ -125,31 +126,35 @@ async function authoritiesIn(file: string): Promise<string> {
  *
  * @param flagNames The two flags, for the error message when only one is given.
  */
-export async function loginOf(
+export async function readCredentials(
   username: string | undefined,
   file: string | undefined,
-  both: string,
+  flagNames: string,
 ): Promise<Target["credentials"]> {
   if (username === undefined && file === undefined) return null;
   if (username === undefined || (file === undefined && !process.stdin.isTTY))
-    throw new NoAnswer(`${both} go together`);
-  return { username, password: await (file === undefined ? askPassword(username) : readSecret(file)) };
+    throw new CliError(`${flagNames} go together`);
+  return { username, password: await (file === undefined ? promptPassword(username) : readSecret(file)) };
 }
 
 /**
  * Reads a secret from a file, or from stdin for `-`. Secrets are never passed as flags, which every user of the host
- * can see. Rejects with `NoAnswer`.
+ * can see. Rejects with `CliError`.
  */
 export async function readSecret(file: string): Promise<string> {
   // Strip trailing blank lines but keep spaces, which may be part of a password.
   const secret = (await readText(file, SECRET_BYTES_MAX)).replace(/\n\s*$/, "");
-  if (secret === "") throw new NoAnswer(`${file === "-" ? "the input" : file} is empty`);
+  if (secret === "") throw new CliError(`${file === "-" ? "the input" : file} is empty`);
   return secret;
 }
 
 /** Prints `value` as JSON if `--json` is set, otherwise as human-readable text. */
-export function print({ json }: Pick<Connection, "json">, value: unknown, readable: () => string): void {
-  say(json === true ? JSON.stringify(value, null, 2) : readable());
+export function print(
+  { json }: Pick<ConnectionOptions, "json">,
+  value: unknown,
+  readable: () => string,
+): void {
+  printLine(json === true ? JSON.stringify(value, null, 2) : readable());
 }
 
 /** Creates a list option that may be comma-separated or repeated. Values cannot contain commas. */

@@ -1,12 +1,12 @@
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
-import { visible } from "#shared/lib/visible.ts";
+import { escapeControls } from "#shared/lib/visible.ts";
 
 import { bytes, table } from "./print.ts";
 
-type Copy = DatabaseAccess["nodes"][number];
+type DatabaseNode = DatabaseAccess["nodes"][number];
 
-const STATES: Readonly<Record<Copy["state"], string>> = {
+const STATES: Readonly<Record<DatabaseNode["state"], string>> = {
   writes: "takes writes",
   follows: "follows",
   waits: "follows nobody",
@@ -15,7 +15,7 @@ const STATES: Readonly<Record<Copy["state"], string>> = {
 };
 
 /** Formats a database's status, its nodes and its connection details, in that order. */
-export function databaseText(access: DatabaseAccess, nowMs: number): string {
+export function formatDatabase(access: DatabaseAccess, nowMs: number): string {
   const { name, engine, promise, nodes, port, closed, user, password, urls, sentinels } = access;
   const { read_port: reads } = access;
   const writer = nodes.find((node) => node.takes_writes);
@@ -26,7 +26,7 @@ export function databaseText(access: DatabaseAccess, nowMs: number): string {
     ["at risk", riskOf(access, writer)],
     ["last backup", backupText(access, nowMs)],
   ];
-  const reach: (readonly [string, string])[] = [
+  const connectionRows: (readonly [string, string])[] = [
     ...(port === null ? [] : [["port", `${port} on every host leads to whoever takes the writes`] as const]),
     ...(reads === null ? [] : [["", `${reads} on every host leads to a copy that only reads`] as const]),
     ...(user === null ? [] : [["login", user] as const]),
@@ -47,16 +47,21 @@ export function databaseText(access: DatabaseAccess, nowMs: number): string {
     ),
     ...closed.map(({ host, reason }) => `${host} does not have the port ${port}: ${reason}`),
   ];
-  const parts = [aligned(head), copiesTable(access), notes.map(visible).join("\n"), aligned(reach)];
+  const parts = [
+    aligned(head),
+    nodesTable(access),
+    notes.map(escapeControls).join("\n"),
+    aligned(connectionRows),
+  ];
   return parts.filter((part) => part !== "").join("\n\n");
 }
 
-function copiesTable({ nodes, unit }: DatabaseAccess): string {
-  const behind = ({ lag, lag_s: seconds }: Copy): string => {
+function nodesTable({ nodes, unit }: DatabaseAccess): string {
+  const behind = ({ lag, lag_s: seconds }: DatabaseNode): string => {
     if (lag === null) return "-";
     if (lag === 0) return "nothing";
-    const much = unit === "bytes" ? bytes(lag) : `${lag} ${unit}`;
-    return seconds === null ? much : `${much}, ${seconds.toFixed(1)} s`;
+    const amount = unit === "bytes" ? bytes(lag) : `${lag} ${unit}`;
+    return seconds === null ? amount : `${amount}, ${seconds.toFixed(1)} s`;
   };
   return table(
     ["HOST", "ADDRESS", "STATE", "BEHIND", "DATA", "VERSION"],
@@ -74,7 +79,7 @@ function copiesTable({ nodes, unit }: DatabaseAccess): string {
 /** Describes the data that would be lost if the primary's host failed. */
 function riskOf(
   { at_risk: risk, unit, promise, nodes, engine, port }: DatabaseAccess,
-  writer: Copy | undefined,
+  writer: DatabaseNode | undefined,
 ): string {
   // Redis itself acknowledges writes before replicating them, so only writes through the proxy port are safe.
   if (risk === 0 && promise === "safe" && engine === "redis")
@@ -90,8 +95,9 @@ function riskOf(
 function backupText({ backup }: DatabaseAccess, nowMs: number): string {
   if (backup === null) return "none yet";
   const { newest_ms: newest, error, late } = backup;
-  const made = newest === null ? "none yet" : `${isoSeconds(epochMs(newest))}, ${agoText(nowMs - newest)}`;
-  return [made, ...(late ? ["LATE"] : []), ...(error === null ? [] : [error])].join(": ");
+  const lastBackup =
+    newest === null ? "none yet" : `${isoSeconds(epochMs(newest))}, ${agoText(nowMs - newest)}`;
+  return [lastBackup, ...(late ? ["LATE"] : []), ...(error === null ? [] : [error])].join(": ");
 }
 
 function agoText(ms: number): string {
@@ -102,5 +108,5 @@ function agoText(ms: number): string {
 
 function aligned(rows: readonly (readonly [string, string])[]): string {
   const width = Math.max(0, ...rows.map(([word]) => word.length)) + 2;
-  return rows.map(([word, text]) => visible(`${word.padEnd(width)}${text}`)).join("\n");
+  return rows.map(([word, text]) => escapeControls(`${word.padEnd(width)}${text}`)).join("\n");
 }

@@ -5,20 +5,20 @@ import { promisify } from "node:util";
 import type { Command } from "commander";
 
 import { errorCode } from "#shared/lib/error-code.ts";
-import { HTTP_ANSWER_BYTES_MAX } from "#shared/lib/limits.ts";
+import { HTTP_RESPONSE_BYTES_MAX } from "#shared/lib/limits.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
-import { visible } from "#shared/lib/visible.ts";
+import { escapeControls } from "#shared/lib/visible.ts";
 
-import { call, NoAnswer, refusedBy, TimedOut, type Target } from "./client.ts";
-import { settingsIn } from "./config-check.ts";
-import { connecting, print, targetOf, type Connection } from "./connection.ts";
+import { call, CliError, responseError, CommandTimeoutError, type Target } from "./client.ts";
+import { loadEffectiveSettings } from "./config-check.ts";
+import { withConnection, print, targetOf, type ConnectionOptions } from "./connection.ts";
 
 /**
  * The only endpoints in a debug bundle. Logins, users, tokens, job and instance parameters, and program output are
  * deliberately excluded.
  */
-const PARTS = [
+const ENDPOINTS = [
   "status",
   "overview",
   "doctor",
@@ -33,31 +33,31 @@ const PARTS = [
  * Settings that may contain operator-written commands, headers and URLs. The debug bundle keeps only the names of their
  * entries.
  */
-const OWN_WORDS = new Set(["services", "systems", "engines"]);
+const FREE_FORM_SETTINGS = new Set(["services", "systems", "engines"]);
 /** Response and log fields that may contain the output of a program or health check. */
-const QUOTING = new Set(["output", "said", "stdout", "stderr"]);
+const PROGRAM_OUTPUT_FIELDS = new Set(["output", "said", "stdout", "stderr"]);
 const JOURNAL_MS_MAX = 20_000;
 
 /** Registers `muster debug bundle`, which writes diagnostics into one file for support. */
 export function debugCommands(program: Command): void {
   const debug = program.command("debug").description("collect what somebody needs who is to help");
-  connecting(
+  withConnection(
     debug
       .command("bundle")
       .description("write how the cluster and this host are into one file, without secrets"),
   )
     .argument("[file]", "muster-debug-TIME.json when left out")
     .option("--config <file>", "the agent's settings; /etc/muster/muster.json when left out")
-    .action(async (given: string | undefined, options: Connection & { readonly config?: string }) => {
+    .action(async (given: string | undefined, options: ConnectionOptions & { readonly config?: string }) => {
       const target = await targetOf(options);
       const at = isoSeconds(epochMs(Date.now()));
-      const isHere = target.url.startsWith("unix:");
+      const isLocal = target.url.startsWith("unix:");
       const sources: (readonly [string, Promise<unknown>])[] = [
-        ...PARTS.map((name) => [name, partOf(target, name)] as const),
-        ...(isHere
+        ...ENDPOINTS.map((name) => [name, fetchEndpoint(target, name)] as const),
+        ...(isLocal
           ? ([
-              ["settings", settingsIn(options.config)],
-              ["log", journal()],
+              ["settings", loadEffectiveSettings(options.config)],
+              ["log", readJournal()],
             ] as const)
           : []),
       ];
@@ -68,7 +68,7 @@ export function debugCommands(program: Command): void {
           source.then(
             (value) => (parts[name] = value),
             (error: unknown) => {
-              if (!(error instanceof NoAnswer) || error instanceof TimedOut) throw error;
+              if (!(error instanceof CliError) || error instanceof CommandTimeoutError) throw error;
               // Omit the text of settings errors, because it quotes the settings' values.
               missing[name] =
                 name === "settings" ? "they cannot be read; muster config check says why" : error.message;
@@ -76,34 +76,34 @@ export function debugCommands(program: Command): void {
           ),
         ),
       );
-      if (Object.keys(parts).length === 0) throw new NoAnswer(missing["status"]);
+      if (Object.keys(parts).length === 0) throw new CliError(missing["status"]);
       const file = given ?? `muster-debug-${at.replaceAll(/[-:]/g, "")}.json`;
       const text = JSON.stringify({ at, version: SOFTWARE_VERSION, missing, ...parts }, withoutSecrets, 1);
       await writeFile(file, `${text}\n`, { mode: 0o600, flag: "wx" }).catch((error: unknown) => {
         const code = errorCode(error);
-        throw new NoAnswer(
+        throw new CliError(
           `${file} ${code === "EEXIST" ? "is there already" : `cannot be written (${code})`}`,
         );
       });
-      const lacks = Object.entries(missing).map(([name, why]) => `without ${name}: ${why}`);
+      const omissions = Object.entries(missing).map(([name, why]) => `without ${name}: ${why}`);
       const last = `${file} is written. It has names and addresses; read it before you pass it on`;
-      print(options, { file, missing }, () => [...lacks, last].map(visible).join("\n"));
+      print(options, { file, missing }, () => [...omissions, last].map(escapeControls).join("\n"));
     });
 }
 
-async function partOf(target: Target, name: string): Promise<unknown> {
+async function fetchEndpoint(target: Target, name: string): Promise<unknown> {
   const path = `/muster/v1/${name}`;
-  const answer = await call(target, "GET", path);
-  if (answer.status !== 200) throw refusedBy(target, "GET", path, answer);
-  return answer.json ?? answer.text.split("\n");
+  const response = await call(target, "GET", path);
+  if (response.status !== 200) throw responseError(target, "GET", path, response);
+  return response.json ?? response.text.split("\n");
 }
 
 /** Returns only the agent's own journal lines. In older versions, its child processes also logged there. */
-async function journal(): Promise<readonly unknown[]> {
-  const asked = ["--unit=muster", "--lines=2000", "--output=cat", "--quiet", "--no-pager"];
-  const limits = { timeout: JOURNAL_MS_MAX, maxBuffer: HTTP_ANSWER_BYTES_MAX };
-  const { stdout } = await promisify(execFile)("journalctl", asked, limits).catch(() => {
-    throw new NoAnswer("the journal cannot be read");
+async function readJournal(): Promise<readonly unknown[]> {
+  const args = ["--unit=muster", "--lines=2000", "--output=cat", "--quiet", "--no-pager"];
+  const limits = { timeout: JOURNAL_MS_MAX, maxBuffer: HTTP_RESPONSE_BYTES_MAX };
+  const { stdout } = await promisify(execFile)("journalctl", args, limits).catch(() => {
+    throw new CliError("the journal cannot be read");
   });
   return stdout.split("\n").flatMap((line): unknown[] => {
     try {
@@ -116,8 +116,8 @@ async function journal(): Promise<readonly unknown[]> {
 
 /** A `JSON.stringify` replacer that removes values which may contain secrets. */
 function withoutSecrets(this: Readonly<Record<string, unknown>>, key: string, value: unknown): unknown {
-  if (QUOTING.has(key)) return undefined;
-  if (OWN_WORDS.has(key) && Array.isArray(value) && "data_dir" in this)
+  if (PROGRAM_OUTPUT_FIELDS.has(key)) return undefined;
+  if (FREE_FORM_SETTINGS.has(key) && Array.isArray(value) && "data_dir" in this)
     return (value as readonly Record<string, unknown>[]).map(({ name, binary }) => name ?? binary);
   if (key === "summary" && /^(?:instance|service|elastic)_/.test(String(this["kind"]))) return undefined;
   return typeof value === "string" ? value.replaceAll(/(?<=:\/\/)[^/\s@]+@/g, "") : value;

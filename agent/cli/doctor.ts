@@ -1,31 +1,34 @@
 import type { Command } from "commander";
 
-import { checked } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/check.ts";
 import { Findings, type Finding } from "#shared/contract/issues.ts";
-import { visible } from "#shared/lib/visible.ts";
+import { escapeControls } from "#shared/lib/visible.ts";
 
-import { demand, NoAnswer, TimedOut, type Target } from "./client.ts";
+import { callAndParse, CliError, CommandTimeoutError, type Target } from "./client.ts";
 import { checkSettings } from "./config-check.ts";
-import { connecting, print, targetOf, type Connection } from "./connection.ts";
+import { withConnection, print, targetOf, type ConnectionOptions } from "./connection.ts";
 import { EXIT } from "./exit-codes.ts";
 
 const INDENT = 20;
 
 /** Registers `muster doctor`, which actively tests the host for problems that `muster status` cannot detect. */
 export function doctorCommand(program: Command): void {
-  connecting(
+  withConnection(
     program
       .command("doctor")
       .description("examine this host: ports both ways, names, mesh, disk, clock, certificate, settings"),
   )
     .option("--config <file>", "the agent's settings; /etc/muster/muster.json when left out")
-    .action(async (options: Connection & { readonly config?: string }) => {
+    .action(async (options: ConnectionOptions & { readonly config?: string }) => {
       const target = await targetOf(options);
-      const isHere = target.url.startsWith("unix:");
-      const parts = await Promise.all([measured(target, isHere), isHere ? settings(options.config) : []]);
+      const isLocal = target.url.startsWith("unix:");
+      const parts = await Promise.all([
+        agentFindings(target, isLocal),
+        isLocal ? settingsFindings(options.config) : [],
+      ]);
       const findings = parts.flat();
       print(options, { findings }, () => findings.map(findingText).join("\n"));
-      if (findings.some(({ remedy }) => remedy !== null)) process.exitCode = EXIT.unwell;
+      if (findings.some(({ remedy }) => remedy !== null)) process.exitCode = EXIT.unhealthy;
     });
 }
 
@@ -33,14 +36,14 @@ export function doctorCommand(program: Command): void {
  * Fetches the agent's diagnostics. An unresponsive local agent is a finding rather than an error, because the settings
  * check may show the cause.
  */
-async function measured(target: Target, isHere: boolean): Promise<readonly Finding[]> {
+async function agentFindings(target: Target, isLocal: boolean): Promise<readonly Finding[]> {
   try {
-    const { host, findings } = await demand(target, "GET", "/muster/v1/doctor", (body) =>
-      checked(Findings, body),
+    const { host, findings } = await callAndParse(target, "GET", "/muster/v1/doctor", (body) =>
+      validOrNull(Findings, body),
     );
     return [{ check: "agent", text: `that of ${host} answers`, remedy: null }, ...findings];
   } catch (error) {
-    if (!isHere || !(error instanceof NoAnswer) || error instanceof TimedOut) throw error;
+    if (!isLocal || !(error instanceof CliError) || error instanceof CommandTimeoutError) throw error;
     return [
       {
         check: "agent",
@@ -51,7 +54,7 @@ async function measured(target: Target, isHere: boolean): Promise<readonly Findi
   }
 }
 
-async function settings(file: string | undefined): Promise<readonly Finding[]> {
+async function settingsFindings(file: string | undefined): Promise<readonly Finding[]> {
   const check = "settings";
   try {
     const { advice, dropIn } = await checkSettings(file);
@@ -60,12 +63,12 @@ async function settings(file: string | undefined): Promise<readonly Finding[]> {
     const remedy = `${dropIn.length === 0 ? "mend that; then" : "for the lines to add"}: muster config check`;
     return advice.map((text) => ({ check, text: text.replace("the lines above", dropIn.join(" ")), remedy }));
   } catch (error) {
-    if (!(error instanceof NoAnswer)) throw error;
+    if (!(error instanceof CliError)) throw error;
     return [{ check, text: error.message, remedy: "mend that, then: systemctl restart muster" }];
   }
 }
 
 function findingText({ check, text, remedy }: Finding): string {
-  const line = visible((remedy === null ? "ok" : "WRONG").padEnd(7) + check.padEnd(INDENT - 7) + text);
-  return remedy === null ? line : `${line}\n${" ".repeat(INDENT)}${visible(remedy)}`;
+  const line = escapeControls((remedy === null ? "ok" : "WRONG").padEnd(7) + check.padEnd(INDENT - 7) + text);
+  return remedy === null ? line : `${line}\n${" ".repeat(INDENT)}${escapeControls(remedy)}`;
 }

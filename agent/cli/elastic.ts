@@ -2,25 +2,25 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import type { Command } from "commander";
 
-import { checked } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/check.ts";
 import * as Senlin from "#shared/contract/everyday.ts";
-import { sizeIn } from "#shared/lib/sizes.ts";
-import { visible } from "#shared/lib/visible.ts";
+import { parseSizeMib } from "#shared/lib/sizes.ts";
+import { escapeControls } from "#shared/lib/visible.ts";
 
-import { call, NoAnswer, refusedBy, type Answer, type Method, type Target } from "./client.ts";
-import { connecting, print, targetOf, wholeNumber, type Connection } from "./connection.ts";
-import { NotAwaited } from "./jobs.ts";
+import { call, CliError, responseError, type ApiResponse, type Method, type Target } from "./client.ts";
+import { withConnection, print, targetOf, wholeNumber, type ConnectionOptions } from "./connection.ts";
+import { NoWaitExit } from "./jobs.ts";
 import { reviewLosses } from "./losses.ts";
-import { pairs, table } from "./print.ts";
+import { keyValueTable, table } from "./print.ts";
 
 const HEADERS = { "openstack-api-version": "clustering 1.14" };
 const PATH = "/clustering/v1";
-const LOOK_EVERY_MS = 300;
-const CLUSTER = "its name or id";
+const POLL_INTERVAL_MS = 300;
+const CLUSTER_HELP = "its name or id";
 const size = wholeNumber(0, 1000);
 const pathOf = (cluster: string): string => `/clusters/${encodeURIComponent(cluster)}`;
 
-interface Wish {
+interface CreateOptions {
   readonly system: string;
   readonly size: number;
   readonly memory?: string;
@@ -33,31 +33,33 @@ interface Wish {
 export function elasticCommands(program: Command): void {
   const elastic = program.command("elastic").description("run as many equal instances as are wanted");
 
-  connecting(elastic.command("list", { isDefault: true }).description("list the elastic clusters")).action(
-    async (options: Connection) => {
-      const { clusters } = await read(await targetOf(options), "/clusters", (body) =>
-        checked(Senlin.ElasticClusters, body),
-      );
-      const rows = clusters.map((one) => [
-        one.name,
-        one.status,
-        String(one.nodes.length),
-        String(one.desired_capacity),
-        one.status_reason,
-      ]);
-      print(options, clusters, () =>
-        rows.length === 0
-          ? "there is no elastic cluster yet; muster elastic create NAME makes one"
-          : table(["CLUSTER", "STATUS", "NODES", "WANTED", "WHY"], rows),
-      );
-    },
-  );
+  withConnection(
+    elastic.command("list", { isDefault: true }).description("list the elastic clusters"),
+  ).action(async (options: ConnectionOptions) => {
+    const { clusters } = await read(await targetOf(options), "/clusters", (body) =>
+      validOrNull(Senlin.ElasticClusters, body),
+    );
+    const rows = clusters.map((one) => [
+      one.name,
+      one.status,
+      String(one.nodes.length),
+      String(one.desired_capacity),
+      one.status_reason,
+    ]);
+    print(options, clusters, () =>
+      rows.length === 0
+        ? "there is no elastic cluster yet; muster elastic create NAME makes one"
+        : table(["CLUSTER", "STATUS", "NODES", "WANTED", "WHY"], rows),
+    );
+  });
 
-  connecting(elastic.command("show").description("show an elastic cluster with its nodes"))
-    .argument("<cluster>", CLUSTER)
-    .action(async (cluster: string, options: Connection) => show(await targetOf(options), cluster, options));
+  withConnection(elastic.command("show").description("show an elastic cluster with its nodes"))
+    .argument("<cluster>", CLUSTER_HELP)
+    .action(async (cluster: string, options: ConnectionOptions) =>
+      show(await targetOf(options), cluster, options),
+    );
 
-  connecting(
+  withConnection(
     elastic
       .command("create")
       .description("make an elastic cluster, and a profile of the same name for its nodes"),
@@ -69,36 +71,36 @@ export function elasticCommands(program: Command): void {
     .option("--vcpus <n>", "processors that each may use", wholeNumber(1, 4096))
     .option("--min <n>", "it never has fewer", size)
     .option("--max <n>", "it never has more", size)
-    .action(async (name: string, options: Connection & Wish) => {
+    .action(async (name: string, options: ConnectionOptions & CreateOptions) => {
       const target = await targetOf(options);
       await show(target, await create(target, name, options), options);
     });
 
-  connecting(elastic.command("resize").description("give an elastic cluster more nodes, or fewer"))
-    .argument("<cluster>", CLUSTER)
+  withConnection(elastic.command("resize").description("give an elastic cluster more nodes, or fewer"))
+    .argument("<cluster>", CLUSTER_HELP)
     .argument("<size>", "how many it is to have", size)
-    .action((cluster: string, number: number, options: Connection) =>
-      act(cluster, { resize: { adjustment_type: "EXACT_CAPACITY", number } }, options),
+    .action((cluster: string, number: number, options: ConnectionOptions) =>
+      runAction(cluster, { resize: { adjustment_type: "EXACT_CAPACITY", number } }, options),
     );
 
-  connecting(
+  withConnection(
     elastic
       .command("recover")
       .description("replace the nodes that have failed, and make those that are missing"),
   )
-    .argument("<cluster>", CLUSTER)
-    .action((cluster: string, options: Connection) =>
-      act(cluster, { recover: { check_capacity: true } }, options),
+    .argument("<cluster>", CLUSTER_HELP)
+    .action((cluster: string, options: ConnectionOptions) =>
+      runAction(cluster, { recover: { check_capacity: true } }, options),
     );
 
-  connecting(
+  withConnection(
     elastic.command("delete").description("delete an elastic cluster with all its nodes and their disks"),
   )
-    .argument("<cluster>", CLUSTER)
+    .argument("<cluster>", CLUSTER_HELP)
     .option("--force", "do it: without this, it is only told what would be done")
-    .action(async (text: string, options: Connection & { readonly force?: true }) => {
+    .action(async (text: string, options: ConnectionOptions & { readonly force?: true }) => {
       const target = await targetOf(options);
-      const { id, name, nodes } = await clusterAt(target, text);
+      const { id, name, nodes } = await fetchCluster(target, text);
       const review = {
         method: "DELETE",
         path: `${PATH}${pathOf(id)}`,
@@ -106,45 +108,47 @@ export function elasticCommands(program: Command): void {
         force: options.force ?? options.yes,
       } as const;
       if (!(await reviewLosses(target, options, review)))
-        throw new NoAnswer(
+        throw new CliError(
           `${name} would go with its ${nodes.length} nodes and their disks; --force does it`,
         );
-      await untilDone(target, await ask(target, "DELETE", pathOf(id)));
-      print(options, { deleted: name }, () => `the elastic cluster ${visible(name)} is deleted`);
+      await waitForAction(target, await callSenlin(target, "DELETE", pathOf(id)));
+      print(options, { deleted: name }, () => `the elastic cluster ${escapeControls(name)} is deleted`);
     });
 }
 
 /** Creates a profile and an elastic cluster, and returns the cluster's id. */
-async function create(target: Target, name: string, wish: Wish): Promise<string> {
-  const memory = wish.memory === undefined ? undefined : sizeIn(wish.memory);
-  if (memory === null) throw new NoAnswer(`'${wish.memory}' is no size such as 512M or 2G`);
+async function create(target: Target, name: string, options: CreateOptions): Promise<string> {
+  const memory = options.memory === undefined ? undefined : parseSizeMib(options.memory);
+  if (memory === null) throw new CliError(`'${options.memory}' is no size such as 512M or 2G`);
   // The Senlin API accepts duplicate cluster names, after which neither cluster can be addressed by name.
-  const { clusters } = await read(target, "/clusters", (body) => checked(Senlin.ElasticClusters, body));
+  const { clusters } = await read(target, "/clusters", (body) => validOrNull(Senlin.ElasticClusters, body));
   if (clusters.some((one) => one.name === name))
-    throw new NoAnswer(`the elastic cluster ${name} already exists`);
+    throw new CliError(`the elastic cluster ${name} already exists`);
   const spec = {
     type: "muster.instance",
     version: "1.0",
-    properties: { system: wish.system, memory, vcpus: wish.vcpus },
+    properties: { system: options.system, memory, vcpus: options.vcpus },
   };
-  const made = await ask(target, "POST", "/profiles", { profile: { name, spec } });
-  const profile = checked(Senlin.MadeProfile, made.json)?.profile.id ?? "";
+  const created = await callSenlin(target, "POST", "/profiles", { profile: { name, spec } });
+  const profile = validOrNull(Senlin.CreatedProfile, created.json)?.profile.id ?? "";
   const cluster = {
     name,
     profile_id: profile,
-    desired_capacity: wish.size,
-    min_size: wish.min,
-    max_size: wish.max,
+    desired_capacity: options.size,
+    min_size: options.min,
+    max_size: options.max,
   };
-  const answer = await ask(target, "POST", "/clusters", { cluster }).catch(async (error: unknown) => {
-    await call(target, "DELETE", `${PATH}/profiles/${profile}`);
-    throw error;
-  });
-  await untilDone(target, answer);
-  return checked(Senlin.OneElasticCluster, answer.json)?.cluster.id ?? name;
+  const response = await callSenlin(target, "POST", "/clusters", { cluster }).catch(
+    async (error: unknown) => {
+      await call(target, "DELETE", `${PATH}/profiles/${profile}`);
+      throw error;
+    },
+  );
+  await waitForAction(target, response);
+  return validOrNull(Senlin.ElasticClusterResponse, response.json)?.cluster.id ?? name;
 }
 
-async function act(cluster: string, action: object, options: Connection): Promise<void> {
+async function runAction(cluster: string, action: object, options: ConnectionOptions): Promise<void> {
   const target = await targetOf(options);
   const path = `${pathOf(cluster)}/actions`;
   await reviewLosses(target, options, {
@@ -153,27 +157,27 @@ async function act(cluster: string, action: object, options: Connection): Promis
     body: action,
     headers: HEADERS,
   });
-  await untilDone(target, await ask(target, "POST", path, action));
+  await waitForAction(target, await callSenlin(target, "POST", path, action));
   await show(target, cluster, options);
 }
 
-async function show(target: Target, text: string, options: Connection): Promise<void> {
-  const cluster = await clusterAt(target, text);
+async function show(target: Target, text: string, options: ConnectionOptions): Promise<void> {
+  const cluster = await fetchCluster(target, text);
   const { nodes } = await read(target, `/nodes?cluster_id=${cluster.id}`, (body) =>
-    checked(Senlin.ElasticNodes, body),
+    validOrNull(Senlin.ElasticNodes, body),
   );
   const {
     name,
     status,
     status_reason: why,
-    desired_capacity: wanted,
+    desired_capacity: desired,
     min_size: min,
     max_size: max,
   } = cluster;
-  const head = pairs([
+  const head = keyValueTable([
     ["cluster", name],
     ["status", `${status}: ${why}`],
-    ["nodes", `${nodes.length} of ${wanted}; at least ${min}${max < 0 ? "" : `, at most ${max}`}`],
+    ["nodes", `${nodes.length} of ${desired}; at least ${min}${max < 0 ? "" : `, at most ${max}`}`],
   ]);
   const rows = nodes.map((node) => [node.name, node.status, node.physical_id ?? "-", node.status_reason]);
   print(options, { ...cluster, nodes }, () =>
@@ -181,33 +185,36 @@ async function show(target: Target, text: string, options: Connection): Promise<
   );
 }
 
-async function clusterAt(target: Target, text: string) {
-  return (await read(target, pathOf(text), (body) => checked(Senlin.OneElasticCluster, body))).cluster;
+async function fetchCluster(target: Target, text: string) {
+  return (await read(target, pathOf(text), (body) => validOrNull(Senlin.ElasticClusterResponse, body)))
+    .cluster;
 }
 
-/** Polls the Senlin action in the response's `Location` header. Rejects with `NoAnswer` if the action fails. */
-async function untilDone(target: Target, { location }: Answer): Promise<void> {
+/** Polls the Senlin action in the response's `Location` header. Rejects with `CliError` if the action fails. */
+async function waitForAction(target: Target, { location }: ApiResponse): Promise<void> {
   const id = location?.split("/").at(-1) ?? "";
-  if (target.waits === false)
-    throw new NotAwaited({ action: id }, "it is ordered; muster elastic tells how far it is");
-  for (; ; await sleep(LOOK_EVERY_MS)) {
-    const { action } = await read(target, `/actions/${id}`, (body) => checked(Senlin.OneAction, body));
+  if (target.waitsForJobs === false)
+    throw new NoWaitExit({ action: id }, "it is ordered; muster elastic tells how far it is");
+  for (; ; await sleep(POLL_INTERVAL_MS)) {
+    const { action } = await read(target, `/actions/${id}`, (body) =>
+      validOrNull(Senlin.ActionResponse, body),
+    );
     if (action.status === "SUCCEEDED") return;
-    if (action.status === "FAILED" || action.status === "CANCELLED") throw new NoAnswer(action.status_reason);
+    if (action.status === "FAILED" || action.status === "CANCELLED") throw new CliError(action.status_reason);
   }
 }
 
 async function read<T>(target: Target, path: string, as: (body: unknown) => T | null): Promise<T> {
-  const found = as((await ask(target, "GET", path)).json);
-  if (found === null) throw new NoAnswer(`${target.url}${PATH}${path} answered in an unknown form`);
+  const found = as((await callSenlin(target, "GET", path)).json);
+  if (found === null) throw new CliError(`${target.url}${PATH}${path} answered in an unknown form`);
   return found;
 }
 
-async function ask(target: Target, method: Method, path: string, body?: object): Promise<Answer> {
-  const answer = await call(target, method, `${PATH}${path}`, body, { headers: HEADERS });
-  if (answer.status < 300) return answer;
-  const said = answer.status === 401 ? null : checked(Senlin.SenlinRefusal, answer.json);
-  throw said === null
-    ? refusedBy(target, method, `${PATH}${path}`, answer)
-    : new NoAnswer(said.error.message);
+async function callSenlin(target: Target, method: Method, path: string, body?: object): Promise<ApiResponse> {
+  const response = await call(target, method, `${PATH}${path}`, body, { headers: HEADERS });
+  if (response.status < 300) return response;
+  const refusal = response.status === 401 ? null : validOrNull(Senlin.SenlinErrorBody, response.json);
+  throw refusal === null
+    ? responseError(target, method, `${PATH}${path}`, response)
+    : new CliError(refusal.error.message);
 }

@@ -1,11 +1,11 @@
-import type { FrozenVersion } from "#shared/contract/orchestrator.ts";
+import type { ConfigurationVersion } from "#shared/contract/orchestrator.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 
 import { cfgRows } from "./cfg.ts";
 import { table } from "./print.ts";
 
 /** Formats a configuration version as a table of nodes and their roles. */
-export function frozenTable(frozen: FrozenVersion): string {
+export function configVersionTable(frozen: ConfigurationVersion): string {
   const { version, created_at_ms: atMs, restores, bucket_count: buckets } = frozen;
   const again = restores === undefined ? "" : `, which is version ${restores} again`;
   const sharding = buckets === null ? [] : [`data is spread over ${buckets} buckets`];
@@ -18,17 +18,22 @@ export function frozenTable(frozen: FrozenVersion): string {
 }
 
 /** Returns node rows grouped by replica set, with unassigned nodes last. */
-function rowsOf({ zones, nodes, replicasets, routers }: FrozenVersion): readonly (readonly string[])[] {
+function rowsOf({
+  zones,
+  nodes,
+  replicasets,
+  routers,
+}: ConfigurationVersion): readonly (readonly string[])[] {
   const zoneNames = new Map(zones.map(({ id, name }) => [id, name]));
-  const seats = Object.entries(replicasets).flatMap(([set, replicas]) =>
+  const setMembers = Object.entries(replicasets).flatMap(([set, replicas]) =>
     Object.entries(replicas).map(([uuid, { master, off }]) => {
       const role = master ? "master" : off ? "off" : "replica";
       return { set, uuid, role };
     }),
   );
-  const seated = new Set(seats.map(({ uuid }) => uuid));
-  const others = Object.keys(nodes).filter((uuid) => !seated.has(uuid));
-  return [...seats, ...others.map((uuid) => ({ set: "-", uuid, role: null }))].flatMap(
+  const memberUuids = new Set(setMembers.map(({ uuid }) => uuid));
+  const others = Object.keys(nodes).filter((uuid) => !memberUuids.has(uuid));
+  return [...setMembers, ...others.map((uuid) => ({ set: "-", uuid, role: null }))].flatMap(
     ({ set, uuid, role }) => {
       const node = nodes[uuid];
       if (node === undefined) return [];

@@ -1,49 +1,49 @@
 import { Argument, type Command } from "commander";
 
-import { checked } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/check.ts";
 import { MovedInstances } from "#shared/contract/everyday.ts";
 import type { HostRow, Overview } from "#shared/contract/issues.ts";
 import { Host } from "#shared/contract/native.ts";
-import { visible } from "#shared/lib/visible.ts";
-import { roughly, someOf, typedName } from "#shared/lib/wording.ts";
+import { escapeControls } from "#shared/lib/visible.ts";
+import { formatDuration, formatNameList, cliNameOrId } from "#shared/lib/wording.ts";
 
-import { demand, NoAnswer, TimedOut, type Target } from "./client.ts";
-import { handOver } from "./cluster.ts";
-import { connecting, print, targetOf, type Connection } from "./connection.ts";
-import { finish } from "./instance-calls.ts";
-import { clockOf, issuesText, stateOf } from "./issues-text.ts";
-import { doneJob, orderedJob } from "./jobs.ts";
+import { callAndParse, CliError, CommandTimeoutError, type Target } from "./client.ts";
+import { transferLeadership } from "./cluster.ts";
+import { withConnection, print, targetOf, type ConnectionOptions } from "./connection.ts";
+import { runGanetiJob } from "./instance-calls.ts";
+import { formatClockOffset, issuesText, formatHostState } from "./issues-text.ts";
+import { waitForJobSuccess, runJob } from "./jobs.ts";
 import { reviewLosses } from "./losses.ts";
-import { bytes, pairs } from "./print.ts";
-import { demandOverview } from "./screen.ts";
+import { bytes, keyValueTable } from "./print.ts";
+import { requireOverview } from "./screen.ts";
 import { readStatus } from "./status.ts";
 
-const HOST = "its name, peer id, uuid or uid";
+const HOST_HELP = "its name, peer id, uuid or uid";
 const ROLES = { candidate: "master-candidate", regular: "regular", offline: "offline" } as const;
 
 /** Registers `muster host`, `drain`, `undrain` and `role`. */
 export function hostCommands(program: Command): void {
-  connecting(
+  withConnection(
     program.command("host").description("show a host: what it is, what it runs, and what is wrong with it"),
   )
-    .argument("<host>", HOST)
-    .action(async (text: string, options: Connection) => {
-      const { host, row, overview } = await look(await targetOf(options), text);
+    .argument("<host>", HOST_HELP)
+    .action(async (text: string, options: ConnectionOptions) => {
+      const { host, row, overview } = await inspectHost(await targetOf(options), text);
       const issues = overview.issues.filter(({ hosts }) => hosts.includes(host.name));
-      const wrong = issuesText({ ...overview, issues, more: 0 }, { all: true });
-      print(options, { ...host, ...row, issues }, () => `${hostText(host, row)}\n\n${wrong}`);
+      const issueReport = issuesText({ ...overview, issues, more: 0 }, { all: true });
+      print(options, { ...host, ...row, issues }, () => `${hostText(host, row)}\n\n${issueReport}`);
     });
 
-  connecting(
+  withConnection(
     program
       .command("drain")
       .description("empty a host before work on it: of leadership, writes of databases, and instances"),
   )
-    .argument("<host>", HOST)
+    .argument("<host>", HOST_HELP)
     .option("--keep-instances", "they stay where they are; the host only gets no new ones")
-    .action(async (text: string, options: Connection & { readonly keepInstances?: true }) => {
+    .action(async (text: string, options: ConnectionOptions & { readonly keepInstances?: true }) => {
       const target = await targetOf(options);
-      const { host, row, overview } = await look(target, text);
+      const { host, row, overview } = await inspectHost(target, text);
       const node = `/2/nodes/${encodeURIComponent(host.name)}`;
       const moves = !options.keepInstances && row.instances.length > 0;
       await reviewLosses(
@@ -54,57 +54,64 @@ export function hostCommands(program: Command): void {
       const { done, left } = await drain(target, host, row, options.keepInstances === true);
       if (overview.hosts.filter((one) => one !== row && one.out_of_service === null).length === 2)
         done.push("of the two other hosts one decides alone until it is back, and must not fail");
-      const typed = typedName(host.name, host.peer);
+      const typed = cliNameOrId(host.name, host.peer);
       const last = `${host.name} is drained; muster undrain ${typed} takes it back`;
-      print(options, { drained: host.name, done, left }, () => [...done, last].map(visible).join("\n"));
-      if (left.length > 0) throw new NoAnswer(`${host.name} is not empty: ${left.join("; ")}`);
+      print(options, { drained: host.name, done, left }, () =>
+        [...done, last].map(escapeControls).join("\n"),
+      );
+      if (left.length > 0) throw new CliError(`${host.name} is not empty: ${left.join("; ")}`);
     });
 
-  connecting(
+  withConnection(
     program
       .command("undrain")
       .description("take a drained or offline host back into service; nothing moves back"),
   )
-    .argument("<host>", HOST)
-    .action(async (text: string, options: Connection) => {
+    .argument("<host>", HOST_HELP)
+    .action(async (text: string, options: ConnectionOptions) => {
       const target = await targetOf(options);
-      const { host, row } = await look(target, text);
+      const { host, row } = await inspectHost(target, text);
       // Skip a host that is already in service: setting its role to `regular` would remove its vote.
-      if (row.out_of_service !== null) await assign(target, host, "regular");
-      print(options, { in_service: host.name }, () => `${visible(host.name)} is in service`);
+      if (row.out_of_service !== null) await setRole(target, host, "regular");
+      print(options, { in_service: host.name }, () => `${escapeControls(host.name)} is in service`);
     });
 
-  connecting(
+  withConnection(
     program.command("role").description("say whether a host may vote, or that it is switched off on purpose"),
   )
-    .argument("<host>", HOST)
+    .argument("<host>", HOST_HELP)
     .addArgument(
       new Argument(
         "<role>",
         "candidate: it votes or stands by; regular: never; offline: nobody expects it",
       ).choices(Object.keys(ROLES)),
     )
-    .action(async (text: string, role: keyof typeof ROLES, options: Connection) => {
+    .action(async (text: string, role: keyof typeof ROLES, options: ConnectionOptions) => {
       const target = await targetOf(options);
       const host = await readHost(target, text);
-      await assign(target, host, ROLES[role]);
-      print(options, { host: host.name, role }, () => `${visible(host.name)} has the role ${role}`);
+      await setRole(target, host, ROLES[role]);
+      print(options, { host: host.name, role }, () => `${escapeControls(host.name)} has the role ${role}`);
     });
 }
 
 function readHost(target: Target, text: string): Promise<Host> {
-  return demand(target, "GET", `/muster/v1/hosts/${encodeURIComponent(text)}`, (body) => checked(Host, body));
+  return callAndParse(target, "GET", `/muster/v1/hosts/${encodeURIComponent(text)}`, (body) =>
+    validOrNull(Host, body),
+  );
 }
 
-async function look(target: Target, text: string): Promise<{ host: Host; row: HostRow; overview: Overview }> {
-  const [host, overview] = await Promise.all([readHost(target, text), demandOverview(target)]);
+async function inspectHost(
+  target: Target,
+  text: string,
+): Promise<{ host: Host; row: HostRow; overview: Overview }> {
+  const [host, overview] = await Promise.all([readHost(target, text), requireOverview(target)]);
   const row = overview.hosts.find(({ name }) => name === host.name);
-  if (row === undefined) throw new NoAnswer(`${host.name} is in no cluster; muster status tells how it is`);
+  if (row === undefined) throw new CliError(`${host.name} is in no cluster; muster status tells how it is`);
   return { host, row, overview };
 }
 
-function assign(target: Target, { name }: Host, role: string): Promise<unknown> {
-  return finish(target, "PUT", `/2/nodes/${encodeURIComponent(name)}/role?auto-promote=1`, role);
+function setRole(target: Target, { name }: Host, role: string): Promise<unknown> {
+  return runGanetiJob(target, "PUT", `/2/nodes/${encodeURIComponent(name)}/role?auto-promote=1`, role);
 }
 
 /**
@@ -117,16 +124,16 @@ async function drain(target: Target, host: Host, row: HostRow, keepsInstances: b
     work.then(
       (text) => done.push(text),
       (error: unknown) => {
-        if (!(error instanceof NoAnswer) || error instanceof TimedOut) throw error;
+        if (!(error instanceof CliError) || error instanceof CommandTimeoutError) throw error;
         left.push(`${what}: ${error.message}`);
       },
     );
   if ((await readStatus(target)).registry.leader === host.name)
-    done.push(`${(await handOver(target, undefined)).leader} leads now`);
-  if (row.out_of_service === null) await assign(target, host, "drained");
+    done.push(`${(await transferLeadership(target, undefined)).leader} leads now`);
+  if (row.out_of_service === null) await setRole(target, host, "drained");
   for (const { name, replicaset, takes_writes: writes } of row.databases) {
     if (!writes || replicaset === null) continue;
-    const switched = orderedJob(
+    const switched = runJob(
       target,
       "POST",
       `/muster/v1/databases/sets/${encodeURIComponent(replicaset)}/switch`,
@@ -144,31 +151,32 @@ async function drain(target: Target, host: Host, row: HostRow, keepsInstances: b
 
 async function moveInstances(target: Target, { name }: Host): Promise<string> {
   const path = `/2/nodes/${encodeURIComponent(name)}/migrate`;
-  const { operations } = await finish(target, "POST", path, {});
-  const { jobs = [] } = checked(MovedInstances, operations[0]?.result) ?? {};
+  const { operations } = await runGanetiJob(target, "POST", path, {});
+  const { jobs = [] } = validOrNull(MovedInstances, operations[0]?.result) ?? {};
   const moved: string[] = [];
   const failures: string[] = [];
   for (const [, id] of jobs)
-    await doneJob(target, id).then(
+    await waitForJobSuccess(target, id).then(
       (job) => moved.push(String(job.operations[0]?.params["instance_name"])),
       (error: unknown) => {
-        if (!(error instanceof NoAnswer) || error instanceof TimedOut) throw error;
+        if (!(error instanceof CliError) || error instanceof CommandTimeoutError) throw error;
         failures.push(error.message);
       },
     );
-  if (failures.length > 0) throw new NoAnswer(someOf(failures));
-  return `moved to other hosts: ${someOf(moved)}`;
+  if (failures.length > 0) throw new CliError(formatNameList(failures));
+  return `moved to other hosts: ${formatNameList(moved)}`;
 }
 
 function hostText({ name, member, facts, rtt_ms: rtt, last_seen_ms_ago: seen }: Host, row: HostRow): string {
-  const heard = row.liveness === "alive" || seen === null ? "" : `, last heard of ${roughly(seen)} ago`;
+  const lastSeenText =
+    row.liveness === "alive" || seen === null ? "" : `, last heard of ${formatDuration(seen)} ago`;
   const databases = row.databases.map((one) => `${one.name}${one.takes_writes ? " (takes the writes)" : ""}`);
   const disks = new Map((facts?.live.storage ?? []).map((one) => [one.mount_point ?? one.path, one]));
-  const machine: (readonly [string, string])[] =
+  const factRows: (readonly [string, string])[] =
     facts === null
       ? []
       : [
-          ["system", `${facts.static.os.version}, up for ${roughly(facts.live.uptime_s * 1000)}`],
+          ["system", `${facts.static.os.version}, up for ${formatDuration(facts.live.uptime_s * 1000)}`],
           [
             "cores",
             `${facts.static.cpu.cores}, load ${facts.live.load.map((one) => one.toFixed(2)).join(" ")}`,
@@ -178,15 +186,15 @@ function hostText({ name, member, facts, rtt_ms: rtt, last_seen_ms_ago: seen }: 
             ([at, { free, size }]) => ["disk", `${bytes(free)} of ${bytes(size)} free at ${at}`] as const,
           ),
         ];
-  return pairs([
+  return keyValueTable([
     ["host", `${name}, uid ${member?.uid ?? "-"}, muster ${row.software_version}`],
-    ["state", stateOf(row) + heard],
+    ["state", formatHostState(row) + lastSeenText],
     ["role", row.role],
     ["rack", member?.rack_id ?? "-"],
     ["group", member?.group ?? "-"],
     ["API", member?.api_urls.join(" ") ?? "-"],
-    ...machine,
-    ["clock", clockOf(row.clock_offset_ms)],
+    ...factRows,
+    ["clock", formatClockOffset(row.clock_offset_ms)],
     ["round trip", rtt === null ? "-" : `${rtt.toFixed(1)} ms`],
     ["lag", row.lag === null ? "-" : `${row.lag} log entries`],
     ["databases", databases.join(", ") || "none"],

@@ -1,14 +1,21 @@
 import { Argument, Option, type Command } from "commander";
 
-import { checked } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/check.ts";
 import { DISK_TEMPLATE_NAMES, GanetiInfo } from "#shared/contract/instances.ts";
-import { visible } from "#shared/lib/visible.ts";
+import { escapeControls } from "#shared/lib/visible.ts";
 
-import { NoAnswer, type Target } from "./client.ts";
-import { connecting, print, targetOf, type Connection } from "./connection.ts";
-import { ask, asInstance, finish, finishRisky, INSTANCE, pathOf } from "./instance-calls.ts";
+import { CliError, type Target } from "./client.ts";
+import { withConnection, print, targetOf, type ConnectionOptions } from "./connection.ts";
+import {
+  callGaneti,
+  asInstance,
+  runGanetiJob,
+  runRiskyGanetiJob,
+  INSTANCE_HELP,
+  instancePath,
+} from "./instance-calls.ts";
 
-interface Replacing {
+interface ReplaceOptions {
   readonly to?: string;
   readonly elsewhere?: true;
   readonly anew?: true;
@@ -16,55 +23,61 @@ interface Replacing {
 
 /** Registers `muster instances allow` and `replica`, which manage disk templates and disk replicas. */
 export function diskCommands(instances: Command): void {
-  connecting(instances.command("allow").description("let new instances have a disk template"))
+  withConnection(instances.command("allow").description("let new instances have a disk template"))
     .addArgument(new Argument("<template>").choices(DISK_TEMPLATE_NAMES))
-    .action(async (template: string, options: Connection) => {
+    .action(async (template: string, options: ConnectionOptions) => {
       const target = await targetOf(options);
-      const all = [...new Set([...(await allowed(target)), template])];
-      const job = await finish(target, "PUT", "/2/modify", { ipolicy: { "disk-templates": all } });
-      print(options, job, () => `new instances may have the disk templates ${visible(all.join(", "))}`);
+      const all = [...new Set([...(await allowedTemplates(target)), template])];
+      const job = await runGanetiJob(target, "PUT", "/2/modify", { ipolicy: { "disk-templates": all } });
+      print(
+        options,
+        job,
+        () => `new instances may have the disk templates ${escapeControls(all.join(", "))}`,
+      );
     });
 
-  connecting(
+  withConnection(
     instances
       .command("replica")
       .description("wait until the replica of an instance is up to date, or replace it"),
   )
-    .argument("<instance>", INSTANCE)
+    .argument("<instance>", INSTANCE_HELP)
     .addOption(new Option("--to <host>", "make it on that host instead").conflicts(["elsewhere", "anew"]))
     .addOption(new Option("--elsewhere", "make it on the host with most room instead").conflicts("anew"))
     .option("--anew", "make it anew where it is")
-    .action(async (instance: string, options: Connection & Replacing) => {
+    .action(async (instance: string, options: ConnectionOptions & ReplaceOptions) => {
       const target = await targetOf(options);
-      const job = await finishRisky(
+      const job = await runRiskyGanetiJob(
         target,
         options,
         "POST",
-        `${pathOf(instance)}/replace-disks`,
+        `${instancePath(instance)}/replace-disks`,
         bodyOf(options),
       );
-      const { snodes = [] } = await ask(target, "GET", pathOf(instance), asInstance);
+      const { snodes = [] } = await callGaneti(target, "GET", instancePath(instance), asInstance);
       print(
         options,
         job,
-        () => `the replica of ${visible(instance)} is on ${visible(snodes.join())}, and up to date`,
+        () =>
+          `the replica of ${escapeControls(instance)} is on ${escapeControls(snodes.join())}, and up to date`,
       );
     });
 }
 
 /** Rejects, naming the command that fixes it, if the cluster does not allow the disk template. */
-export async function demandAllowed(target: Target, template: string): Promise<void> {
-  if (!(await allowed(target)).includes(template))
-    throw new NoAnswer(
+export async function requireAllowedTemplate(target: Target, template: string): Promise<void> {
+  if (!(await allowedTemplates(target)).includes(template))
+    throw new CliError(
       `the cluster does not allow the disk template ${template} yet: muster instances allow ${template}`,
     );
 }
 
-async function allowed(target: Target): Promise<readonly string[]> {
-  return (await ask(target, "GET", "/2/info", (body) => checked(GanetiInfo, body))).enabled_disk_templates;
+async function allowedTemplates(target: Target): Promise<readonly string[]> {
+  return (await callGaneti(target, "GET", "/2/info", (body) => validOrNull(GanetiInfo, body)))
+    .enabled_disk_templates;
 }
 
-function bodyOf({ to, elsewhere, anew }: Replacing): object {
+function bodyOf({ to, elsewhere, anew: recreate }: ReplaceOptions): object {
   if (to !== undefined) return { mode: "replace_new_secondary", remote_node: to };
-  return { mode: elsewhere ? "replace_new_secondary" : anew ? "replace_on_secondary" : "replace_auto" };
+  return { mode: elsewhere ? "replace_new_secondary" : recreate ? "replace_on_secondary" : "replace_auto" };
 }

@@ -1,4 +1,4 @@
-import { checked } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/check.ts";
 import { UsageList, UsageOfInstance, type Usage } from "#shared/contract/instances.ts";
 
 import { call, type Target } from "./client.ts";
@@ -9,14 +9,14 @@ import { bytes } from "./print.ts";
 const PATH = "/muster/v1/instances";
 
 /** Returns the resource usage of all instances, keyed by uuid. */
-export async function usageOfAll(target: Target): Promise<ReadonlyMap<string, Usage | null>> {
-  const { instances = [] } = checked(UsageList, (await call(target, "GET", `${PATH}/usage`)).json) ?? {};
+export async function fetchAllUsage(target: Target): Promise<ReadonlyMap<string, Usage | null>> {
+  const { instances = [] } = validOrNull(UsageList, (await call(target, "GET", `${PATH}/usage`)).json) ?? {};
   return new Map(instances.map(({ uuid, usage }) => [uuid, usage]));
 }
 
-export async function usageOfOne(target: Target, uuid: string): Promise<UsageOfInstance | null> {
+export async function fetchInstanceUsage(target: Target, uuid: string): Promise<UsageOfInstance | null> {
   const { json } = await call(target, "GET", `${PATH}/${encodeURIComponent(uuid)}/usage`);
-  return checked(UsageOfInstance, json);
+  return validOrNull(UsageOfInstance, json);
 }
 
 export const USAGE_HEAD = ["USED", "CPU"] as const;
@@ -26,9 +26,9 @@ export function usageCells(usage: Usage | null): readonly string[] {
 }
 
 /** Formats an instance's resource usage as table rows, omitting unknown values. */
-export function usageRows(told: UsageOfInstance | null): readonly (readonly [string, string])[] {
-  if (told === null) return [];
-  const { usage, reason } = told;
+export function usageRows(report: UsageOfInstance | null): readonly (readonly [string, string])[] {
+  if (report === null) return [];
+  const { usage, reason } = report;
   if (usage === null) return [["uses", `not known: ${reason ?? ""}`]];
   const sized = (value: number | null, what: string) => (value === null ? null : `${bytes(value)}${what}`);
   const { cpu_seconds: seconds } = usage;

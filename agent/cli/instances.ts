@@ -1,6 +1,6 @@
 import { type Command, InvalidArgumentError, Option } from "commander";
 
-import { checked } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/check.ts";
 import {
   DISK_TEMPLATE_NAMES,
   type GanetiInstance,
@@ -9,22 +9,37 @@ import {
   type UsageOfInstance,
 } from "#shared/contract/instances.ts";
 import type { Job } from "#shared/contract/jobs.ts";
-import { visible } from "#shared/lib/visible.ts";
+import { escapeControls } from "#shared/lib/visible.ts";
 
-import { NoAnswer, type Target } from "./client.ts";
-import { connecting, listOption, print, targetOf, wholeNumber, type Connection } from "./connection.ts";
+import { CliError, type Target } from "./client.ts";
+import {
+  withConnection,
+  listOption,
+  print,
+  targetOf,
+  wholeNumber,
+  type ConnectionOptions,
+} from "./connection.ts";
 import { consoleCommand } from "./console.ts";
 import { readPublicKeys, readUserData } from "./guest-files.ts";
-import { ask, asInstance, finish, finishRisky, INSTANCE, PATH, pathOf } from "./instance-calls.ts";
-import { demandAllowed, diskCommands } from "./instance-disks.ts";
-import { USAGE_HEAD, usageCells, usageOfAll, usageOfOne, usageRows } from "./instance-usage.ts";
+import {
+  callGaneti,
+  asInstance,
+  runGanetiJob,
+  runRiskyGanetiJob,
+  INSTANCE_HELP,
+  INSTANCES_PATH,
+  instancePath,
+} from "./instance-calls.ts";
+import { requireAllowedTemplate, diskCommands } from "./instance-disks.ts";
+import { USAGE_HEAD, usageCells, fetchAllUsage, fetchInstanceUsage, usageRows } from "./instance-usage.ts";
 import { reviewLosses } from "./losses.ts";
 import { bytes, table } from "./print.ts";
-import { complain } from "./terminal.ts";
+import { printError } from "./terminal.ts";
 
 const MIB = 1024 * 1024;
 
-interface Details {
+interface CreateOptions {
   readonly system: string;
   readonly memory?: string;
   readonly vcpus?: number;
@@ -49,26 +64,28 @@ export function instanceCommands(program: Command): void {
     .command("instances")
     .description("run programs and virtual machines on whichever host has room");
 
-  connecting(instances.command("list", { isDefault: true }).description("list the instances")).action(
-    async (options: Connection) => {
+  withConnection(instances.command("list", { isDefault: true }).description("list the instances")).action(
+    async (options: ConnectionOptions) => {
       const target = await targetOf(options);
-      const all = await ask(target, "GET", `${PATH}?bulk=1`, asInstances);
-      const used = await usageOfAll(target);
+      const all = await callGaneti(target, "GET", `${INSTANCES_PATH}?bulk=1`, asInstances);
+      const used = await fetchAllUsage(target);
       const found = all.map((one) => ({ ...one, usage: used.get(one.uuid) ?? null }));
       print(options, found, () => instancesTable(found));
     },
   );
 
-  connecting(instances.command("show").description("show an instance"))
-    .argument("<instance>", INSTANCE)
-    .action(async (instance: string, options: Connection) => {
+  withConnection(instances.command("show").description("show an instance"))
+    .argument("<instance>", INSTANCE_HELP)
+    .action(async (instance: string, options: ConnectionOptions) => {
       const target = await targetOf(options);
-      const found = await ask(target, "GET", pathOf(instance), asInstance);
-      const told = found.status === "running" ? await usageOfOne(target, found.uuid) : null;
-      print(options, { ...found, usage: told?.usage ?? null }, () => instanceTable(found, told));
+      const found = await callGaneti(target, "GET", instancePath(instance), asInstance);
+      const usageReport = found.status === "running" ? await fetchInstanceUsage(target, found.uuid) : null;
+      print(options, { ...found, usage: usageReport?.usage ?? null }, () =>
+        instanceTable(found, usageReport),
+      );
     });
 
-  connecting(instances.command("create").description("make an instance, and start it"))
+  withConnection(instances.command("create").description("make an instance, and start it"))
     .argument("<name>")
     .requiredOption("--system <name>", "what it runs: a name out of the hosts' setting `systems`")
     .option("--memory <size>", "what it may use, such as 512M")
@@ -88,88 +105,113 @@ export function instanceCommands(program: Command): void {
     .option("--hvparam <name=value>", "of a virtual machine: how it is built; may be given again", readParam)
     .addOption(listOption("--tag <tags>", "its tags"))
     .option("--stopped", "do not start it")
-    .action(async (name: string, options: Connection & Details) => {
+    .action(async (name: string, options: ConnectionOptions & CreateOptions) => {
       const target = await targetOf(options);
-      if (options.diskTemplate !== undefined) await demandAllowed(target, options.diskTemplate);
-      const job = await finish(
+      if (options.diskTemplate !== undefined) await requireAllowedTemplate(target, options.diskTemplate);
+      const job = await runGanetiJob(
         target,
         "POST",
-        PATH,
+        INSTANCES_PATH,
         toBody(name, { ...options, param: await paramsOf(options) }),
       );
-      const so = await soFar(target, name);
-      print(options, job, () => `the instance ${visible(name)} is made on ${visible(hostIn(job))}${so}`);
+      const exitNote = await earlyExitNote(target, name);
+      print(
+        options,
+        job,
+        () => `the instance ${escapeControls(name)} is made on ${escapeControls(hostIn(job))}${exitNote}`,
+      );
     });
 
-  connecting(instances.command("start").description("start an instance"))
-    .argument("<instance>", INSTANCE)
-    .action(async (instance: string, options: Connection) => {
+  withConnection(instances.command("start").description("start an instance"))
+    .argument("<instance>", INSTANCE_HELP)
+    .action(async (instance: string, options: ConnectionOptions) => {
       const target = await targetOf(options);
-      const job = await finish(target, "PUT", `${pathOf(instance)}/startup`);
-      const so = await soFar(target, instance);
-      print(options, job, () => `the instance ${visible(instance)} is started${so}`);
+      const job = await runGanetiJob(target, "PUT", `${instancePath(instance)}/startup`);
+      const exitNote = await earlyExitNote(target, instance);
+      print(options, job, () => `the instance ${escapeControls(instance)} is started${exitNote}`);
     });
 
-  connecting(instances.command("stop").description("stop an instance; it stays down"))
-    .argument("<instance>", INSTANCE)
-    .action(async (instance: string, options: Connection) => {
-      const job = await finishRisky(await targetOf(options), options, "PUT", `${pathOf(instance)}/shutdown`);
-      print(options, job, () => `the instance ${visible(instance)} is stopped`);
+  withConnection(instances.command("stop").description("stop an instance; it stays down"))
+    .argument("<instance>", INSTANCE_HELP)
+    .action(async (instance: string, options: ConnectionOptions) => {
+      const job = await runRiskyGanetiJob(
+        await targetOf(options),
+        options,
+        "PUT",
+        `${instancePath(instance)}/shutdown`,
+      );
+      print(options, job, () => `the instance ${escapeControls(instance)} is stopped`);
     });
 
-  connecting(instances.command("delete").description("stop an instance, and remove it with its disks"))
-    .argument("<instance>", INSTANCE)
+  withConnection(instances.command("delete").description("stop an instance, and remove it with its disks"))
+    .argument("<instance>", INSTANCE_HELP)
     .option("--force", "also when its host does not answer; what that has of it stays there")
-    .action(async (instance: string, options: Connection & { readonly force?: true }) => {
+    .action(async (instance: string, options: ConnectionOptions & { readonly force?: true }) => {
       const { force = false } = options;
       const target = await targetOf(options);
-      const { pnode, status } = await ask(target, "GET", pathOf(instance), asInstance);
-      if (isAway(status) && !force)
-        throw new NoAnswer(
-          `its host ${visible(pnode ?? "")} does not answer; --force deletes it all the same`,
+      const { pnode, status } = await callGaneti(target, "GET", instancePath(instance), asInstance);
+      if (isHostDown(status) && !force)
+        throw new CliError(
+          `its host ${escapeControls(pnode ?? "")} does not answer; --force deletes it all the same`,
         );
-      const job = await finishRisky(target, options, "DELETE", pathOf(instance), { ignore_failures: force });
-      print(options, job, () => `the instance ${visible(instance)} is deleted`);
+      const job = await runRiskyGanetiJob(target, options, "DELETE", instancePath(instance), {
+        ignore_failures: force,
+      });
+      print(options, job, () => `the instance ${escapeControls(instance)} is deleted`);
     });
 
-  connecting(
+  withConnection(
     instances
       .command("remake")
       .description("make disks that are lost anew, empty; on another host, if theirs does not answer"),
   )
-    .argument("<instance>", INSTANCE)
+    .argument("<instance>", INSTANCE_HELP)
     .option("--to <host>", "which one; the one with most room when left out")
-    .action(async (instance: string, options: Connection & { readonly to?: string }) => {
+    .action(async (instance: string, options: ConnectionOptions & { readonly to?: string }) => {
       const { to } = options;
       const target = await targetOf(options);
-      const path = pathOf(instance);
-      const { status, admin_state: wanted } = await ask(target, "GET", path, asInstance);
-      if (status === "running") throw new NoAnswer("it runs: none of its disks is lost");
-      const elsewhere = isAway(status) ? { iallocator: "." } : {};
+      const path = instancePath(instance);
+      const { status, admin_state: desired } = await callGaneti(target, "GET", path, asInstance);
+      if (status === "running") throw new CliError("it runs: none of its disks is lost");
+      const elsewhere = isHostDown(status) ? { iallocator: "." } : {};
       const body = to === undefined ? elsewhere : { nodes: [to] };
       await reviewLosses(target, options, { method: "POST", path: `${path}/recreate-disks`, body });
       // The shutdown job fails because of the missing disks, but still stops the instance.
-      if (wanted === "up") await finish(target, "PUT", `${path}/shutdown`).catch(() => undefined);
-      const job = await finish(target, "POST", `${path}/recreate-disks`, body);
-      if (wanted === "up") await finish(target, "PUT", `${path}/startup`);
-      const { pnode } = await ask(target, "GET", path, asInstance);
-      print(options, job, () => `the instance ${visible(instance)} is on ${visible(pnode ?? "no host")}`);
+      if (desired === "up") await runGanetiJob(target, "PUT", `${path}/shutdown`).catch(() => undefined);
+      const job = await runGanetiJob(target, "POST", `${path}/recreate-disks`, body);
+      if (desired === "up") await runGanetiJob(target, "PUT", `${path}/startup`);
+      const { pnode } = await callGaneti(target, "GET", path, asInstance);
+      print(
+        options,
+        job,
+        () => `the instance ${escapeControls(instance)} is on ${escapeControls(pnode ?? "no host")}`,
+      );
     });
 
   for (const [name, path, description] of MOVES) {
-    const command = connecting(instances.command(name).description(description))
-      .argument("<instance>", INSTANCE)
+    const command = withConnection(instances.command(name).description(description))
+      .argument("<instance>", INSTANCE_HELP)
       .option("--to <host>", "which one; the one with most room when left out")
-      .action(async (instance: string, options: Connection & Move) => {
+      .action(async (instance: string, options: ConnectionOptions & MoveOptions) => {
         const { to, evenIfBehind } = options;
         const target = await targetOf(options);
         const body = {
           ...(to !== undefined && { target_node: to }),
           ...(evenIfBehind && { ignore_consistency: true }),
         };
-        const job = await finishRisky(target, options, "PUT", `${pathOf(instance)}/${path}`, body);
-        const { pnode } = await ask(target, "GET", pathOf(instance), asInstance);
-        print(options, job, () => `the instance ${visible(instance)} is on ${visible(pnode ?? "no host")}`);
+        const job = await runRiskyGanetiJob(
+          target,
+          options,
+          "PUT",
+          `${instancePath(instance)}/${path}`,
+          body,
+        );
+        const { pnode } = await callGaneti(target, "GET", instancePath(instance), asInstance);
+        print(
+          options,
+          job,
+          () => `the instance ${escapeControls(instance)} is on ${escapeControls(pnode ?? "no host")}`,
+        );
       });
     if (path === "failover")
       command.option("--even-if-behind", "when its host does not answer: give up what its replica lacks");
@@ -179,7 +221,7 @@ export function instanceCommands(program: Command): void {
   diskCommands(instances);
 }
 
-interface Move {
+interface MoveOptions {
   readonly to?: string;
   readonly evenIfBehind?: true;
 }
@@ -190,8 +232,8 @@ const MOVES = [
 ] as const;
 
 /** Returns the OS parameters, including the contents of the `--ssh-key` and `--user-data` files. */
-async function paramsOf({ param, sshKey, userData }: Details): Promise<Record<string, string>> {
-  const warn = (text: string): void => complain(`warning: ${text}`);
+async function paramsOf({ param, sshKey, userData }: CreateOptions): Promise<Record<string, string>> {
+  const warn = (text: string): void => printError(`warning: ${text}`);
   return {
     ...param,
     ...(sshKey !== undefined && { ssh_key: await readPublicKeys(sshKey, warn) }),
@@ -199,7 +241,7 @@ async function paramsOf({ param, sshKey, userData }: Details): Promise<Record<st
   };
 }
 
-function toBody(name: string, details: Details): object {
+function toBody(name: string, details: CreateOptions): object {
   const {
     system,
     memory,
@@ -245,10 +287,10 @@ function readParam(text: string, before: Readonly<Record<string, string>> = {}):
 }
 
 /** Returns a note if a just-started instance has already exited, otherwise an empty string. */
-async function soFar(target: Target, instance: string): Promise<string> {
-  const { status, last_end: end } = await ask(target, "GET", pathOf(instance), asInstance);
+async function earlyExitNote(target: Target, instance: string): Promise<string> {
+  const { status, last_end: end } = await callGaneti(target, "GET", instancePath(instance), asInstance);
   if (status === "running" || end === undefined) return "";
-  return `, but runs no more: ${visible([end.reason, ...end.output.slice(-1)].join(": "))}`;
+  return `, but runs no more: ${escapeControls([end.reason, ...end.output.slice(-1)].join(": "))}`;
 }
 
 function hostIn({ operations }: Job): string {
@@ -273,9 +315,11 @@ function instancesTable(instances: readonly (GanetiInstance & { readonly usage: 
   );
 }
 
-function instanceTable(one: GanetiInstance, told: UsageOfInstance | null): string {
+function instanceTable(one: GanetiInstance, usageReport: UsageOfInstance | null): string {
   const params = Object.entries(one.custom_osparams).map(([name, value]) => `${name}=${value}`);
-  const built = Object.entries(one.custom_hvparams ?? {}).map(([name, value]) => `${name}=${String(value)}`);
+  const hvparams = Object.entries(one.custom_hvparams ?? {}).map(
+    ([name, value]) => `${name}=${String(value)}`,
+  );
   const rows = [
     ["instance", one.name],
     ["uuid", one.uuid],
@@ -293,25 +337,25 @@ function instanceTable(one: GanetiInstance, told: UsageOfInstance | null): strin
       : [["replica", `on ${one.snodes?.[0] ?? "a host that has left"}, ${one.replica}`]]),
     ["cards", one["nic.macs"].map((mac, i) => `${mac} ${one["nic.ips"][i] ?? ""}`.trim()).join(", ") || "-"],
     ["parameters", params.join(" ") || "-"],
-    ...(built.length === 0 ? [] : [["machine", built.join(" ")]]),
+    ...(hvparams.length === 0 ? [] : [["machine", hvparams.join(" ")]]),
     ["tags", one.tags.join(", ") || "-"],
-    ...usageRows(told),
-    ...endRows(one),
+    ...usageRows(usageReport),
+    ...lastExitRows(one),
   ];
   return table(["", ""], rows).split("\n").slice(1).join("\n");
 }
 
 /** Formats the instance's last unexpected exit and its final output as table rows. */
-function endRows({ last_end: end }: GanetiInstance): readonly (readonly [string, string])[] {
+function lastExitRows({ last_end: end }: GanetiInstance): readonly (readonly [string, string])[] {
   if (end === undefined) return [];
   const at = new Date(end.time * 1000).toISOString();
   return [["last end", `${at} ${end.reason}`], ...end.output.map((line) => ["", line] as const)];
 }
 
-function isAway(status: string): boolean {
+function isHostDown(status: string): boolean {
   return status === "ERROR_nodedown" || status === "ERROR_nodeoffline";
 }
 
 function asInstances(body: unknown): readonly GanetiInstance[] | null {
-  return checked(GanetiInstances, body);
+  return validOrNull(GanetiInstances, body);
 }

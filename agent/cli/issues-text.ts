@@ -1,29 +1,33 @@
 import type { HostRow, Issue, IssueList } from "#shared/contract/issues.ts";
-import { visible } from "#shared/lib/visible.ts";
-import { roughly } from "#shared/lib/wording.ts";
+import { escapeControls } from "#shared/lib/visible.ts";
+import { formatDuration } from "#shared/lib/wording.ts";
 
 import { bytes, table } from "./print.ts";
 
 /** Limits on listed issues and hosts, so that the status output fits on one screen. */
-const ALIKE_SHOWN = 3;
-const HOSTS_SHOWN = 12;
+const ISSUES_PER_KIND_MAX = 3;
+const HOSTS_SHOWN_MAX = 12;
 const INDENT = 13;
 /** Issue labels that scripts match at the start of a line. Other issue kinds are labelled with their first word. */
-const WORDS: Readonly<Record<string, string>> = { clock: "CLOCKS", backup: "BACKUPS", database: "DATABASES" };
+const KIND_LABELS: Readonly<Record<string, string>> = {
+  clock: "CLOCKS",
+  backup: "BACKUPS",
+  database: "DATABASES",
+};
 
 /** Formats each issue with its cause first and the suggested command last, on its own line for copying. */
 export function issuesText({ issues, more, now_ms }: IssueList, { all = false } = {}): string {
   if (issues.length === 0) return "Nothing is wrong.";
   const critical = issues.filter(({ severity }) => severity === "critical").length;
   const count = issues.length + more;
-  const parts = [...Map.groupBy(issues, ({ kind }) => kind).values()].flatMap((alike) => {
-    const shown = all ? alike : alike.slice(0, ALIKE_SHOWN);
-    const rest = alike.length - shown.length;
+  const parts = [...Map.groupBy(issues, ({ kind }) => kind).values()].flatMap((sameKind) => {
+    const shown = all ? sameKind : sameKind.slice(0, ISSUES_PER_KIND_MAX);
+    const rest = sameKind.length - shown.length;
     const others = rest === 0 ? [] : [`${" ".repeat(INDENT)}and ${rest} more like it: muster status --all`];
     return [...shown.map((issue) => issueText(issue, now_ms)), ...others];
   });
-  const sum = `${count === 1 ? "1 thing is" : `${count} things are`} wrong, ${critical || "none"} of them critical`;
-  return [...parts, count === 1 ? "" : `${sum}; begin at the top.`]
+  const total = `${count === 1 ? "1 thing is" : `${count} things are`} wrong, ${critical || "none"} of them critical`;
+  return [...parts, count === 1 ? "" : `${total}; begin at the top.`]
     .filter((part) => part !== "")
     .join("\n\n");
 }
@@ -31,19 +35,19 @@ export function issuesText({ issues, more, now_ms }: IssueList, { all = false } 
 function issueText(issue: Issue, nowMs: number): string {
   const { kind, severity, since_ms, summary, meaning, remedy, command, run_on: host } = issue;
   const [first = ""] = kind.split("_");
-  const word = Object.hasOwn(WORDS, first) ? (WORDS[first] ?? "") : first.toUpperCase();
-  const age = nowMs - since_ms < 1000 ? "just noticed" : `for ${roughly(nowMs - since_ms)}`;
-  const lines = [summary, `${severity}, ${age}. ${meaning}`, remedy].flatMap(wrapped);
-  const typed = `${host === null ? "" : `on ${host} `}$ ${command}`;
-  return [...lines, visible(typed)]
-    .map((line, i) => (i === 0 ? `${visible(word)} ` : "").padEnd(INDENT) + line)
+  const word = Object.hasOwn(KIND_LABELS, first) ? (KIND_LABELS[first] ?? "") : first.toUpperCase();
+  const age = nowMs - since_ms < 1000 ? "just noticed" : `for ${formatDuration(nowMs - since_ms)}`;
+  const lines = [summary, `${severity}, ${age}. ${meaning}`, remedy].flatMap(wrapLines);
+  const commandLine = `${host === null ? "" : `on ${host} `}$ ${command}`;
+  return [...lines, escapeControls(commandLine)]
+    .map((line, i) => (i === 0 ? `${escapeControls(word)} ` : "").padEnd(INDENT) + line)
     .join("\n");
 }
 
 /** Wraps text to the terminal width. Piped output is not wrapped. */
-function wrapped(text: string): string[] {
+function wrapLines(text: string): string[] {
   const width = process.stdout.isTTY ? process.stdout.columns - INDENT - 1 : 0;
-  const safe = visible(text);
+  const safe = escapeControls(text);
   if (width < 20) return [safe];
   return [...safe.matchAll(new RegExp(`\\S.{0,${width - 1}}(?= |$)|\\S+`, "g"))].map(([line]) => line);
 }
@@ -53,18 +57,20 @@ export function hostsText(hosts: readonly HostRow[], issues: readonly Issue[], {
   const named = new Set(issues.flatMap((issue) => issue.hosts));
   const rankOf = ({ name, role }: HostRow): number =>
     role === "leader" || role === "voter" ? 0 : named.has(name) ? 1 : 2;
-  const shown = new Set(all ? hosts : hosts.toSorted((a, b) => rankOf(a) - rankOf(b)).slice(0, HOSTS_SHOWN));
+  const shown = new Set(
+    all ? hosts : hosts.toSorted((a, b) => rankOf(a) - rankOf(b)).slice(0, HOSTS_SHOWN_MAX),
+  );
   const rows = hosts
     .filter((host) => shown.has(host))
     .map((host) => [
       host.name,
       host.role,
-      stateOf(host),
+      formatHostState(host),
       String(host.cores ?? "-"),
       bytes(host.total_memory),
       host.disk_used === null ? "-" : `${Math.round(host.disk_used * 100)}%`,
       host.software_version,
-      clockOf(host.clock_offset_ms),
+      formatClockOffset(host.clock_offset_ms),
       String(host.lag ?? "-"),
       String(host.databases.length),
       String(host.instances.length),
@@ -86,12 +92,13 @@ export function hostsText(hosts: readonly HostRow[], issues: readonly Issue[], {
   return table(head, rows) + (rest === 0 ? "" : `\nand ${rest} more: muster status --all`);
 }
 
-export function stateOf({ liveness, failed_since_ms: failed, out_of_service: out }: HostRow): string {
+export function formatHostState({ liveness, failed_since_ms: failed, out_of_service: out }: HostRow): string {
   return [failed === null ? liveness : "failed", ...(out === null ? [] : [out])].join(",");
 }
 
-export function clockOf(offsetMs: number | null): string {
+export function formatClockOffset(offsetMs: number | null): string {
   if (offsetMs === null) return "-";
-  const much = Math.abs(offsetMs) < 1000 ? `${Math.round(Math.abs(offsetMs))} ms` : roughly(offsetMs);
-  return much === "0 ms" ? much : `${offsetMs > 0 ? "+" : "-"}${much}`;
+  const amount =
+    Math.abs(offsetMs) < 1000 ? `${Math.round(Math.abs(offsetMs))} ms` : formatDuration(offsetMs);
+  return amount === "0 ms" ? amount : `${offsetMs > 0 ? "+" : "-"}${amount}`;
 }

@@ -1,14 +1,14 @@
 import type { Command } from "commander";
 
-import { checked } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/check.ts";
 import { StartedJob } from "#shared/contract/databases.ts";
 import { Job, JobList, type JobHead } from "#shared/contract/jobs.ts";
-import { inSeconds } from "#shared/lib/duration.ts";
+import { formatSeconds } from "#shared/lib/duration.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
-import { visible } from "#shared/lib/visible.ts";
+import { escapeControls } from "#shared/lib/visible.ts";
 
-import { demand, NoAnswer, type Target } from "./client.ts";
-import { connecting, print, targetOf, wholeNumber, type Connection } from "./connection.ts";
+import { callAndParse, CliError, type Target } from "./client.ts";
+import { withConnection, print, targetOf, wholeNumber, type ConnectionOptions } from "./connection.ts";
 import { table } from "./print.ts";
 
 const STEPS_HELP = `
@@ -23,12 +23,12 @@ for each step.`;
 
 const PATH = "/muster/v1/jobs";
 /** Long-poll duration for job updates. Must be shorter than the request timeout. */
-const WAIT = "20s";
-const ID = "its number, as the list shows it";
+const LONG_POLL_WAIT = "20s";
+const ID_HELP = "its number, as the list shows it";
 const jobId = wholeNumber(1, Number.MAX_SAFE_INTEGER);
 
 /** Thrown to end a `--no-wait` command successfully once its job is submitted. */
-export class NotAwaited extends Error {
+export class NoWaitExit extends Error {
   /** The output for `--json`. */
   readonly value: object;
 
@@ -44,74 +44,77 @@ export function jobCommands(program: Command): void {
     .command("jobs")
     .description("list, follow and cancel work that was answered with a number");
 
-  connecting(
+  withConnection(
     jobs
       .command("list", { isDefault: true })
       .description("list the jobs under way and the newest that have ended"),
-  ).action(async (options: Connection) => {
-    const found = (await demand(await targetOf(options), "GET", PATH, (body) => checked(JobList, body))).jobs;
+  ).action(async (options: ConnectionOptions) => {
+    const found = (
+      await callAndParse(await targetOf(options), "GET", PATH, (body) => validOrNull(JobList, body))
+    ).jobs;
     print(options, found, () => jobsTable(found));
   });
 
-  connecting(jobs.command("show").description("show a job, with what became of it and its log"))
+  withConnection(jobs.command("show").description("show a job, with what became of it and its log"))
     .addHelpText("after", STEPS_HELP)
-    .argument("<id>", ID, jobId)
-    .action(async (id: number, options: Connection) => {
+    .argument("<id>", ID_HELP, jobId)
+    .action(async (id: number, options: ConnectionOptions) => {
       const job = await readJob(await targetOf(options), id);
       print(options, job, () => jobTable(job));
     });
 
-  connecting(
+  withConnection(
     jobs.command("wait").description("wait until a job has ended; the exit code says whether it succeeded"),
   )
-    .argument("<id>", ID, jobId)
-    .action(async (id: number, options: Connection) => {
-      const job = await endedJob(await targetOf(options), id);
+    .argument("<id>", ID_HELP, jobId)
+    .action(async (id: number, options: ConnectionOptions) => {
+      const job = await waitForJobEnd(await targetOf(options), id);
       print(options, job, () => jobTable(job));
       if (job.status !== "success") process.exitCode = 1;
     });
 
-  connecting(
+  withConnection(
     jobs.command("cancel").description("cancel a job; hosts that are at work on it are told to stop"),
   )
-    .argument("<id>", ID, jobId)
-    .action(async (id: number, options: Connection) => {
-      const job = await demand(await targetOf(options), "DELETE", `${PATH}/${id}`, (body) =>
-        checked(Job, body),
+    .argument("<id>", ID_HELP, jobId)
+    .action(async (id: number, options: ConnectionOptions) => {
+      const job = await callAndParse(await targetOf(options), "DELETE", `${PATH}/${id}`, (body) =>
+        validOrNull(Job, body),
       );
       print(options, job, () => `job ${id}: ${job.status}`);
     });
 }
 
-/** Waits for a job to succeed and returns it. Otherwise rejects with `NoAnswer` giving the reason. */
-export async function doneJob(target: Target, id: number): Promise<Job> {
-  if (target.waits === false)
-    throw new NotAwaited({ job: id }, `job ${id} is ordered; muster jobs wait ${id} waits for it`);
-  const job = await endedJob(target, id);
+/** Waits for a job to succeed and returns it. Otherwise rejects with `CliError` giving the reason. */
+export async function waitForJobSuccess(target: Target, id: number): Promise<Job> {
+  if (target.waitsForJobs === false)
+    throw new NoWaitExit({ job: id }, `job ${id} is ordered; muster jobs wait ${id} waits for it`);
+  const job = await waitForJobEnd(target, id);
   if (job.status === "success") return job;
   const reasons = job.operations.flatMap(({ error }) => error?.message ?? []);
-  throw new NoAnswer(`${reasons.join("; ") || `it was ${job.status}`} (muster jobs show ${id})`);
+  throw new CliError(`${reasons.join("; ") || `it was ${job.status}`} (muster jobs show ${id})`);
 }
 
-/** Sends a request that starts a job and returns the job once it succeeds. Rejects with `NoAnswer` if it fails. */
-export async function orderedJob(
+/** Sends a request that starts a job and returns the job once it succeeds. Rejects with `CliError` if it fails. */
+export async function runJob(
   target: Target,
   method: "POST" | "PATCH" | "DELETE",
   path: string,
   body?: object,
 ): Promise<Job> {
-  const { job: id } = await demand(target, method, path, (said) => checked(StartedJob, said), body);
-  return doneJob(target, id);
+  const { job: id } = await callAndParse(target, method, path, (json) => validOrNull(StartedJob, json), body);
+  return waitForJobSuccess(target, id);
 }
 
-async function endedJob(target: Target, id: number): Promise<Job> {
+async function waitForJobEnd(target: Target, id: number): Promise<Job> {
   let job = await readJob(target, id);
-  while (job.ended_at_ms === null) job = await readJob(target, id, `?index=${job.index}&wait=${WAIT}`);
+  while (job.ended_at_ms === null)
+    job = await readJob(target, id, `?index=${job.index}&wait=${LONG_POLL_WAIT}`);
   return job;
 }
 
 function readJob(target: Target, id: number, query = ""): Promise<Job> {
-  return demand(target, "GET", `${PATH}/${id}${query}`, (body) => checked(Job, body));
+  return callAndParse(target, "GET", `${PATH}/${id}${query}`, (body) => validOrNull(Job, body));
 }
 
 function jobsTable(jobs: readonly JobHead[]): string {
@@ -122,9 +125,9 @@ function jobsTable(jobs: readonly JobHead[]): string {
       status,
       summary.join(", "),
       by,
-      moment(received_at_ms),
-      moment(ended_at_ms),
-      ended_at_ms === null ? "-" : inSeconds(ended_at_ms - received_at_ms),
+      formatTime(received_at_ms),
+      formatTime(ended_at_ms),
+      ended_at_ms === null ? "-" : formatSeconds(ended_at_ms - received_at_ms),
     ]),
   );
 }
@@ -136,10 +139,10 @@ function jobTable(job: Job): string {
     ["job", String(id)],
     ["status", dry_run ? `${status} (only checked)` : status],
     ["by", by],
-    ["received", moment(received_at_ms)],
-    ["started", moment(started_at_ms)],
-    ["ended", moment(ended_at_ms)],
-    ...(ended_at_ms === null ? [] : [["took", inSeconds(ended_at_ms - received_at_ms)]]),
+    ["received", formatTime(received_at_ms)],
+    ["started", formatTime(started_at_ms)],
+    ["ended", formatTime(ended_at_ms)],
+    ...(ended_at_ms === null ? [] : [["took", formatSeconds(ended_at_ms - received_at_ms)]]),
   ];
   const head = table(["", ""], rows).split("\n").slice(1).join("\n");
   const done = table(
@@ -150,7 +153,7 @@ function jobTable(job: Job): string {
       error?.message ?? (result === null ? "-" : JSON.stringify(result)),
     ]),
   );
-  const lines = log.map(({ at_ms, text }) => `${moment(at_ms)}  ${visible(text)}`);
+  const lines = log.map(({ at_ms, text }) => `${formatTime(at_ms)}  ${escapeControls(text)}`);
   const parts = [head, done, times.length === 0 ? "" : timesTable(job, times), lines.join("\n")];
   return parts.filter((part) => part !== "").join("\n\n");
 }
@@ -164,9 +167,9 @@ function timesTable({ received_at_ms }: Job, times: NonNullable<Job["times"]>): 
       const waitedMs = isOpen ? Math.max(0, Date.now() - began_at_ms) : waited_ms;
       const step = `${kind === "node" ? "  " : ""}${text}`;
       return [
-        inSeconds(began_at_ms - received_at_ms),
-        waitedMs === 0 ? "-" : inSeconds(waitedMs),
-        ran_ms === 0 ? "-" : inSeconds(ran_ms),
+        formatSeconds(began_at_ms - received_at_ms),
+        waitedMs === 0 ? "-" : formatSeconds(waitedMs),
+        ran_ms === 0 ? "-" : formatSeconds(ran_ms),
         host ?? "-",
         isOpen ? `${step} (now)` : error === null ? step : `${step}: ${error.message}`,
       ];
@@ -174,6 +177,6 @@ function timesTable({ received_at_ms }: Job, times: NonNullable<Job["times"]>): 
   );
 }
 
-function moment(ms: number | null): string {
+function formatTime(ms: number | null): string {
   return ms === null ? "-" : isoSeconds(epochMs(ms));
 }

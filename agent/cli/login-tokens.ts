@@ -1,12 +1,12 @@
 import { InvalidArgumentError, type Command } from "commander";
 
-import { checked } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/check.ts";
 import { LOGIN_TOKEN_TTL_S_MAX, LoginTokenList, NewLoginToken } from "#shared/contract/login-tokens.ts";
 import { durationMs } from "#shared/lib/duration.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 
-import { demand, succeed } from "./client.ts";
-import { connecting, print, targetOf, type Connection } from "./connection.ts";
+import { callAndParse, callOrThrow } from "./client.ts";
+import { withConnection, print, targetOf, type ConnectionOptions } from "./connection.ts";
 import { table } from "./print.ts";
 
 const PATH = "/muster/v1/login-tokens";
@@ -17,36 +17,40 @@ export function loginTokenCommands(users: Command): void {
     .command("tokens")
     .description("make, list and revoke the tokens with which scripts log in");
 
-  connecting(
+  withConnection(
     tokens.command("list", { isDefault: true }).description("list the tokens that are valid"),
-  ).action(async (options: Connection) => {
-    const found = await demand(await targetOf(options), "GET", PATH, (body) => checked(LoginTokenList, body));
+  ).action(async (options: ConnectionOptions) => {
+    const found = await callAndParse(await targetOf(options), "GET", PATH, (body) =>
+      validOrNull(LoginTokenList, body),
+    );
     print(options, found.tokens, () => tokensTable(found));
   });
 
-  connecting(
+  withConnection(
     tokens.command("create").description("make a token that stands for a user; it is shown this once"),
   )
     .argument("<user>", "whose it is: your own name, unless you ask on a member's host")
     .requiredOption("--note <text>", "what it is for, shown in the list")
-    .option("--ttl <time>", "how long it is valid: 12h, 30d (default: 90d)", seconds)
-    .action(async (user: string, options: Connection & { readonly note: string; readonly ttl?: number }) => {
-      const wish = { user, note: options.note, ttl_s: options.ttl };
-      const made = await demand(
-        await targetOf(options),
-        "POST",
-        PATH,
-        (body) => checked(NewLoginToken, body),
-        wish,
-      );
-      // Print only the token, so that the output can be redirected to a file.
-      print(options, made, () => made.token);
-    });
+    .option("--ttl <time>", "how long it is valid: 12h, 30d (default: 90d)", parseTtlSeconds)
+    .action(
+      async (user: string, options: ConnectionOptions & { readonly note: string; readonly ttl?: number }) => {
+        const request = { user, note: options.note, ttl_s: options.ttl };
+        const created = await callAndParse(
+          await targetOf(options),
+          "POST",
+          PATH,
+          (body) => validOrNull(NewLoginToken, body),
+          request,
+        );
+        // Print only the token, so that the output can be redirected to a file.
+        print(options, created, () => created.token);
+      },
+    );
 
-  connecting(tokens.command("revoke").description("end a token at once"))
+  withConnection(tokens.command("revoke").description("end a token at once"))
     .argument("<id>", "its id, as the list shows it")
-    .action(async (id: string, options: Connection) => {
-      await succeed(await targetOf(options), "DELETE", `${PATH}/${encodeURIComponent(id)}`);
+    .action(async (id: string, options: ConnectionOptions) => {
+      await callOrThrow(await targetOf(options), "DELETE", `${PATH}/${encodeURIComponent(id)}`);
       print(options, { revoked: id }, () => `the token ${id} is revoked`);
     });
 }
@@ -58,7 +62,7 @@ function tokensTable({ tokens }: LoginTokenList): string {
   );
 }
 
-function seconds(text: string): number {
+function parseTtlSeconds(text: string): number {
   const value = (durationMs(text) ?? 0) / 1000;
   if (value >= 1 && Number.isInteger(value) && value <= LOGIN_TOKEN_TTL_S_MAX) return value;
   throw new InvalidArgumentError(`a time such as 12h or 30d, at most ${LOGIN_TOKEN_TTL_S_MAX / 86_400}d.`);

@@ -1,11 +1,11 @@
-import { checked } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/check.ts";
 import { DRY_RUN_PATH, Losses } from "#shared/contract/losses.ts";
-import { visible } from "#shared/lib/visible.ts";
+import { escapeControls } from "#shared/lib/visible.ts";
 
-import { call, NoAnswer, type Answer, type Method, type Target } from "./client.ts";
-import type { Connection } from "./connection.ts";
-import { askYesNo, isTypedByHand } from "./prompt.ts";
-import { complain } from "./terminal.ts";
+import { call, CliError, type ApiResponse, type Method, type Target } from "./client.ts";
+import type { ConnectionOptions } from "./connection.ts";
+import { promptYesNo, isInteractive } from "./prompt.ts";
+import { printError } from "./terminal.ts";
 
 /** The commands that can destroy data or interrupt a workload. They get --dry-run and --yes, and call `reviewLosses` before their first write. */
 export const RISKY_COMMANDS: readonly (readonly string[])[] = [
@@ -35,7 +35,7 @@ interface Review {
 }
 
 /** Thrown to end a `--dry-run` command successfully. */
-export class DryRun extends Error {
+export class DryRunExit extends Error {
   /** The output for `--json`. */
   readonly value: Losses;
 
@@ -48,24 +48,28 @@ export class DryRun extends Error {
 
 /**
  * Shows what a request would lose, for `--dry-run` or as a confirmation prompt in interactive use. Returns whether the
- * user accepted the loss, by `--force` or at the prompt. Rejects with `DryRunExit`, or with `NoAnswer` if the user
+ * user accepted the loss, by `--force` or at the prompt. Rejects with `DryRunExit`, or with `CliError` if the user
  * declines.
  */
-export async function reviewLosses(target: Target, options: Connection, review: Review): Promise<boolean> {
+export async function reviewLosses(
+  target: Target,
+  options: ConnectionOptions,
+  review: Review,
+): Promise<boolean> {
   const { method, path, body, headers = {}, force = false, notes = [], warns = false } = review;
-  const asks = !force && !options.yes && !options.json && isTypedByHand();
-  if (!options.dryRun && !asks && !warns) return force;
-  const answer = await call(target, method, `${DRY_RUN_PATH}${path}`, body, { headers });
-  const found = answer.status === 200 ? checked(Losses, answer.json) : null;
+  const shouldPrompt = !force && !options.yes && !options.json && isInteractive();
+  if (!options.dryRun && !shouldPrompt && !warns) return force;
+  const response = await call(target, method, `${DRY_RUN_PATH}${path}`, body, { headers });
+  const found = response.status === 200 ? validOrNull(Losses, response.json) : null;
   // If the dry run fails, send the real request: it gives a better error, and works on agents without dry-run support.
-  if (found === null && !options.dryRun && (answer.status < 500 || !asks)) return force;
-  if (found === null) throw new NoAnswer(refusalIn(answer, target));
-  for (const note of notes) complain(`warning: ${note}`);
-  if (options.dryRun) throw new DryRun(found);
-  if (!asks) for (const { text } of found.losses) complain(`warning: ${text}`);
-  if (!asks || found.losses.every(({ of }) => of === "uptime")) return force;
-  if (await askYesNo(`${linesOf(found)}\nContinue?`)) return true;
-  throw new NoAnswer("canceled; nothing was changed");
+  if (found === null && !options.dryRun && (response.status < 500 || !shouldPrompt)) return force;
+  if (found === null) throw new CliError(errorMessageOf(response, target));
+  for (const note of notes) printError(`warning: ${note}`);
+  if (options.dryRun) throw new DryRunExit(found);
+  if (!shouldPrompt) for (const { text } of found.losses) printError(`warning: ${text}`);
+  if (!shouldPrompt || found.losses.every(({ of }) => of === "uptime")) return force;
+  if (await promptYesNo(`${linesOf(found)}\nContinue?`)) return true;
+  throw new CliError("canceled; nothing was changed");
 }
 
 /** Adds `force=true` to the path's query if the user accepted the loss. */
@@ -74,11 +78,11 @@ export function forcedIf(isAccepted: boolean, path: string): string {
 }
 
 function linesOf({ losses }: Losses): string {
-  return losses.map(({ text }) => visible(text)).join("\n");
+  return losses.map(({ text }) => escapeControls(text)).join("\n");
 }
 
 /** Extracts the message from an error response of any API dialect. */
-function refusalIn({ status, json, text }: Answer, { url }: Target): string {
+function errorMessageOf({ status, json, text }: ApiResponse, { url }: Target): string {
   if (status === 404 && text.includes(DRY_RUN_PATH)) return `--dry-run needs muster 0.4.0 or newer at ${url}`;
   const { error, message } = (json ?? {}) as {
     error?: { details?: string; message?: string };

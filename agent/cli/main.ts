@@ -1,13 +1,13 @@
 import { errorCode } from "#shared/lib/error-code.ts";
 
-import { NoAnswer, TimedOut } from "./client.ts";
+import { CliError, CommandTimeoutError } from "./client.ts";
 import { print } from "./connection.ts";
-import { DevRefused } from "./dev/layout.ts";
+import { DevClusterError } from "./dev/layout.ts";
 import { EXIT } from "./exit-codes.ts";
-import { NotAwaited } from "./jobs.ts";
-import { DryRun } from "./losses.ts";
+import { NoWaitExit } from "./jobs.ts";
+import { DryRunExit } from "./losses.ts";
 import { musterCommand } from "./program.ts";
-import { complain } from "./terminal.ts";
+import { printError } from "./terminal.ts";
 
 // EPIPE is not a failure: the reader, such as `head`, has closed the pipe.
 process.stdout.on("error", (error) => {
@@ -19,10 +19,10 @@ const program = musterCommand();
 try {
   await program.parseAsync();
 } catch (error) {
-  if (error instanceof NotAwaited || error instanceof DryRun)
+  if (error instanceof NoWaitExit || error instanceof DryRunExit)
     print(program.opts(), error.value, () => error.message);
-  else if (error instanceof NoAnswer || error instanceof DevRefused) {
-    complain(error.message);
-    process.exitCode = error instanceof TimedOut ? EXIT.timedOut : EXIT.failed;
+  else if (error instanceof CliError || error instanceof DevClusterError) {
+    printError(error.message);
+    process.exitCode = error instanceof CommandTimeoutError ? EXIT.timedOut : EXIT.failed;
   } else throw error;
 }

@@ -1,18 +1,18 @@
-import { demand, succeed, type Target } from "#agent/cli/client.ts";
+import { callAndParse, callOrThrow, type Target } from "#agent/cli/client.ts";
 import { bytes, table } from "#agent/cli/print.ts";
-import { checked } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/check.ts";
 import { MemberList, type Member } from "#shared/contract/native.ts";
 
 const PATH = "/muster/v1/members";
 
 /** Returns the target agent's view of all cluster members. */
 export async function listMembers(target: Target): Promise<readonly Member[]> {
-  return (await demand(target, "GET", PATH, (body) => checked(MemberList, body))).members;
+  return (await callAndParse(target, "GET", PATH, (body) => validOrNull(MemberList, body))).members;
 }
 
 /** Removes a member permanently. Removing a live member requires `force`. */
 export async function removeMember(target: Target, name: string, force: boolean): Promise<void> {
-  await succeed(target, "DELETE", `${PATH}/${encodeURIComponent(name)}${force ? "?force=true" : ""}`);
+  await callOrThrow(target, "DELETE", `${PATH}/${encodeURIComponent(name)}${force ? "?force=true" : ""}`);
 }
 
 export function membersTable(members: readonly Member[]): string {

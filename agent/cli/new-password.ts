@@ -8,7 +8,7 @@ export interface NewPassword {
   readonly newPasswordFile?: string;
 }
 
-export function withPassword(command: Command): Command {
+export function withNewPasswordOption(command: Command): Command {
   return command.option(
     "--new-password-file <file>",
     "file with the password; - reads it from the input; one is drawn and shown when left out",
@@ -16,7 +16,7 @@ export function withPassword(command: Command): Command {
 }
 
 /** Reads or generates a password. `shown` contains it only if it was generated and so must be printed. */
-export async function passwordOf({ newPasswordFile }: NewPassword): Promise<{
+export async function readOrGeneratePassword({ newPasswordFile }: NewPassword): Promise<{
   readonly password: string;
   readonly shown: { readonly password?: string };
 }> {
@@ -25,6 +25,6 @@ export async function passwordOf({ newPasswordFile }: NewPassword): Promise<{
   return { password, shown: { password } };
 }
 
-export function told({ password }: { readonly password?: string }): string {
+export function generatedPasswordNote({ password }: { readonly password?: string }): string {
   return password === undefined ? "" : `: ${password} (shown this once)`;
 }

@@ -1,13 +1,13 @@
 import type { Command } from "commander";
 
-import { checked } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/check.ts";
 import { DetectedNodes, RegisteredNodes } from "#shared/contract/orchestrator.ts";
-import { visible } from "#shared/lib/visible.ts";
+import { escapeControls } from "#shared/lib/visible.ts";
 
-import { cfgRows, changeOf, changingCfg, type CfgWishes } from "./cfg.ts";
-import { NoAnswer, type Target } from "./client.ts";
-import { connecting, print, readSecret, targetOf, type Connection } from "./connection.ts";
-import { amend, ask, NEXT_APPLY, order } from "./orchestrator.ts";
+import { cfgRows, parseCfgChange, withCfgOptions, type CfgFlags } from "./cfg.ts";
+import { CliError, type Target } from "./client.ts";
+import { withConnection, print, readSecret, targetOf, type ConnectionOptions } from "./connection.ts";
+import { readModifyWrite, callOrchestrator, APPLY_HINT, writeOrchestrator } from "./orchestrator.ts";
 import { table } from "./print.ts";
 import { findZone, listZones } from "./zones.ts";
 
@@ -32,76 +32,78 @@ interface Registration {
   readonly replLoginFile?: string;
 }
 
-export const NODE = "its name, HOSTNAME:NAME or uuid";
+export const NODE_HELP = "its name, HOSTNAME:NAME or uuid";
 
 /** Registers `muster nodes` and its subcommands. */
 export function nodeCommands(program: Command): void {
   const nodes = program.command("nodes").description("list, register and change the database nodes");
 
-  connecting(
+  withConnection(
     nodes.command("list", { isDefault: true }).description("list the detected and the registered nodes"),
-  ).action(async (options: Connection) => {
+  ).action(async (options: ConnectionOptions) => {
     const found = await listNodes(await targetOf(options));
     print(options, found, () => nodesTable(found));
   });
 
-  connecting(nodes.command("register").description("register a detected node, so that it can be used"))
-    .argument("<node>", NODE)
+  withConnection(nodes.command("register").description("register a detected node, so that it can be used"))
+    .argument("<node>", NODE_HELP)
     .requiredOption("--zone <zone>", "the zone that it is in, by id or name")
     .requiredOption("--uri <host:port>", "where its database engine listens")
     .option("--login-file <file>", "file with LOGIN:PASSWORD of its clients; - reads it from the input")
     .option("--repl-login-file <file>", "the same of those who replicate from it")
-    .action(async (text: string, options: Connection & Registration) => {
+    .action(async (text: string, options: ConnectionOptions & Registration) => {
       const target = await targetOf(options);
       const { uuid, name } = findNode(await listNodes(target), text);
-      const { zone, ...wishes } = await wishesOf(target, options);
-      await order(target, "POST", "registry/node", { uuid, ...wishes });
+      const { zone, ...fields } = await registrationFields(target, options);
+      await writeOrchestrator(target, "POST", "registry/node", { uuid, ...fields });
       print(
         options,
         { registered: uuid },
-        () => `${visible(name)} is registered in the zone ${visible(zone ?? "")}`,
+        () => `${escapeControls(name)} is registered in the zone ${escapeControls(zone ?? "")}`,
       );
     });
 
-  connecting(nodes.command("change").description("change what a node was registered with"))
-    .argument("<node>", NODE)
+  withConnection(nodes.command("change").description("change what a node was registered with"))
+    .argument("<node>", NODE_HELP)
     .option("--zone <zone>", "the zone that it is in, by id or name")
     .option("--uri <host:port>", "where its database engine listens")
     .option("--login-file <file>", "file with LOGIN:PASSWORD of its clients; - reads it from the input")
     .option("--repl-login-file <file>", "the same of those who replicate from it")
-    .action(async (text: string, options: Connection & Registration) => {
+    .action(async (text: string, options: ConnectionOptions & Registration) => {
       const target = await targetOf(options);
       const { uuid, name } = findRegistered(await listNodes(target), text);
-      const { zone: _zone, ...wishes } = await wishesOf(target, options);
-      if (Object.keys(wishes).length === 0)
-        throw new NoAnswer("nothing is to change; muster nodes change --help lists what can be");
-      await order(target, "PUT", `registry/node/${encodeURIComponent(uuid)}`, wishes);
-      print(options, { changed: uuid }, () => `${visible(name)} is changed; ${NEXT_APPLY}`);
+      const { zone: _zone, ...fields } = await registrationFields(target, options);
+      if (Object.keys(fields).length === 0)
+        throw new CliError("nothing is to change; muster nodes change --help lists what can be");
+      await writeOrchestrator(target, "PUT", `registry/node/${encodeURIComponent(uuid)}`, fields);
+      print(options, { changed: uuid }, () => `${escapeControls(name)} is changed; ${APPLY_HINT}`);
     });
 
-  connecting(nodes.command("unregister").description("forget a node that is in no replica set"))
-    .argument("<node>", NODE)
-    .action(async (text: string, options: Connection) => {
+  withConnection(nodes.command("unregister").description("forget a node that is in no replica set"))
+    .argument("<node>", NODE_HELP)
+    .action(async (text: string, options: ConnectionOptions) => {
       const target = await targetOf(options);
       const { uuid, name } = findRegistered(await listNodes(target), text);
-      await order(target, "DELETE", `registry/node/${encodeURIComponent(uuid)}`);
-      print(options, { unregistered: uuid }, () => `${visible(name)} is unregistered`);
+      await writeOrchestrator(target, "DELETE", `registry/node/${encodeURIComponent(uuid)}`);
+      print(options, { unregistered: uuid }, () => `${escapeControls(name)} is unregistered`);
     });
 
-  changingCfg(
-    connecting(
+  withCfgOptions(
+    withConnection(
       nodes.command("cfg").description("show or change the options of a node's database engine"),
-    ).argument("<node>", NODE),
-  ).action(async (text: string, settings: readonly string[], options: Connection & CfgWishes) => {
+    ).argument("<node>", NODE_HELP),
+  ).action(async (text: string, settings: readonly string[], options: ConnectionOptions & CfgFlags) => {
     const target = await targetOf(options);
     const { uuid, name } = findRegistered(await listNodes(target), text);
-    const change = await changeOf(settings, options);
+    const change = await parseCfgChange(settings, options);
     const cfg = await changeCfg(target, uuid, change);
     print(options, cfg, () => {
       const rows = cfgRows(cfg);
-      const shown =
-        rows.length === 0 ? `${visible(name)} has no options of its own` : table(["OPTION", "VALUE"], rows);
-      return change === null ? shown : `${shown}\n${NEXT_APPLY}`;
+      const output =
+        rows.length === 0
+          ? `${escapeControls(name)} has no options of its own`
+          : table(["OPTION", "VALUE"], rows);
+      return change === null ? output : `${output}\n${APPLY_HINT}`;
     });
   });
 }
@@ -110,18 +112,18 @@ export function nodeCommands(program: Command): void {
 export async function changeCfg(
   target: Target,
   uuid: string,
-  change: Awaited<ReturnType<typeof changeOf>>,
+  change: Awaited<ReturnType<typeof parseCfgChange>>,
 ): Promise<Readonly<Record<string, unknown>>> {
   const path = `registry/node/${encodeURIComponent(uuid)}`;
-  const read = (data: unknown) => checked(RegisteredNodes, data)?.[uuid]?.cfg ?? null;
-  if (change === null) return ask(target, "GET", path, read);
+  const read = (data: unknown) => validOrNull(RegisteredNodes, data)?.[uuid]?.cfg ?? null;
+  if (change === null) return callOrchestrator(target, "GET", path, read);
   let cfg: Readonly<Record<string, unknown>> = {};
-  await amend(target, path, { read, make: (now) => ({ cfg: (cfg = change(now)) }) });
+  await readModifyWrite(target, path, { read, make: (now) => ({ cfg: (cfg = change(now)) }) });
   return cfg;
 }
 
 /** Builds the request fields from only the flags that were given, plus the zone's name for display. */
-async function wishesOf(
+async function registrationFields(
   target: Target,
   { zone, uri, loginFile, replLoginFile }: Registration,
 ): Promise<{ readonly zone?: string } & Readonly<Record<string, unknown>>> {
@@ -139,8 +141,8 @@ async function wishesOf(
 export async function listNodes(target: Target): Promise<readonly Node[]> {
   const [zones, detected, registered] = [
     await listZones(target),
-    await ask(target, "GET", "registry/nodes/new", (data) => checked(DetectedNodes, data)),
-    await ask(target, "GET", "registry/node", (data) => checked(RegisteredNodes, data)),
+    await callOrchestrator(target, "GET", "registry/nodes/new", (data) => validOrNull(DetectedNodes, data)),
+    await callOrchestrator(target, "GET", "registry/node", (data) => validOrNull(RegisteredNodes, data)),
   ];
   const names = new Map(zones.map(({ id, name }) => [id, name]));
   return [
@@ -158,26 +160,29 @@ export async function listNodes(target: Target): Promise<readonly Node[]> {
 
 /**
  * Finds a node by uuid, HOSTNAME:NAME, name or hostname, in that order, first case-sensitively and then ignoring case.
- * Throws `NoAnswer` if none or several match.
+ * Throws `CliError` if none or several match.
  */
 export function findNode(nodes: readonly Node[], text: string): Node {
-  const called = [
+  const nameGetters = [
     ({ uuid }: Node) => uuid,
     ({ hostname, name }: Node) => `${hostname}:${name}`,
     ({ name }: Node) => name,
     ({ hostname }: Node) => hostname,
   ];
   const lower = text.toLowerCase();
-  const alike = called.map((nameOf) => (node: Node) => nameOf(node).toLowerCase() === lower);
-  for (const isCalled of [...called.map((nameOf) => (node: Node) => nameOf(node) === text), ...alike]) {
-    const [found, ...more] = nodes.filter(isCalled);
+  const caseInsensitive = nameGetters.map((nameOf) => (node: Node) => nameOf(node).toLowerCase() === lower);
+  for (const matches of [
+    ...nameGetters.map((nameOf) => (node: Node) => nameOf(node) === text),
+    ...caseInsensitive,
+  ]) {
+    const [found, ...more] = nodes.filter(matches);
     if (more.length > 0)
-      throw new NoAnswer(
+      throw new CliError(
         `several nodes are called ${text}; write HOSTNAME:NAME, or a uuid that muster nodes shows`,
       );
     if (found !== undefined) return found;
   }
-  throw new NoAnswer(`no node is called ${text}; muster nodes lists them`);
+  throw new CliError(`no node is called ${text}; muster nodes lists them`);
 }
 
 /** Like `findNode`, but also throws if the node is not registered. */
@@ -185,7 +190,7 @@ export function findRegistered(nodes: readonly Node[], text: string): Node {
   const node = findNode(nodes, text);
   if (node.state === "registered") return node;
   const { name } = node;
-  throw new NoAnswer(
+  throw new CliError(
     `${name} is not registered yet; muster nodes register ${name} --zone ZONE --uri HOST:PORT does that`,
   );
 }
@@ -195,12 +200,12 @@ async function readLogin(file: string | undefined): Promise<string | undefined> 
   if (file === undefined) return undefined;
   const login = await readSecret(file);
   if (/^[^:\s]+:./.test(login)) return login;
-  throw new NoAnswer(`${file === "-" ? "the input" : file} does not hold LOGIN:PASSWORD`);
+  throw new CliError(`${file === "-" ? "the input" : file} does not hold LOGIN:PASSWORD`);
 }
 
 function nodesTable(nodes: readonly Node[]): string {
   const warnings = nodes.flatMap(({ name, warning }) =>
-    warning === null ? [] : [visible(`${name}: ${warning}`)],
+    warning === null ? [] : [escapeControls(`${name}: ${warning}`)],
   );
   const known = table(
     ["NODE", "HOST", "STATE", "ZONE", "URI", "UUID"],

@@ -1,10 +1,10 @@
-import { checked } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/check.ts";
 import { Envelope } from "#shared/contract/orchestrator.ts";
 
-import { call, NoAnswer, refusedBy, type Answer, type Method, type Target } from "./client.ts";
+import { call, CliError, responseError, type ApiResponse, type Method, type Target } from "./client.ts";
 
 /** Suggested next steps, keyed by the error names in docs/api/COMMON.md. Other errors include their own advice. */
-const NEXT: Readonly<Record<string, string>> = {
+const ERROR_HINTS: Readonly<Record<string, string>> = {
   zone_exists: "muster zones shows it",
   zone_not_found: "muster zones lists those there are",
   zone_in_use: "muster nodes change moves them, muster nodes unregister forgets them",
@@ -17,16 +17,16 @@ const NEXT: Readonly<Record<string, string>> = {
 };
 
 /** Hint printed after a staged change, which takes effect only when a version is applied. */
-export const NEXT_APPLY = "muster version apply applies it";
+export const APPLY_HINT = "muster version apply applies it";
 
 /** Maximum attempts of an update that conflicts with concurrent writes. */
 const TRIES_MAX = 5;
 
 /**
- * Calls the orchestrator API under /api/v1 and returns the response's `data`, parsed by `read`. Rejects with `NoAnswer`
+ * Calls the orchestrator API under /api/v1 and returns the response's `data`, parsed by `read`. Rejects with `CliError`
  * carrying the agent's message and a suggested next step.
  */
-export async function ask<T>(
+export async function callOrchestrator<T>(
   target: Target,
   method: Method,
   path: string,
@@ -43,12 +43,17 @@ export async function ask<T>(
 }
 
 /** Sends a write to the orchestrator API and ignores the response data. */
-export async function order(target: Target, method: Method, path: string, body?: unknown): Promise<void> {
-  await ask(target, method, path, () => true, body);
+export async function writeOrchestrator(
+  target: Target,
+  method: Method,
+  path: string,
+  body?: unknown,
+): Promise<void> {
+  await callOrchestrator(target, method, path, () => true, body);
 }
 
 /** Reads a record and writes back the result of `make`, retrying if the record changed concurrently. */
-export async function amend<T>(
+export async function readModifyWrite<T>(
   target: Target,
   path: string,
   {
@@ -66,9 +71,15 @@ export async function amend<T>(
   for (let tries = 1; ; tries += 1) {
     const found = await call(target, "GET", masked);
     const body = make(dataOf(target, "GET", path, read, found));
-    const answer = await call(target, method, full, body, found.etag === null ? {} : { ifMatch: found.etag });
-    if (answer.status === 412 && tries < TRIES_MAX) continue;
-    dataOf(target, method, path, () => true, answer);
+    const response = await call(
+      target,
+      method,
+      full,
+      body,
+      found.etag === null ? {} : { ifMatch: found.etag },
+    );
+    if (response.status === 412 && tries < TRIES_MAX) continue;
+    dataOf(target, method, path, () => true, response);
     return;
   }
 }
@@ -86,17 +97,17 @@ function dataOf<T>(
   method: Method,
   path: string,
   read: (data: unknown) => T | null,
-  answer: Answer,
+  response: ApiResponse,
 ): T {
   const full = `/api/v1/${path}`;
-  const said = checked(Envelope, answer.json);
-  if (answer.status === 200) {
-    const data = said === null ? null : read(said.data);
-    if (data === null) throw new NoAnswer(`${target.url}${full} answered in an unknown form`);
+  const envelope = validOrNull(Envelope, response.json);
+  if (response.status === 200) {
+    const data = envelope === null ? null : read(envelope.data);
+    if (data === null) throw new CliError(`${target.url}${full} answered in an unknown form`);
     return data;
   }
-  if (said?.error.details === undefined || answer.status === 401)
-    throw refusedBy(target, method, full, answer);
-  const next = NEXT[said.error.message];
-  throw new NoAnswer(`${said.error.details}${next === undefined ? "" : `; ${next}`}`);
+  if (envelope?.error.details === undefined || response.status === 401)
+    throw responseError(target, method, full, response);
+  const hint = ERROR_HINTS[envelope.error.message];
+  throw new CliError(`${envelope.error.details}${hint === undefined ? "" : `; ${hint}`}`);
 }

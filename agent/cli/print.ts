@@ -1,12 +1,12 @@
 import Table from "cli-table3";
 
-import { visible } from "#shared/lib/visible.ts";
-import { inBytes } from "#shared/lib/wording.ts";
+import { escapeControls } from "#shared/lib/visible.ts";
+import { formatBytes } from "#shared/lib/wording.ts";
 
 /** Formats an aligned, borderless table with one row per line, suitable for `cut` and `grep`. */
 export function table(head: readonly string[], rows: readonly (readonly string[])[]): string {
   const none = { top: "", "top-mid": "", "top-left": "", "top-right": "", bottom: "", "bottom-mid": "" };
-  const drawn = new Table({
+  const output = new Table({
     head: [...head],
     style: { head: [], border: [], "padding-left": 0, "padding-right": 2 },
     chars: {
@@ -22,19 +22,19 @@ export function table(head: readonly string[], rows: readonly (readonly string[]
       middle: "",
     },
   });
-  for (const row of rows) drawn.push(row.map(visible));
-  return drawn
+  for (const row of rows) output.push(row.map(escapeControls));
+  return output
     .toString()
     .split("\n")
     .map((line) => line.trimEnd())
     .join("\n");
 }
 
-export function pairs(rows: readonly (readonly [string, string])[]): string {
+export function keyValueTable(rows: readonly (readonly [string, string])[]): string {
   return table(["", ""], rows).split("\n").slice(1).join("\n");
 }
 
 /** Formats a byte count (`25169526784` → `23.4 GiB`), or a dash if it is unknown. */
 export function bytes(value: number | null): string {
-  return value === null ? "-" : inBytes(value);
+  return value === null ? "-" : formatBytes(value);
 }

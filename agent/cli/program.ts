@@ -10,23 +10,23 @@ import { bootstrapCommands } from "./bootstrap-commands.ts";
 import {
   changeCluster,
   clusterTable,
-  handOver,
+  transferLeadership,
   leaveCluster,
   readCluster,
   yieldCluster,
-  yieldedTable,
+  yieldResultTable,
 } from "./cluster.ts";
 import { completionCommand } from "./completion.ts";
 import { configCommands } from "./config-check.ts";
 import { versionCommands } from "./config-versions.ts";
 import {
-  connecting,
-  connectingFirst,
+  withConnection,
+  allowLeadingConnectionFlags,
   print,
   targetOf,
-  waiting,
+  addWaitFlags,
   wholeNumber,
-  type Connection,
+  type ConnectionOptions,
 } from "./connection.ts";
 import { databaseCommands } from "./databases.ts";
 import { debugCommands } from "./debug-bundle.ts";
@@ -34,9 +34,9 @@ import { runDev } from "./dev/run.ts";
 import { doctorCommand } from "./doctor.ts";
 import { elasticCommands } from "./elastic.ts";
 import { EXIT_CODES_HELP } from "./exit-codes.ts";
-import { followCommands } from "./follow.ts";
+import { eventAndLogCommands } from "./follow.ts";
 import { hostCommands } from "./hosts.ts";
-import { instanceCareCommands } from "./instance-care.ts";
+import { instanceMaintenanceCommands } from "./instance-care.ts";
 import { instanceCommands } from "./instances.ts";
 import { jobCommands } from "./jobs.ts";
 import { groupCommands } from "./groups.ts";
@@ -47,7 +47,7 @@ import { nodeCommands } from "./nodes.ts";
 import { replicaSetCommands } from "./replica-sets.ts";
 import { routerCommands } from "./routers.ts";
 import { shardingCommands } from "./sharding.ts";
-import { screenCommands } from "./screen.ts";
+import { statusCommands } from "./screen.ts";
 import { tagCommands } from "./tags.ts";
 import { serviceCommands } from "./services.ts";
 import { tokenCommands } from "./tokens.ts";
@@ -65,7 +65,7 @@ interface Settings {
 }
 
 /** Commands that run a single, possibly long job, and so accept `--no-wait`. */
-const LONG = {
+const JOB_COMMANDS = {
   instances: ["create", "start", "stop", "restart", "move", "migrate", "grow", "export", "delete"],
   databases: ["create", "scale", "switch", "upgrade", "change", "backup", "restore", "renew", "delete"],
   elastic: ["create", "resize", "recover", "delete"],
@@ -77,7 +77,7 @@ export function musterCommand(): Command {
     .description("Turns a set of Linux hosts into one cluster.")
     .version(SOFTWARE_VERSION)
     .addHelpText("after", EXIT_CODES_HELP);
-  connectingFirst(program);
+  allowLeadingConnectionFlags(program);
 
   // `muster agent` is registered only for the help text: muster.js starts the agent without loading this file.
   program.command("agent").description("run the agent of this host (muster agent --help)");
@@ -96,22 +96,24 @@ export function musterCommand(): Command {
   upCommand(program);
   bootstrapCommands(program);
 
-  screenCommands(program);
-  followCommands(program);
+  statusCommands(program);
+  eventAndLogCommands(program);
   doctorCommand(program);
   hostCommands(program);
 
-  connecting(program.command("members").description("list the members of the cluster")).action(
-    async (options: Connection) => {
+  withConnection(program.command("members").description("list the members of the cluster")).action(
+    async (options: ConnectionOptions) => {
       const members = await listMembers(await targetOf(options));
       print(options, members, () => membersTable(members));
     },
   );
 
-  connecting(program.command("remove").description("take a host that is gone out of the cluster for good"))
+  withConnection(
+    program.command("remove").description("take a host that is gone out of the cluster for good"),
+  )
     .argument("<host>", "its name, peer id, uuid or uid")
     .option("--force", "also a host that is alive, or alone has disks of instances")
-    .action(async (host: string, options: Connection & { force?: true }) => {
+    .action(async (host: string, options: ConnectionOptions & { force?: true }) => {
       const target = await targetOf(options);
       await reviewLosses(target, options, {
         method: "DELETE",
@@ -121,35 +123,35 @@ export function musterCommand(): Command {
       print(options, { removed: host }, () => `${host} is out of the cluster`);
     });
 
-  connecting(program.command("leave").description("take this host out of its cluster"))
+  withConnection(program.command("leave").description("take this host out of its cluster"))
     .option(
       "--force",
       "also when it alone has disks of instances, or is the last member, which ends the cluster; a backup stays",
     )
-    .action(async (options: Connection & { force?: true }) => {
+    .action(async (options: ConnectionOptions & { force?: true }) => {
       const target = await targetOf(options);
       await reviewLosses(target, options, { method: "POST", path: "/muster/v1/leave" });
       const left = await leaveCluster(target, options.force === true);
       print(options, left, () => `this host has left ${left.cluster}`);
     });
 
-  connecting(program.command("leader").description("hand leadership over to another host"))
+  withConnection(program.command("leader").description("hand leadership over to another host"))
     .option("--to <host>", "who is to lead; the best suited when left out")
-    .action(async (options: Connection & { to?: string }) => {
-      const leader = await handOver(await targetOf(options), options.to);
+    .action(async (options: ConnectionOptions & { to?: string }) => {
+      const leader = await transferLeadership(await targetOf(options), options.to);
       print(options, leader, () => `${leader.leader} leads now`);
     });
 
   const cluster = program.command("cluster").description("show or change what holds for the whole cluster");
 
-  connecting(cluster.command("get").description("show the cluster and its settings")).action(
-    async (options: Connection) => {
+  withConnection(cluster.command("get").description("show the cluster and its settings")).action(
+    async (options: ConnectionOptions) => {
       const found = await readCluster(await targetOf(options));
       print(options, found, () => clusterTable(found));
     },
   );
 
-  connecting(cluster.command("set").description("change settings of the cluster"))
+  withConnection(cluster.command("set").description("change settings of the cluster"))
     .option("--candidate-pool-size <n>", "how many members vote or stand by at most", wholeNumber(1, 1024))
     .option("--failed-after-ms <ms>", "how long a dead member is waited for", wholeNumber(1000, 86_400_000))
     .addOption(
@@ -169,7 +171,7 @@ export function musterCommand(): Command {
       "how long a host must have failed before its copies of databases are made anew elsewhere",
       wholeNumber(1000, 30 * 86_400_000),
     )
-    .action(async (options: Connection & Settings) => {
+    .action(async (options: ConnectionOptions & Settings) => {
       const { candidatePoolSize, failedAfterMs, repairPolicy, automaticFailover, copyAfterMs } = options;
       const changed = await changeCluster(await targetOf(options), {
         ...(candidatePoolSize === undefined ? {} : { candidate_pool_size: candidatePoolSize }),
@@ -181,22 +183,22 @@ export function musterCommand(): Command {
       print(options, changed, () => clusterTable(changed));
     });
 
-  connecting(
+  withConnection(
     cluster
       .command("yield")
       .description("end a split: all hosts on this side give way to the other incarnation of the cluster"),
-  ).action(async (options: Connection) => {
+  ).action(async (options: ConnectionOptions) => {
     const target = await targetOf(options);
     await reviewLosses(target, options, { method: "POST", path: "/muster/v1/cluster/yield" });
     const yielded = await yieldCluster(target);
-    print(options, yielded, () => yieldedTable(yielded));
+    print(options, yielded, () => yieldResultTable(yielded));
   });
 
   userCommands(program);
   auditCommand(program);
   authorityCommands(program);
   instanceCommands(program);
-  instanceCareCommands(below(program, "instances"));
+  instanceMaintenanceCommands(subcommand(program, "instances"));
   elasticCommands(program);
   networkCommands(program);
   tagCommands(program);
@@ -214,17 +216,17 @@ export function musterCommand(): Command {
   backupCommands(program);
   debugCommands(program);
   completionCommand(program);
-  for (const [group, names] of Object.entries(LONG))
-    for (const name of names) waiting(below(below(program, group), name));
+  for (const [group, names] of Object.entries(JOB_COMMANDS))
+    for (const name of names) addWaitFlags(subcommand(subcommand(program, group), name));
   for (const path of RISKY_COMMANDS)
     path
-      .reduce(below, program)
+      .reduce(subcommand, program)
       .option("--dry-run", "show what would be lost, and change nothing")
       .option("-y, --yes", "do not ask at a terminal");
   return program;
 }
 
-function below(command: Command, name: string): Command {
+function subcommand(command: Command, name: string): Command {
   const found = command.commands.find((child) => child.name() === name);
   assert(found !== undefined, `there is no command ${name}`);
   return found;

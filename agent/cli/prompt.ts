@@ -3,21 +3,21 @@ import { basename } from "node:path";
 import { createInterface } from "node:readline";
 import { Writable } from "node:stream";
 
-import { visible } from "#shared/lib/visible.ts";
+import { escapeControls } from "#shared/lib/visible.ts";
 
-import { NoAnswer } from "./client.ts";
+import { CliError } from "./client.ts";
 
 /** Entered passwords by user name, because one command may need the same credentials several times. */
-const typed = new Map<string, Promise<string>>();
+const passwordCache = new Map<string, Promise<string>>();
 
-/** Prompts for a password without echo. Rejects with `NoAnswer` if none is entered. */
-export function askPassword(user: string): Promise<string> {
-  const answer = typed.get(user) ?? ask(`password of ${visible(user)}: `);
-  typed.set(user, answer);
-  return answer;
+/** Prompts for a password without echo. Rejects with `CliError` if none is entered. */
+export function promptPassword(user: string): Promise<string> {
+  const response = passwordCache.get(user) ?? promptHidden(`password of ${escapeControls(user)}: `);
+  passwordCache.set(user, response);
+  return response;
 }
 
-function ask(question: string): Promise<string> {
+function promptHidden(question: string): Promise<string> {
   const output = new Writable({ write: (_chunk, _encoding, done) => done() });
   // Turn off echo before printing the prompt, so that no typed character is displayed.
   const lines = createInterface({ input: process.stdin, output, terminal: true, historySize: 0 });
@@ -29,7 +29,7 @@ function ask(question: string): Promise<string> {
     });
     lines.once("close", () => {
       process.stderr.write("\n");
-      reject(new NoAnswer("no password was typed"));
+      reject(new CliError("no password was typed"));
     });
   });
 }
@@ -38,7 +38,7 @@ function ask(question: string): Promise<string> {
  * Returns whether the command was run from an interactive shell. Scripts must not block on a prompt, even on a
  * terminal. An interactive shell makes each command a process group leader; in a script, the leader is the interpreter.
  */
-export function isTypedByHand(): boolean {
+export function isInteractive(): boolean {
   if (![process.stdin, process.stdout, process.stderr].every(({ isTTY }) => isTTY)) return false;
   try {
     const stat = readFileSync("/proc/self/stat", "utf8");
@@ -53,7 +53,7 @@ export function isTypedByHand(): boolean {
 }
 
 /** Prompts for confirmation. Anything other than yes, including end of input, counts as no. */
-export function askYesNo(question: string): Promise<boolean> {
+export function promptYesNo(question: string): Promise<boolean> {
   const lines = createInterface({ input: process.stdin, terminal: false });
   process.stderr.write(`${question} [y/N] `);
   return new Promise((resolve) => {

@@ -1,22 +1,22 @@
 import type { Command } from "commander";
 
-import { checked } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/check.ts";
 import {
   ReplicaSets,
   ReplicaSetStatus,
   type NodeStatus,
   type SetBackup,
-  type SetPromise,
+  type DurabilityStatus,
 } from "#shared/contract/orchestrator.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
-import { visible } from "#shared/lib/visible.ts";
+import { escapeControls } from "#shared/lib/visible.ts";
 
 import type { Target } from "./client.ts";
-import { connecting, print, targetOf, type Connection } from "./connection.ts";
-import { lateText } from "./databases.ts";
-import { ask } from "./orchestrator.ts";
+import { withConnection, print, targetOf, type ConnectionOptions } from "./connection.ts";
+import { formatOverdueBackup } from "./databases.ts";
+import { callOrchestrator } from "./orchestrator.ts";
 import { bytes, table } from "./print.ts";
-import { changingCommands } from "./replica-set-changes.ts";
+import { replicaSetChangeCommands } from "./replica-set-changes.ts";
 
 /** A replica set member and its status. */
 interface Replica {
@@ -37,7 +37,7 @@ interface Replica {
   readonly warning: string | null;
   readonly copies: NonNullable<NodeStatus["copies"]>;
   /** The replica set's durability mode. Null on replicas and while the primary is unresponsive. */
-  readonly promise: SetPromise | null;
+  readonly promise: DurabilityStatus | null;
   /**
    * The name that applications use for the replica set. Set only on the primary, where null means they use the uuid.
    */
@@ -56,25 +56,25 @@ export function replicaSetCommands(program: Command): void {
       "\nChanges are staged: muster version diff shows them, muster version apply applies them.",
     );
 
-  connecting(
+  withConnection(
     sets.command("list", { isDefault: true }).description("list the replica sets and how their nodes are"),
-  ).action(async (options: Connection) => {
+  ).action(async (options: ConnectionOptions) => {
     const found = await listReplicas(await targetOf(options));
     print(options, found, () => replicasTable(found));
   });
 
-  changingCommands(sets);
+  replicaSetChangeCommands(sets);
 }
 
 async function listReplicas(target: Target): Promise<readonly Replica[]> {
-  const sets = await ask(target, "GET", "replicaset", (data) => checked(ReplicaSets, data));
-  const { cluster } = await ask(target, "GET", "replicaset/status", (data) =>
-    checked(ReplicaSetStatus, data),
+  const sets = await callOrchestrator(target, "GET", "replicaset", (data) => validOrNull(ReplicaSets, data));
+  const { cluster } = await callOrchestrator(target, "GET", "replicaset/status", (data) =>
+    validOrNull(ReplicaSetStatus, data),
   );
   const all = cluster.storages.flatMap((storage) => [storage, ...storage.replicas]);
   const byUuid = new Map(all.map((node) => [node.uuid, node]));
-  const masters = new Set(cluster.storages.map(({ uuid }) => uuid));
-  const ofSets = new Map(
+  const primaries = new Set(cluster.storages.map(({ uuid }) => uuid));
+  const setDetails = new Map(
     cluster.storages.map(({ uuid, promise = null, backup = null, replicaset_name = null }) => [
       uuid,
       { promise, backup, replicaset_name },
@@ -90,7 +90,7 @@ async function listReplicas(target: Target): Promise<readonly Replica[]> {
         warning = null,
         copies = [],
       } = byUuid.get(uuid) ?? {};
-      const role = masters.has(uuid) ? "master" : off ? "off" : "replica";
+      const role = primaries.has(uuid) ? "master" : off ? "off" : "replica";
       return {
         replicaset,
         uuid,
@@ -104,19 +104,19 @@ async function listReplicas(target: Target): Promise<readonly Replica[]> {
         error,
         warning,
         copies,
-        ...(ofSets.get(uuid) ?? { promise: null, backup: null, replicaset_name: null }),
+        ...(setDetails.get(uuid) ?? { promise: null, backup: null, replicaset_name: null }),
       };
     }),
   );
 }
 
-function promiseText({ wanted, holds, may_lose, unit, port }: SetPromise): string {
+function durabilityText({ wanted: desired, holds, may_lose, unit, port }: DurabilityStatus): string {
   const loss = may_lose === null ? "all writes since the others were here" : `${may_lose} ${unit}`;
   const now =
     holds === "safe"
       ? `safe: a failover loses none${port === undefined ? "" : ` that came to port ${port}`}`
       : `fast: a failover now may lose ${loss}`;
-  return wanted === holds ? now : `${now} (${wanted} is staged or not reached yet)`;
+  return desired === holds ? now : `${now} (${desired} is staged or not reached yet)`;
 }
 
 function replicasTable(replicas: readonly Replica[]): string {
@@ -132,23 +132,23 @@ function replicasTable(replicas: readonly Replica[]): string {
   ]);
   const errors = replicas.flatMap(({ name, applied_version: version, error }) => {
     const follows = version === null ? "no version yet" : `version ${version} only`;
-    return error === null ? [] : [visible(`${name} follows ${follows}: ${error}`)];
+    return error === null ? [] : [escapeControls(`${name} follows ${follows}: ${error}`)];
   });
   const warnings = replicas.flatMap(({ name, warning }) =>
-    warning === null ? [] : [visible(`${name}: ${warning}`)],
+    warning === null ? [] : [escapeControls(`${name}: ${warning}`)],
   );
   const late = replicas.flatMap(({ replicaset, name, backup }) =>
-    backup?.late === true ? [`LATE  ${lateText({ ...backup, replicaset, nodes: [name] })}`] : [],
+    backup?.late === true ? [`LATE  ${formatOverdueBackup({ ...backup, replicaset, nodes: [name] })}`] : [],
   );
-  const promises = replicas.flatMap(({ name, promise }) =>
-    promise === null ? [] : [visible(`writes to ${name} are ${promiseText(promise)}`)],
+  const durabilityLines = replicas.flatMap(({ name, promise }) =>
+    promise === null ? [] : [escapeControls(`writes to ${name} are ${durabilityText(promise)}`)],
   );
-  const names = replicas.flatMap(({ replicaset, replicaset_name: called }) =>
-    called === null ? [] : [visible(`applications call ${replicaset} ${called}`)],
+  const names = replicas.flatMap(({ replicaset, replicaset_name: setName }) =>
+    setName === null ? [] : [escapeControls(`applications call ${replicaset} ${setName}`)],
   );
-  const copies = replicas.flatMap(({ hostname, name, copies: kept }) =>
-    kept.map(({ path, at_ms, bytes: size, reason }) =>
-      visible(
+  const copies = replicas.flatMap(({ hostname, name, copies: retained }) =>
+    retained.map(({ path, at_ms, bytes: size, reason }) =>
+      escapeControls(
         `${name} was made anew on ${isoSeconds(epochMs(at_ms))} (${reason}); the data from before is on ${hostname} in ${path}, ${bytes(size)}`,
       ),
     ),
@@ -156,7 +156,7 @@ function replicasTable(replicas: readonly Replica[]): string {
   return [
     table(["REPLICASET", "NODE", "HOST", "ROLE", "STATUS", "REQUESTS/S", "URI"], rows),
     ...names,
-    ...promises,
+    ...durabilityLines,
     ...errors,
     ...warnings,
     ...late,

@@ -1,17 +1,17 @@
 import type { Command } from "commander";
 
-import { checked } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/check.ts";
 import { ServiceCluster, ServiceClusterList, ServiceList, type Service } from "#shared/contract/services.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
-import { visible } from "#shared/lib/visible.ts";
+import { escapeControls } from "#shared/lib/visible.ts";
 
-import { demand, NoAnswer, type Target } from "./client.ts";
-import { connecting, print, targetOf, type Connection } from "./connection.ts";
+import { callAndParse, CliError, type Target } from "./client.ts";
+import { withConnection, print, targetOf, type ConnectionOptions } from "./connection.ts";
 import { table } from "./print.ts";
 
 const CLUSTERS = "/muster/v1/service-clusters";
 
-interface Which extends Connection {
+interface ClusterSelector extends ConnectionOptions {
   readonly binary?: string;
 }
 
@@ -21,70 +21,76 @@ export function serviceCommands(program: Command): void {
     .command("services")
     .description("list the services of all hosts, or take some out of use");
 
-  connecting(services.command("list", { isDefault: true }).description("list the services")).action(
-    async (options: Connection) => {
+  withConnection(services.command("list", { isDefault: true }).description("list the services")).action(
+    async (options: ConnectionOptions) => {
       const found = await listServices(await targetOf(options));
       print(options, found, () => servicesTable(found));
     },
   );
 
-  connecting(services.command("clusters").description("list the clusters of services")).action(
-    async (options: Connection) => {
+  withConnection(services.command("clusters").description("list the clusters of services")).action(
+    async (options: ConnectionOptions) => {
       const found = await listClusters(await targetOf(options));
       print(options, found, () => clustersTable(found));
     },
   );
 
-  change(services, "disable", "place nothing new on the services of a cluster")
+  addClusterCommand(services, "disable", "place nothing new on the services of a cluster")
     .option("--reason <text>", "why, for others to read")
-    .action(async (name: string, options: Which & { readonly reason?: string }) => {
+    .action(async (name: string, options: ClusterSelector & { readonly reason?: string }) => {
       const { reason = null } = options;
       await changeCluster(name, options, { disabled: true, disabled_reason: reason });
     });
 
-  change(services, "enable", "take a cluster of services into use again").action(
-    async (name: string, options: Which) => changeCluster(name, options, { disabled: false }),
+  addClusterCommand(services, "enable", "take a cluster of services into use again").action(
+    async (name: string, options: ClusterSelector) => changeCluster(name, options, { disabled: false }),
   );
 }
 
-function change(services: Command, name: string, about: string): Command {
-  return connecting(services.command(name).description(about))
+function addClusterCommand(services: Command, name: string, about: string): Command {
+  return withConnection(services.command(name).description(about))
     .argument("<cluster>")
     .option("--binary <binary>", "which one, where several clusters have that name");
 }
 
-async function changeCluster(name: string, options: Which, body: object): Promise<void> {
+async function changeCluster(name: string, options: ClusterSelector, body: object): Promise<void> {
   const target = await targetOf(options);
   const { id } = await findCluster(target, name, options.binary);
-  const changed = await demand(
+  const changed = await callAndParse(
     target,
     "PATCH",
     `${CLUSTERS}/${id}`,
-    (said) => checked(ServiceCluster, said),
+    (json) => validOrNull(ServiceCluster, json),
     body,
   );
   const state = changed.disabled ? "disabled" : "enabled";
-  print(options, changed, () => `${visible(changed.name)} (${visible(changed.binary)}) is ${state}`);
+  print(
+    options,
+    changed,
+    () => `${escapeControls(changed.name)} (${escapeControls(changed.binary)}) is ${state}`,
+  );
 }
 
 async function findCluster(target: Target, name: string, binary?: string): Promise<ServiceCluster> {
-  const called = (await listClusters(target)).filter((cluster) => cluster.name === name);
-  const [found, ...others] = called.filter((cluster) => binary === undefined || cluster.binary === binary);
+  const sameName = (await listClusters(target)).filter((cluster) => cluster.name === name);
+  const [found, ...others] = sameName.filter((cluster) => binary === undefined || cluster.binary === binary);
   if (found === undefined) {
     const of = binary === undefined ? "" : ` of ${binary}`;
-    throw new NoAnswer(`there is no cluster ${name}${of}; muster services clusters lists those there are`);
+    throw new CliError(`there is no cluster ${name}${of}; muster services clusters lists those there are`);
   }
   if (others.length === 0) return found;
-  const binaries = called.map((cluster) => cluster.binary).join(", ");
-  throw new NoAnswer(`several clusters are called ${name}; say which one with --binary: ${binaries}`);
+  const binaries = sameName.map((cluster) => cluster.binary).join(", ");
+  throw new CliError(`several clusters are called ${name}; say which one with --binary: ${binaries}`);
 }
 
 async function listServices(target: Target): Promise<readonly Service[]> {
-  return (await demand(target, "GET", "/muster/v1/services", (body) => checked(ServiceList, body))).services;
+  return (await callAndParse(target, "GET", "/muster/v1/services", (body) => validOrNull(ServiceList, body)))
+    .services;
 }
 
 async function listClusters(target: Target): Promise<readonly ServiceCluster[]> {
-  return (await demand(target, "GET", CLUSTERS, (body) => checked(ServiceClusterList, body))).clusters;
+  return (await callAndParse(target, "GET", CLUSTERS, (body) => validOrNull(ServiceClusterList, body)))
+    .clusters;
 }
 
 function servicesTable(services: readonly Service[]): string {

@@ -1,18 +1,18 @@
 import { Option, type Command } from "commander";
 
-import { checked } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/check.ts";
 import { ShardingConfig, type Zone } from "#shared/contract/orchestrator.ts";
 
-import { NoAnswer, type Target } from "./client.ts";
-import { connecting, print, targetOf, wholeNumber, type Connection } from "./connection.ts";
+import { CliError, type Target } from "./client.ts";
+import { withConnection, print, targetOf, wholeNumber, type ConnectionOptions } from "./connection.ts";
 import { findRegistered, listNodes } from "./nodes.ts";
-import { ask, NEXT_APPLY, order } from "./orchestrator.ts";
+import { callOrchestrator, APPLY_HINT, writeOrchestrator } from "./orchestrator.ts";
 import { table } from "./print.ts";
 import { listZones } from "./zones.ts";
 
 const BUCKETS_MAX = 1_000_000;
 
-interface Wanted {
+interface ShowOptions {
   readonly role?: "storage" | "router";
   readonly node?: string;
 }
@@ -23,7 +23,7 @@ export function shardingCommands(program: Command): void {
     .command("sharding")
     .description("show or set how data is spread over the replica sets");
 
-  connecting(
+  withConnection(
     sharding
       .command("show", { isDefault: true })
       .description("show over what data is spread, or the configuration that vshard takes"),
@@ -35,38 +35,41 @@ export function shardingCommands(program: Command): void {
       ]),
     )
     .option("--node <node>", "the router that it is for, by name, HOSTNAME:NAME or uuid")
-    .action(async (options: Connection & Wanted) => {
+    .action(async (options: ConnectionOptions & ShowOptions) => {
       const target = await targetOf(options);
-      const config = await ask(target, "GET", `sharding/cfg${await queryOf(target, options)}`, (data) =>
-        checked(ShardingConfig, data),
+      const config = await callOrchestrator(
+        target,
+        "GET",
+        `sharding/cfg${await queryOf(target, options)}`,
+        (data) => validOrNull(ShardingConfig, data),
       );
       const zones = options.role === undefined && options.json !== true ? await listZones(target) : [];
       // With `--role` the output is a vshard configuration, so it is always JSON.
-      const form: Pick<Connection, "json"> = options.role === undefined ? options : { json: true };
+      const form: Pick<ConnectionOptions, "json"> = options.role === undefined ? options : { json: true };
       print(form, config, () => shardingTable(config, zones));
     });
 
-  connecting(sharding.command("set").description("spread data over all replica sets"))
+  withConnection(sharding.command("set").description("spread data over all replica sets"))
     .option("--buckets <n>", "in how many buckets; 3000 when never said", wholeNumber(1, BUCKETS_MAX))
     .option("--force", "another number than that of the data, which is deleted on all storages")
-    .action(async (options: Connection & { buckets?: number; force?: true }) => {
+    .action(async (options: ConnectionOptions & { buckets?: number; force?: true }) => {
       const target = await targetOf(options);
       const { buckets: bucket_count, force } = options;
-      await order(target, "POST", "sharding/cfg", { bucket_count, force });
-      const { bucket_count: staged } = await ask(target, "GET", "sharding/cfg", (data) =>
-        checked(ShardingConfig, data),
+      await writeOrchestrator(target, "POST", "sharding/cfg", { bucket_count, force });
+      const { bucket_count: staged } = await callOrchestrator(target, "GET", "sharding/cfg", (data) =>
+        validOrNull(ShardingConfig, data),
       );
-      print(options, { bucket_count: staged }, () => `data is spread over ${staged} buckets; ${NEXT_APPLY}`);
+      print(options, { bucket_count: staged }, () => `data is spread over ${staged} buckets; ${APPLY_HINT}`);
     });
 }
 
-async function queryOf(target: Target, { role, node }: Wanted): Promise<string> {
+async function queryOf(target: Target, { role, node }: ShowOptions): Promise<string> {
   if (role !== "router") {
     if (node === undefined) return role === undefined ? "" : `?role=${role}`;
-    throw new NoAnswer("--node goes with --role router");
+    throw new CliError("--node goes with --role router");
   }
   if (node === undefined)
-    throw new NoAnswer("--role router needs --node: the zone of a router is part of it");
+    throw new CliError("--role router needs --node: the zone of a router is part of it");
   const { uuid } = findRegistered(await listNodes(target), node);
   return `?role=router&uuid=${encodeURIComponent(uuid)}`;
 }

@@ -1,23 +1,23 @@
-import { demand, type Target } from "#agent/cli/client.ts";
-import { pairs } from "#agent/cli/print.ts";
-import { checked } from "#shared/contract/check.ts";
-import type { LateSet } from "#shared/contract/databases.ts";
+import { callAndParse, type Target } from "#agent/cli/client.ts";
+import { keyValueTable } from "#agent/cli/print.ts";
+import { validOrNull } from "#shared/contract/check.ts";
+import type { OverdueBackupSet } from "#shared/contract/databases.ts";
 import type { HostRow } from "#shared/contract/issues.ts";
 import { AgentStatus } from "#shared/contract/native.ts";
-import { roughly } from "#shared/lib/wording.ts";
+import { formatDuration } from "#shared/lib/wording.ts";
 
-import { lateText, listDatabases } from "./databases.ts";
+import { formatOverdueBackup, listDatabases } from "./databases.ts";
 
 const PATH = "/muster/v1/status";
 
 export function readStatus(target: Target): Promise<AgentStatus> {
-  return demand(target, "GET", PATH, (body) => checked(AgentStatus, body));
+  return callAndParse(target, "GET", PATH, (body) => validOrNull(AgentStatus, body));
 }
 
 /** Returns the agent's status and the replica sets whose backups are overdue. */
-export async function readStatusAndLate(
+export async function readStatusWithOverdueBackups(
   target: Target,
-): Promise<{ readonly status: AgentStatus; readonly late: readonly LateSet[] }> {
+): Promise<{ readonly status: AgentStatus; readonly late: readonly OverdueBackupSet[] }> {
   const status = await readStatus(target);
   if (status.cluster === null) return { status, late: [] };
   // Still return the agent's status if the databases cannot be queried.
@@ -32,23 +32,25 @@ type Row = readonly [string, string];
 
 /** Formats the agent and quorum summary at the top of `muster status`. */
 export function agentTable(status: AgentStatus, hosts: readonly HostRow[]): string {
-  const majority: Row[] = status.cluster === null ? [] : [["majority", majorityOf(status.registry, hosts)]];
-  return pairs([...agentRows(status), ...majority]);
+  const majority: Row[] = status.cluster === null ? [] : [["majority", quorumText(status.registry, hosts)]];
+  return keyValueTable([...agentRows(status), ...majority]);
 }
 
-function majorityOf({ voters, quorum, missing }: AgentStatus["registry"], hosts: readonly HostRow[]): string {
-  const silent = hosts
+function quorumText({ voters, quorum, missing }: AgentStatus["registry"], hosts: readonly HostRow[]): string {
+  const unresponsive = hosts
     .filter(({ liveness }) => liveness === "dead" || liveness === "left")
     .map(({ name }) => name);
-  const there = voters.filter((name) => !silent.includes(name) && (quorum || !missing.includes(name))).length;
+  const reachable = voters.filter(
+    (name) => !unresponsive.includes(name) && (quorum || !missing.includes(name)),
+  ).length;
   const needed = Math.floor(voters.length / 2) + 1;
-  const answer =
-    voters.length === 1 && there === 1
+  const summary =
+    voters.length === 1 && reachable === 1
       ? "the only voter answers"
-      : `${there} of ${voters.length} voters answer`;
-  if (there < needed) return `NO: ${answer}, and it takes ${needed}`;
-  if (!quorum) return `${answer}, but none is known to lead`;
-  return `yes: ${answer}; ${there === needed ? "no voter" : there - needed} may fail`;
+      : `${reachable} of ${voters.length} voters answer`;
+  if (reachable < needed) return `NO: ${summary}, and it takes ${needed}`;
+  if (!quorum) return `${summary}, but none is known to lead`;
+  return `yes: ${summary}; ${reachable === needed ? "no voter" : reachable - needed} may fail`;
 }
 
 function agentRows({ agent, bootstrap, cluster, registry }: AgentStatus): Row[] {
@@ -75,7 +77,7 @@ function agentRows({ agent, bootstrap, cluster, registry }: AgentStatus): Row[] 
 }
 
 /** Formats the status of an agent that has no issue list, because it is an older version or not in a cluster. */
-export function statusTable(status: AgentStatus, late: readonly LateSet[] = []): string {
+export function statusTable(status: AgentStatus, late: readonly OverdueBackupSet[] = []): string {
   const { cluster, registry, backups } = status;
   const rows = agentRows(status);
   const other = cluster?.split ?? null;
@@ -89,7 +91,7 @@ export function statusTable(status: AgentStatus, late: readonly LateSet[] = []):
     rows.push(["LOGINS", `cannot be read here: ${logins.reason}${nodes}`]);
   }
   const clocks = (cluster?.clocks ?? []).map(
-    ({ host, offset_ms }) => `${host} is ${roughly(offset_ms)} ${offset_ms > 0 ? "ahead" : "behind"}`,
+    ({ host, offset_ms }) => `${host} is ${formatDuration(offset_ms)} ${offset_ms > 0 ? "ahead" : "behind"}`,
   );
   if (clocks.length > 0)
     rows.push(["CLOCKS", `${clocks.join(", ")}; run chrony or another NTP client there`]);
@@ -98,10 +100,10 @@ export function statusTable(status: AgentStatus, late: readonly LateSet[] = []):
   const [first] = late;
   if (first !== undefined) {
     const others = late.length === 1 ? "" : ` (${late.length - 1} more: muster databases backups)`;
-    rows.push(["DATABASES", lateText(first) + others]);
+    rows.push(["DATABASES", formatOverdueBackup(first) + others]);
   }
   if (registry.halted !== null) rows.push(["HALTED", registry.halted]);
-  return pairs(rows);
+  return keyValueTable(rows);
 }
 
 function reasonOf({ state, error_code, reason }: AgentStatus["bootstrap"]): string {

@@ -1,17 +1,22 @@
 import { Option, type Command } from "commander";
 
-import { checked } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/check.ts";
 import { Tags } from "#shared/contract/everyday.ts";
-import { visible } from "#shared/lib/visible.ts";
+import { escapeControls } from "#shared/lib/visible.ts";
 
-import { connecting, print, targetOf, type Connection } from "./connection.ts";
-import { ask, finish } from "./instance-calls.ts";
+import { withConnection, print, targetOf, type ConnectionOptions } from "./connection.ts";
+import { callGaneti, runGanetiJob } from "./instance-calls.ts";
 
 /** Taggable resources other than the cluster: maps each CLI flag to its Ganeti API collection. */
-const TAGGED = { host: "nodes", group: "groups", instance: "instances", network: "networks" } as const;
-const FLAGS = Object.keys(TAGGED) as (keyof typeof TAGGED)[];
+const COLLECTION_BY_FLAG = {
+  host: "nodes",
+  group: "groups",
+  instance: "instances",
+  network: "networks",
+} as const;
+const FLAGS = Object.keys(COLLECTION_BY_FLAG) as (keyof typeof COLLECTION_BY_FLAG)[];
 
-type Options = Connection & Readonly<Partial<Record<keyof typeof TAGGED, string>>>;
+type Options = ConnectionOptions & Readonly<Partial<Record<keyof typeof COLLECTION_BY_FLAG, string>>>;
 
 /** Registers `muster tags` and its subcommands. */
 export function tagCommands(program: Command): void {
@@ -19,10 +24,12 @@ export function tagCommands(program: Command): void {
     .command("tags")
     .description("list and change the tags of the cluster, or of something in it");
 
-  tagged(tags.command("list", { isDefault: true }).description("list tags")).action(
+  withResourceFlags(tags.command("list", { isDefault: true }).description("list tags")).action(
     async (options: Options) => {
-      const found = await ask(await targetOf(options), "GET", pathOf(options), (body) => checked(Tags, body));
-      print(options, found, () => found.map(visible).join("\n") || "there is no tag");
+      const found = await callGaneti(await targetOf(options), "GET", pathOf(options), (body) =>
+        validOrNull(Tags, body),
+      );
+      print(options, found, () => found.map(escapeControls).join("\n") || "there is no tag");
     },
   );
 
@@ -30,26 +37,26 @@ export function tagCommands(program: Command): void {
     ["add", "PUT", "added"],
     ["remove", "DELETE", "removed"],
   ] as const)
-    tagged(tags.command(name).description(`${name} tags`))
+    withResourceFlags(tags.command(name).description(`${name} tags`))
       .argument("<tags...>")
       .action(async (given: readonly string[], options: Options) => {
         const query = new URLSearchParams(given.map((tag): [string, string] => ["tag", tag])).toString();
-        const job = await finish(await targetOf(options), method, `${pathOf(options)}?${query}`);
-        print(options, job, () => visible(`${done}: ${given.join(", ")}`));
+        const job = await runGanetiJob(await targetOf(options), method, `${pathOf(options)}?${query}`);
+        print(options, job, () => escapeControls(`${done}: ${given.join(", ")}`));
       });
 }
 
-function tagged(command: Command): Command {
+function withResourceFlags(command: Command): Command {
   for (const flag of FLAGS)
     command.addOption(
       new Option(`--${flag} <name>`, `of this ${flag}`).conflicts(FLAGS.filter((other) => other !== flag)),
     );
-  return connecting(command);
+  return withConnection(command);
 }
 
 function pathOf(options: Options): string {
   const flag = FLAGS.find((one) => options[one] !== undefined);
   return flag === undefined
     ? "/2/tags"
-    : `/2/${TAGGED[flag]}/${encodeURIComponent(options[flag] ?? "")}/tags`;
+    : `/2/${COLLECTION_BY_FLAG[flag]}/${encodeURIComponent(options[flag] ?? "")}/tags`;
 }

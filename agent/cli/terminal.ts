@@ -1,13 +1,13 @@
-import { visible, visibleLines } from "#shared/lib/visible.ts";
+import { escapeControls, escapeControlsInLines } from "#shared/lib/visible.ts";
 
 /**
- * Prints lines to stdout. Newlines are preserved, so callers must escape untrusted single-line values with `visible`.
+ * Prints lines to stdout. Newlines are preserved, so callers must escape untrusted single-line values with `escapeControls`.
  */
-export function say(text: string): void {
-  process.stdout.write(`${visibleLines(text)}\n`);
+export function printLine(text: string): void {
+  process.stdout.write(`${escapeControlsInLines(text)}\n`);
 }
 
 /** Prints a one-line error message to stderr. */
-export function complain(text: string): void {
-  process.stderr.write(`muster: ${visible(text)}\n`);
+export function printError(text: string): void {
+  process.stderr.write(`muster: ${escapeControls(text)}\n`);
 }

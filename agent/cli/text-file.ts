@@ -1,34 +1,34 @@
 import { createReadStream } from "node:fs";
 
 import { errorCode } from "#shared/lib/error-code.ts";
-import { NotText, textOf } from "#shared/lib/text-bytes.ts";
+import { TextEncodingError, decodeTextFile } from "#shared/lib/text-bytes.ts";
 
-import { NoAnswer } from "./client.ts";
+import { CliError } from "./client.ts";
 
 /**
- * Reads a whole text file or pipe, or stdin for `-`. Rejects with `NoAnswer` if it is unreadable or exceeds `bytesMax`.
+ * Reads a whole text file or pipe, or stdin for `-`. Rejects with `CliError` if it is unreadable or exceeds `bytesMax`.
  */
 export async function readText(file: string, bytesMax: number): Promise<string> {
   const name = file === "-" ? "the input" : file;
   if (file === "-" && process.stdin.readableEnded)
-    throw new NoAnswer("the input can be read only once; give - for one option, and files for the others");
-  const pieces: Buffer[] = [];
+    throw new CliError("the input can be read only once; give - for one option, and files for the others");
+  const chunks: Buffer[] = [];
   let bytes = 0;
   try {
-    for await (const piece of (file === "-"
+    for await (const chunk of (file === "-"
       ? process.stdin
       : createReadStream(file)) as AsyncIterable<Buffer>) {
-      bytes += piece.length;
+      bytes += chunk.length;
       if (bytes > bytesMax) break;
-      pieces.push(piece);
+      chunks.push(chunk);
     }
-    if (bytes <= bytesMax) return textOf(Buffer.concat(pieces));
+    if (bytes <= bytesMax) return decodeTextFile(Buffer.concat(chunks));
   } catch (error) {
-    if (error instanceof NotText) throw new NoAnswer(`${name} ${error.message}`);
+    if (error instanceof TextEncodingError) throw new CliError(`${name} ${error.message}`);
     const code = errorCode(error) ?? "";
-    throw new NoAnswer(`${name} cannot be read: ${REASONS[code] ?? code}`);
+    throw new CliError(`${name} cannot be read: ${REASONS[code] ?? code}`);
   }
-  throw new NoAnswer(
+  throw new CliError(
     `${name} is larger than ${bytesMax / 1024} KiB; shorten it, or check that it is the right file`,
   );
 }

@@ -1,9 +1,9 @@
 import { InvalidArgumentError, type Command } from "commander";
 
-import { demand, succeed, type Target } from "./client.ts";
-import { connecting, print, targetOf, type Connection } from "./connection.ts";
+import { callAndParse, callOrThrow, type Target } from "./client.ts";
+import { withConnection, print, targetOf, type ConnectionOptions } from "./connection.ts";
 import { table } from "./print.ts";
-import { checked } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/check.ts";
 import { JoinTokenList, NewJoinToken, TOKEN_TTL_S_MAX, type JoinToken } from "#shared/contract/native.ts";
 import { durationMs } from "#shared/lib/duration.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
@@ -14,28 +14,28 @@ const PATH = "/muster/v1/tokens";
 export function tokenCommands(program: Command): void {
   const token = program.command("token").description("make, list and revoke the tokens that let hosts join");
 
-  connecting(
+  withConnection(
     token.command("create").description("make a token that lets one host join; it is shown this once"),
   )
-    .option("--ttl <time>", "how long it is valid: 90s, 30m, 12h, 7d", seconds)
+    .option("--ttl <time>", "how long it is valid: 90s, 30m, 12h, 7d", parseTtlSeconds)
     .option("--note <text>", "what it is for, shown in the list")
-    .action(async (options: Connection & { ttl?: number; note?: string }) => {
-      const made = await createToken(await targetOf(options), options);
+    .action(async (options: ConnectionOptions & { ttl?: number; note?: string }) => {
+      const created = await createToken(await targetOf(options), options);
       // Print only the token, so that the output can be redirected to a file.
-      print(options, made, () => made.token);
+      print(options, created, () => created.token);
     });
 
-  connecting(token.command("list").description("list the tokens and what became of them")).action(
-    async (options: Connection) => {
+  withConnection(token.command("list").description("list the tokens and what became of them")).action(
+    async (options: ConnectionOptions) => {
       const tokens = await listTokens(await targetOf(options));
       print(options, tokens, () => tokensTable(tokens));
     },
   );
 
-  connecting(token.command("revoke").description("take a token back: nobody can join with it any more"))
+  withConnection(token.command("revoke").description("take a token back: nobody can join with it any more"))
     .argument("<id>", "its id, as the list shows it")
-    .action(async (id: string, options: Connection) => {
-      await succeed(await targetOf(options), "DELETE", `${PATH}/${encodeURIComponent(id)}`);
+    .action(async (id: string, options: ConnectionOptions) => {
+      await callOrThrow(await targetOf(options), "DELETE", `${PATH}/${encodeURIComponent(id)}`);
       print(options, { revoked: id }, () => `the token ${id} is revoked`);
     });
 }
@@ -45,14 +45,14 @@ export function createToken(
   target: Target,
   { ttl, note }: { readonly ttl?: number; readonly note?: string },
 ): Promise<NewJoinToken> {
-  return demand(target, "POST", PATH, (body) => checked(NewJoinToken, body), {
+  return callAndParse(target, "POST", PATH, (body) => validOrNull(NewJoinToken, body), {
     ...(ttl === undefined ? {} : { ttl_s: ttl }),
     ...(note === undefined ? {} : { note }),
   });
 }
 
 async function listTokens(target: Target): Promise<readonly JoinToken[]> {
-  return (await demand(target, "GET", PATH, (body) => checked(JoinTokenList, body))).tokens;
+  return (await callAndParse(target, "GET", PATH, (body) => validOrNull(JoinTokenList, body))).tokens;
 }
 
 function tokensTable(tokens: readonly JoinToken[]): string {
@@ -70,7 +70,7 @@ function tokensTable(tokens: readonly JoinToken[]): string {
 }
 
 /** Parses a duration such as `90s`, `30m`, `12h` or `7d` into seconds. */
-export function seconds(text: string): number {
+export function parseTtlSeconds(text: string): number {
   const value = (durationMs(text) ?? 0) / 1000;
   if (value >= 1 && Number.isInteger(value) && value <= TOKEN_TTL_S_MAX) return value;
   throw new InvalidArgumentError(`a time such as 90s, 30m, 12h or 7d, at most ${TOKEN_TTL_S_MAX / 86_400}d.`);

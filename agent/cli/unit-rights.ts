@@ -1,13 +1,13 @@
 import { execFile } from "node:child_process";
 import { promisify } from "node:util";
 
-import type { UnitRights } from "./unit-needs.ts";
+import type { UnitPermissions } from "./unit-needs.ts";
 
-const ANSWER_MS_MAX = 10_000;
+const RESPONSE_MS_MAX = 10_000;
 
 /** Returns a systemd unit's permissions, or null if the unit does not exist and so restricts nothing. */
-export async function rightsOf(unit: string): Promise<UnitRights | null> {
-  const asked = [
+export async function readUnitPermissions(unit: string): Promise<UnitPermissions | null> {
+  const properties = [
     "LoadState",
     "ReadWritePaths",
     "StateDirectory",
@@ -15,10 +15,10 @@ export async function rightsOf(unit: string): Promise<UnitRights | null> {
     "ProtectHome",
     "KillMode",
   ];
-  const answer = await systemctl("show", unit, `--property=${asked.join(",")}`);
-  if (answer === null) return null;
+  const response = await systemctl("show", unit, `--property=${properties.join(",")}`);
+  if (response === null) return null;
   const found = new Map(
-    answer.split("\n").map((line) => {
+    response.split("\n").map((line) => {
       const at = line.indexOf("=");
       return [line.slice(0, at), line.slice(at + 1)] as const;
     }),
@@ -27,13 +27,13 @@ export async function rightsOf(unit: string): Promise<UnitRights | null> {
     (found.get(name) ?? "").split(" ").filter((word) => word !== "");
   if (found.get("LoadState") !== "loaded") return null;
   // `systemctl show` does not list credentials, so parse them from the unit's text.
-  const written = (await systemctl("cat", unit)) ?? "";
+  const unitText = (await systemctl("cat", unit)) ?? "";
   return {
     readWritePaths: words("ReadWritePaths").map((path) => path.replace(/^[-+]+/, "")),
-    stateFolders: words("StateDirectory").map((name) => `/var/lib/${name}`),
+    stateDirectories: words("StateDirectory").map((name) => `/var/lib/${name}`),
     capabilities: words("AmbientCapabilities").map((name) => name.toLowerCase()),
     protectHome: found.get("ProtectHome") !== "no",
-    credentials: [...written.matchAll(/^\s*(?:Load|Set)Credential(?:Encrypted)?=([^:\s]+)/gm)].map(
+    credentials: [...unitText.matchAll(/^\s*(?:Load|Set)Credential(?:Encrypted)?=([^:\s]+)/gm)].map(
       ([, name = ""]) => name,
     ),
     killMode: found.get("KillMode") ?? "",
@@ -42,8 +42,8 @@ export async function rightsOf(unit: string): Promise<UnitRights | null> {
 
 /** Runs `systemctl` and returns its stdout, or null on failure. */
 async function systemctl(...argv: readonly string[]): Promise<string | null> {
-  const answer = await promisify(execFile)("systemctl", [...argv], { timeout: ANSWER_MS_MAX }).catch(
+  const response = await promisify(execFile)("systemctl", [...argv], { timeout: RESPONSE_MS_MAX }).catch(
     () => null,
   );
-  return answer?.stdout ?? null;
+  return response?.stdout ?? null;
 }

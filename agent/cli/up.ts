@@ -3,12 +3,18 @@ import { hostname } from "node:os";
 
 import type { Command } from "commander";
 
-import { looksLike } from "#shared/lib/same-name.ts";
+import { areEquivalentNames } from "#shared/lib/same-name.ts";
 
-import { administered, credentialsOf, follow, followable, type Administrator } from "./bootstrap-commands.ts";
+import {
+  withAdminOptions,
+  credentialsOf,
+  runBootstrapWithProgress,
+  withFallbackCredentials,
+  type AdminOptions,
+} from "./bootstrap-commands.ts";
 import { failureOf, readBootstrap } from "./bootstrap.ts";
-import { NoAnswer, type Credentials, type Target } from "./client.ts";
-import { connecting, print, targetOf, wholeNumber, type Connection } from "./connection.ts";
+import { CliError, type Credentials, type Target } from "./client.ts";
+import { withConnection, print, targetOf, wholeNumber, type ConnectionOptions } from "./connection.ts";
 import { readStatus } from "./status.ts";
 import { createToken } from "./tokens.ts";
 
@@ -17,8 +23,8 @@ const HOSTS_MAX = 20;
 
 /** Registers `muster up`, which creates a cluster on this host and prints join commands for other hosts. */
 export function upCommand(program: Command): void {
-  administered(
-    connecting(
+  withAdminOptions(
+    withConnection(
       program
         .command("up")
         .description(
@@ -28,42 +34,46 @@ export function upCommand(program: Command): void {
   )
     .argument("[name]", "the cluster's name, such as my.cluster; the host's name when left out")
     .option("--hosts <n>", "how many hosts there are to be, this one included", wholeNumber(1, HOSTS_MAX), 3)
-    .action(async (name: string | undefined, options: Connection & Administrator & { hosts: number }) => {
-      const target = await targetOf(options);
-      const given = await credentialsOf(options);
-      const admin = given ?? { username: "admin", password: randomBytes(15).toString("base64url") };
-      const standing = await readBootstrap(target);
-      const isNew = standing !== null && standing.bootstrap_status.state !== "completed";
-      if (isNew) {
-        const body = { cluster: { name: name ?? nameOfHost() }, node: {} };
-        const failure = failureOf(await follow(options, "create_cluster", admin, body));
-        if (failure !== null) throw new NoAnswer(failure);
-      }
-      const member = followable(target, isNew ? admin : given);
-      if (!isNew && name !== undefined) await demandName(member, name);
-      const tokens: string[] = [];
-      for (let other = 1; other < options.hosts; other += 1) {
-        tokens.push((await createToken(member, { note: "muster up" })).token);
-      }
-      const made = isNew && given === null ? admin : null;
-      print(options, { is_new: isNew, admin: made, tokens }, () => upText(made, tokens));
-    });
+    .action(
+      async (name: string | undefined, options: ConnectionOptions & AdminOptions & { hosts: number }) => {
+        const target = await targetOf(options);
+        const given = await credentialsOf(options);
+        const admin = given ?? { username: "admin", password: randomBytes(15).toString("base64url") };
+        const progress = await readBootstrap(target);
+        const isNew = progress !== null && progress.bootstrap_status.state !== "completed";
+        if (isNew) {
+          const body = { cluster: { name: name ?? defaultClusterName() }, node: {} };
+          const failure = failureOf(await runBootstrapWithProgress(options, "create_cluster", admin, body));
+          if (failure !== null) throw new CliError(failure);
+        }
+        const member = withFallbackCredentials(target, isNew ? admin : given);
+        if (!isNew && name !== undefined) await requireClusterName(member, name);
+        const tokens: string[] = [];
+        for (let other = 1; other < options.hosts; other += 1) {
+          tokens.push((await createToken(member, { note: "muster up" })).token);
+        }
+        const generated = isNew && given === null ? admin : null;
+        print(options, { is_new: isNew, admin: generated, tokens }, () => upText(generated, tokens));
+      },
+    );
 }
 
 /**
- * Rejects with `NoAnswer` if the host is already in a cluster with another name. The user would otherwise mistake the
+ * Rejects with `CliError` if the host is already in a cluster with another name. The user would otherwise mistake the
  * printed join commands for those of a new cluster.
  */
-async function demandName(target: Target, name: string): Promise<void> {
+async function requireClusterName(target: Target, name: string): Promise<void> {
   const { cluster } = await readStatus(target);
-  if (cluster === null || looksLike(cluster.name, name)) return;
+  if (cluster === null || areEquivalentNames(cluster.name, name)) return;
   const ways = "muster up without a name tells how others join it, muster leave takes this host out";
-  throw new NoAnswer(`this host is in the cluster ${cluster.name} already; ${ways}`);
+  throw new CliError(`this host is in the cluster ${cluster.name} already; ${ways}`);
 }
 
-function upText(made: Credentials | null, tokens: readonly string[]): string {
+function upText(generated: Credentials | null, tokens: readonly string[]): string {
   const lines =
-    made === null ? [] : [`user ${made.username}, password ${made.password} (shown this once)`, ""];
+    generated === null
+      ? []
+      : [`user ${generated.username}, password ${generated.password} (shown this once)`, ""];
   if (tokens.length > 0) {
     lines.push(
       `On ${tokens.length === 1 ? "the other host" : "each other host one of these"}, within a day:`,
@@ -74,7 +84,7 @@ function upText(made: Credentials | null, tokens: readonly string[]): string {
 }
 
 /** Returns the hostname if it is a valid cluster name, otherwise `muster.local`. */
-function nameOfHost(): string {
+function defaultClusterName(): string {
   const name = hostname().toLowerCase();
   return /^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?(\.[a-z0-9]([a-z0-9-]*[a-z0-9])?)*$/.test(name) &&
     name.length <= 64

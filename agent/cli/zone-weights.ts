@@ -1,14 +1,14 @@
 import { InvalidArgumentError, type Command } from "commander";
 
-import { checked } from "#shared/contract/check.ts";
-import { Warned, ZoneWeights, type Zone } from "#shared/contract/orchestrator.ts";
-import { visible } from "#shared/lib/visible.ts";
+import { validOrNull } from "#shared/contract/check.ts";
+import { WarningsResponse, ZoneWeights, type Zone } from "#shared/contract/orchestrator.ts";
+import { escapeControls } from "#shared/lib/visible.ts";
 
-import { connecting, print, targetOf, type Connection } from "./connection.ts";
-import { amend, ask, NEXT_APPLY } from "./orchestrator.ts";
+import { withConnection, print, targetOf, type ConnectionOptions } from "./connection.ts";
+import { readModifyWrite, callOrchestrator, APPLY_HINT } from "./orchestrator.ts";
 import { table } from "./print.ts";
 import { readText } from "./text-file.ts";
-import { readWeights } from "./weights-file.ts";
+import { parseZoneWeights } from "./weights-file.ts";
 import { findZone, listZones } from "./zones.ts";
 
 const PATH = "zones/weights";
@@ -18,57 +18,66 @@ const FILE_BYTES_MAX = 1024 * 1024;
 export function weightCommands(zones: Command): void {
   const weights = zones.command("weights").description("show or set how far zones are from each other");
 
-  connecting(weights.command("show", { isDefault: true }).description("show the weights")).action(
-    async (options: Connection) => {
+  withConnection(weights.command("show", { isDefault: true }).description("show the weights")).action(
+    async (options: ConnectionOptions) => {
       const target = await targetOf(options);
-      const found = await ask(target, "GET", PATH, (data) => checked(ZoneWeights, data));
+      const found = await callOrchestrator(target, "GET", PATH, (data) => validOrNull(ZoneWeights, data));
       const known = options.json === true ? [] : await listZones(target);
       print(options, found, () => weightsTable(found, known));
     },
   );
 
-  connecting(weights.command("set").description("set how far two zones are from each other"))
+  withConnection(weights.command("set").description("set how far two zones are from each other"))
     .argument("<zone>", "by id or name")
     .argument("<other>", "by id or name")
     .argument("<weight>", "0 or more; the smaller, the rather a router reads there", parseWeight)
     .option("--one-way", "only for routers in the first one that read in the other")
-    .action(async (one: string, other: string, value: number, options: Connection & { oneWay?: true }) => {
-      const target = await targetOf(options);
-      const [from, to] = [await findZone(target, one), await findZone(target, other)];
-      await amend(target, PATH, {
-        method: "POST",
-        read: (data) => checked(ZoneWeights, data),
-        make: (now) => {
-          const put = (all: ZoneWeights, row: number, column: number): ZoneWeights => ({
-            ...all,
-            [row]: { ...all[row], [column]: value },
-          });
-          const there = put(now, from.id, to.id);
-          return { weights: options.oneWay === true ? there : put(there, to.id, from.id) };
-        },
-      });
-      print(
-        options,
-        { from: from.id, to: to.id, weight: value },
-        () => `${visible(from.name)} and ${visible(to.name)} are ${value} apart; ${NEXT_APPLY}`,
-      );
-    });
+    .action(
+      async (one: string, other: string, value: number, options: ConnectionOptions & { oneWay?: true }) => {
+        const target = await targetOf(options);
+        const [from, to] = [await findZone(target, one), await findZone(target, other)];
+        await readModifyWrite(target, PATH, {
+          method: "POST",
+          read: (data) => validOrNull(ZoneWeights, data),
+          make: (now) => {
+            const put = (all: ZoneWeights, row: number, column: number): ZoneWeights => ({
+              ...all,
+              [row]: { ...all[row], [column]: value },
+            });
+            const there = put(now, from.id, to.id);
+            return { weights: options.oneWay === true ? there : put(there, to.id, from.id) };
+          },
+        });
+        print(
+          options,
+          { from: from.id, to: to.id, weight: value },
+          () =>
+            `${escapeControls(from.name)} and ${escapeControls(to.name)} are ${value} apart; ${APPLY_HINT}`,
+        );
+      },
+    );
 
-  connecting(weights.command("load").description("replace all weights by those in a file"))
+  withConnection(weights.command("load").description("replace all weights by those in a file"))
     .argument(
       "<file>",
       "JSON as the API has it, or a table as muster zones weights shows it or a spreadsheet saves it; - reads the input",
     )
-    .action(async (file: string, options: Connection) => {
+    .action(async (file: string, options: ConnectionOptions) => {
       const target = await targetOf(options);
       const known = await listZones(target);
-      const read = readWeights(await readText(file, FILE_BYTES_MAX), known);
-      const { warnings = [] } = await ask(target, "POST", PATH, (data) => checked(Warned, data), {
-        weights: read,
-      });
+      const read = parseZoneWeights(await readText(file, FILE_BYTES_MAX), known);
+      const { warnings = [] } = await callOrchestrator(
+        target,
+        "POST",
+        PATH,
+        (data) => validOrNull(WarningsResponse, data),
+        {
+          weights: read,
+        },
+      );
       print(options, { weights: read, warnings }, () =>
         [
-          ...warnings.map((text) => `warning: ${visible(text)}`),
+          ...warnings.map((text) => `warning: ${escapeControls(text)}`),
           weightsTable(read, known),
           "muster version apply applies them",
         ].join("\n"),
@@ -86,7 +95,7 @@ function weightsTable(weights: ZoneWeights, zones: readonly Zone[]): string {
   if (Object.keys(weights).length === 0)
     return "there are no weights; muster zones weights set ZONE OTHER WEIGHT sets one";
   return table(
-    ["FROM \\ TO", ...zones.map(({ name }) => visible(name))],
+    ["FROM \\ TO", ...zones.map(({ name }) => escapeControls(name))],
     zones.map((from) => [
       from.name,
       ...zones.map((to) => (from === to ? "0" : String(weights[from.id]?.[to.id] ?? "-"))),

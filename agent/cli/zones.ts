@@ -1,73 +1,75 @@
 import type { Command } from "commander";
 
-import { checked } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/check.ts";
 import { NewZone, ZoneList, type Zone } from "#shared/contract/orchestrator.ts";
-import { visible } from "#shared/lib/visible.ts";
+import { escapeControls } from "#shared/lib/visible.ts";
 
-import { NoAnswer, type Target } from "./client.ts";
-import { connecting, print, targetOf, type Connection } from "./connection.ts";
-import { ask, order } from "./orchestrator.ts";
+import { CliError, type Target } from "./client.ts";
+import { withConnection, print, targetOf, type ConnectionOptions } from "./connection.ts";
+import { callOrchestrator, writeOrchestrator } from "./orchestrator.ts";
 import { table } from "./print.ts";
 
 /** Registers `muster zones` and its subcommands, and returns the command. */
 export function zoneCommands(program: Command): Command {
   const zones = program.command("zones").description("list and change the zones that database nodes are in");
 
-  connecting(zones.command("list", { isDefault: true }).description("list the zones")).action(
-    async (options: Connection) => {
+  withConnection(zones.command("list", { isDefault: true }).description("list the zones")).action(
+    async (options: ConnectionOptions) => {
       const found = await listZones(await targetOf(options));
       print(options, found, () => zonesTable(found));
     },
   );
 
-  connecting(zones.command("create").description("create a zone"))
+  withConnection(zones.command("create").description("create a zone"))
     .argument("<name>")
-    .action(async (name: string, options: Connection) => {
+    .action(async (name: string, options: ConnectionOptions) => {
       const target = await targetOf(options);
-      const made = await ask(target, "POST", "zone", (data) => checked(NewZone, data), { name });
-      print(options, made, () => `${visible(made.name)} is zone ${made.id}`);
+      const created = await callOrchestrator(target, "POST", "zone", (data) => validOrNull(NewZone, data), {
+        name,
+      });
+      print(options, created, () => `${escapeControls(created.name)} is zone ${created.id}`);
     });
 
-  connecting(zones.command("rename").description("give a zone another name"))
+  withConnection(zones.command("rename").description("give a zone another name"))
     .argument("<zone>", "by id or name")
     .argument("<name>")
-    .action(async (text: string, name: string, options: Connection) => {
+    .action(async (text: string, name: string, options: ConnectionOptions) => {
       const target = await targetOf(options);
       const { id } = await findZone(target, text);
-      await order(target, "PUT", `zone/${id}`, { name });
-      print(options, { id, name }, () => `zone ${id} is called ${visible(name)}`);
+      await writeOrchestrator(target, "PUT", `zone/${id}`, { name });
+      print(options, { id, name }, () => `zone ${id} is called ${escapeControls(name)}`);
     });
 
-  connecting(zones.command("delete").description("delete a zone that no node is in"))
+  withConnection(zones.command("delete").description("delete a zone that no node is in"))
     .argument("<zone>", "by id or name")
-    .action(async (text: string, options: Connection) => {
+    .action(async (text: string, options: ConnectionOptions) => {
       const target = await targetOf(options);
       const { id, name } = await findZone(target, text);
-      await order(target, "DELETE", `zone/${id}`);
-      print(options, { deleted: id }, () => `the zone ${visible(name)} is deleted`);
+      await writeOrchestrator(target, "DELETE", `zone/${id}`);
+      print(options, { deleted: id }, () => `the zone ${escapeControls(name)} is deleted`);
     });
   return zones;
 }
 
 export function listZones(target: Target): Promise<readonly Zone[]> {
-  return ask(target, "GET", "zone", (data) => checked(ZoneList, data));
+  return callOrchestrator(target, "GET", "zone", (data) => validOrNull(ZoneList, data));
 }
 
 /** Finds a zone by id, then by exact name, then by case-insensitive name if that is unambiguous. */
-export function zoneCalled(zones: readonly Zone[], text: string): Zone | undefined {
-  const alike = zones.filter(({ name }) => name.toLowerCase() === text.toLowerCase());
+export function matchZone(zones: readonly Zone[], text: string): Zone | undefined {
+  const caseInsensitive = zones.filter(({ name }) => name.toLowerCase() === text.toLowerCase());
   return (
     zones.find(({ id }) => String(id) === text) ??
     zones.find(({ name }) => name === text) ??
-    (alike.length === 1 ? alike[0] : undefined)
+    (caseInsensitive.length === 1 ? caseInsensitive[0] : undefined)
   );
 }
 
-/** Fetches the zone with this id or name. Rejects with `NoAnswer` if there is none. */
+/** Fetches the zone with this id or name. Rejects with `CliError` if there is none. */
 export async function findZone(target: Target, text: string): Promise<Zone> {
-  const found = zoneCalled(await listZones(target), text);
+  const found = matchZone(await listZones(target), text);
   if (found !== undefined) return found;
-  throw new NoAnswer(`there is no zone ${text}; muster zones lists them, muster zones create makes one`);
+  throw new CliError(`there is no zone ${text}; muster zones lists them, muster zones create makes one`);
 }
 
 function zonesTable(zones: readonly Zone[]): string {

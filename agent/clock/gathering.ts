@@ -1,6 +1,6 @@
 import type { Clock } from "#agent/ports/clock.ts";
 
-interface Pace {
+interface DebounceTiming {
   /** Delay from the first change to the action. If omitted, the action runs as soon as `everyMs` allows. */
   readonly afterMs?: number;
   /** Minimum interval between runs of the action. */
@@ -8,22 +8,22 @@ interface Pace {
 }
 
 /** Coalesces a burst of changes into a single run of an action. */
-export class Gathering implements Disposable {
+export class Debouncer implements Disposable {
   readonly #clock: Pick<Clock, "monotonicMs" | "sleep">;
-  readonly #act: () => void;
-  readonly #pace: Pace;
-  #actedMs = -Infinity;
-  #waiting: { readonly atMs: number; readonly over: AbortController } | null = null;
-  #ended = false;
+  readonly #action: () => void;
+  readonly #timing: DebounceTiming;
+  #lastRunMs = -Infinity;
+  #pending: { readonly atMs: number; readonly over: AbortController } | null = null;
+  #isDisposed = false;
 
   constructor(
     { clock }: { readonly clock: Pick<Clock, "monotonicMs" | "sleep"> },
-    act: () => void,
-    pace: Pace = {},
+    action: () => void,
+    timing: DebounceTiming = {},
   ) {
     this.#clock = clock;
-    this.#act = act;
-    this.#pace = pace;
+    this.#action = action;
+    this.#timing = timing;
   }
 
   /**
@@ -31,22 +31,22 @@ export class Gathering implements Disposable {
    *
    * @param afterMs Overrides the default delay. The earliest scheduled time wins.
    */
-  add(afterMs = this.#pace.afterMs): void {
-    if (this.#ended) return;
+  schedule(afterMs = this.#timing.afterMs): void {
+    if (this.#isDisposed) return;
     const nowMs = this.#clock.monotonicMs();
-    const restMs = this.#actedMs + (this.#pace.everyMs ?? 0) - nowMs;
-    if (afterMs === undefined && restMs <= 0) {
-      this.now();
+    const cooldownMs = this.#lastRunMs + (this.#timing.everyMs ?? 0) - nowMs;
+    if (afterMs === undefined && cooldownMs <= 0) {
+      this.runNow();
       return;
     }
-    const waitMs = Math.max(afterMs ?? 0, restMs);
-    if (this.#waiting !== null && this.#waiting.atMs <= nowMs + waitMs) return;
-    this.drop();
-    const waiting = { atMs: nowMs + waitMs, over: new AbortController() };
-    this.#waiting = waiting;
-    this.#clock.sleep(waitMs, waiting.over.signal).then(
+    const waitMs = Math.max(afterMs ?? 0, cooldownMs);
+    if (this.#pending !== null && this.#pending.atMs <= nowMs + waitMs) return;
+    this.cancel();
+    const pending = { atMs: nowMs + waitMs, over: new AbortController() };
+    this.#pending = pending;
+    this.#clock.sleep(waitMs, pending.over.signal).then(
       () => {
-        if (this.#waiting === waiting) this.now();
+        if (this.#pending === pending) this.runNow();
         return null;
       },
       () => null, // The pending run was canceled.
@@ -54,20 +54,20 @@ export class Gathering implements Disposable {
   }
 
   /** Runs the action immediately, replacing any pending run. */
-  now(): void {
-    this.drop();
-    this.#actedMs = this.#clock.monotonicMs();
-    this.#act();
+  runNow(): void {
+    this.cancel();
+    this.#lastRunMs = this.#clock.monotonicMs();
+    this.#action();
   }
 
   /** Cancels the pending run, if any. */
-  drop(): void {
-    this.#waiting?.over.abort();
-    this.#waiting = null;
+  cancel(): void {
+    this.#pending?.over.abort();
+    this.#pending = null;
   }
 
   [Symbol.dispose](): void {
-    this.#ended = true;
-    this.drop();
+    this.#isDisposed = true;
+    this.cancel();
   }
 }

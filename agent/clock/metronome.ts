@@ -1,4 +1,4 @@
-import type { Beat } from "#agent/ports/clock.ts";
+import type { IntervalTimer } from "#agent/ports/clock.ts";
 
 interface Interval {
   readonly ms: number;
@@ -7,18 +7,18 @@ interface Interval {
 }
 
 /** A system timer may fire this much early relative to the finer-grained monotonic clock. */
-const GRAIN_MS = 1;
+const TIMER_TOLERANCE_MS = 1;
 /** Timers with enough slack are aligned to multiples of these periods, preferring the first, to share wake-ups. */
-const SHARED_MS = [1000, 500];
+const ALIGNMENTS_MS = [1000, 500];
 
 /**
  * Runs periodic callbacks from one timer. Each is due at whole multiples of its period, so periods that divide each
  * other share a wake-up; wake-ups dominate an idle agent's CPU cost. Ticks missed while the process was stalled result
  * in a single call.
  */
-export class Metronome {
+export class Ticker {
   readonly #nowMs: () => number;
-  readonly #beats = new Set<Interval>();
+  readonly #intervals = new Set<Interval>();
   #timer: NodeJS.Timeout | null = null;
   #timerAtMs = Infinity;
   #arming = false;
@@ -28,28 +28,28 @@ export class Metronome {
   }
 
   /** Calls `callback` every `ms` milliseconds until disposed. The first call comes after 0.5 to 1.5 periods. */
-  every(ms: number, callback: (lateMs: number) => void): Beat {
-    const beat: Interval = { ms, callback, dueMs: Math.round(this.#nowMs() / ms + 1) * ms };
-    this.#beats.add(beat);
+  every(ms: number, callback: (lateMs: number) => void): IntervalTimer {
+    const interval: Interval = { ms, callback, dueMs: Math.round(this.#nowMs() / ms + 1) * ms };
+    this.#intervals.add(interval);
     this.#arm();
     return {
-      rest: (restMs, slackMs = 0) => {
+      pause: (restMs, slackMs = 0) => {
         const now = this.#nowMs();
-        const latestMs = Math.ceil((now + restMs - GRAIN_MS) / ms) * ms;
-        const together = SHARED_MS.map((shared) => Math.floor(latestMs / shared) * shared);
-        const wishedMs = together.find((at) => latestMs - at <= slackMs && at % ms === 0) ?? latestMs;
-        beat.dueMs = Math.max(nextMultiple(ms, now), wishedMs);
+        const latestMs = Math.ceil((now + restMs - TIMER_TOLERANCE_MS) / ms) * ms;
+        const aligned = ALIGNMENTS_MS.map((shared) => Math.floor(latestMs / shared) * shared);
+        const requestedMs = aligned.find((at) => latestMs - at <= slackMs && at % ms === 0) ?? latestMs;
+        interval.dueMs = Math.max(nextMultiple(ms, now), requestedMs);
         this.#arm();
       },
-      rouse: () => {
+      resume: () => {
         const dueMs = nextMultiple(ms, this.#nowMs());
-        if (dueMs >= beat.dueMs) return;
-        beat.dueMs = dueMs;
+        if (dueMs >= interval.dueMs) return;
+        interval.dueMs = dueMs;
         this.#arm();
       },
       [Symbol.dispose]: () => {
-        this.#beats.delete(beat);
-        if (this.#beats.size === 0) this.#disarm();
+        this.#intervals.delete(interval);
+        if (this.#intervals.size === 0) this.#disarm();
       },
     };
   }
@@ -66,13 +66,16 @@ export class Metronome {
 
   #armNow(): void {
     let next = Infinity;
-    for (const { dueMs } of this.#beats) next = Math.min(next, dueMs);
+    for (const { dueMs } of this.#intervals) next = Math.min(next, dueMs);
     if (next === Infinity || (this.#timer !== null && this.#timerAtMs === next)) return;
     this.#disarm();
     this.#timerAtMs = next;
     // Clamp the delay: slow callbacks can make it negative, which Node warns about. Add the tolerance, because firing
     // early would need a second wake-up.
-    this.#timer = setTimeout(() => this.#turn(), Math.max(0, Math.ceil(next - this.#nowMs())) + GRAIN_MS);
+    this.#timer = setTimeout(
+      () => this.#tick(),
+      Math.max(0, Math.ceil(next - this.#nowMs())) + TIMER_TOLERANCE_MS,
+    );
     this.#timer.unref();
   }
 
@@ -82,15 +85,15 @@ export class Metronome {
     this.#timerAtMs = Infinity;
   }
 
-  #turn(): void {
+  #tick(): void {
     this.#disarm();
     const now = this.#nowMs();
     try {
-      for (const beat of this.#beats) {
-        if (beat.dueMs > now + GRAIN_MS) continue;
-        const lateMs = Math.max(0, now - beat.dueMs);
-        beat.dueMs = nextMultiple(beat.ms, now);
-        beat.callback(lateMs);
+      for (const interval of this.#intervals) {
+        if (interval.dueMs > now + TIMER_TOLERANCE_MS) continue;
+        const lateMs = Math.max(0, now - interval.dueMs);
+        interval.dueMs = nextMultiple(interval.ms, now);
+        interval.callback(lateMs);
       }
     } finally {
       this.#arm();
@@ -100,5 +103,5 @@ export class Metronome {
 
 /** Returns the next multiple of `ms`. A multiple within the timer tolerance of now counts as already passed. */
 function nextMultiple(ms: number, nowMs: number): number {
-  return (Math.floor((nowMs + GRAIN_MS) / ms) + 1) * ms;
+  return (Math.floor((nowMs + TIMER_TOLERANCE_MS) / ms) + 1) * ms;
 }

@@ -1,12 +1,12 @@
 import { performance } from "node:perf_hooks";
 
-import type { Beat, Clock } from "#agent/ports/clock.ts";
+import type { IntervalTimer, Clock } from "#agent/ports/clock.ts";
 import { epochMs, type EpochMs } from "#shared/lib/time.ts";
-import { Metronome } from "./metronome.ts";
+import { Ticker } from "./metronome.ts";
 
 /** The `Clock` backed by the operating system. Its timers never keep the process alive. */
 export class SystemClock implements Clock {
-  readonly #metronome = new Metronome({ nowMs: () => this.monotonicMs() });
+  readonly #ticker = new Ticker({ nowMs: () => this.monotonicMs() });
 
   now(): EpochMs {
     return epochMs(Date.now());
@@ -38,7 +38,7 @@ export class SystemClock implements Clock {
     });
   }
 
-  every(ms: number, callback: (lateMs: number) => void): Beat {
-    return this.#metronome.every(ms, callback);
+  every(ms: number, callback: (lateMs: number) => void): IntervalTimer {
+    return this.#ticker.every(ms, callback);
   }
 }

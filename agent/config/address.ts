@@ -26,7 +26,7 @@ export function parseSocketAddress(text: string): SocketAddress | null {
 }
 
 /** Parses `NAME:PORT` or `ADDR:PORT`, for endpoints resolved at each use; null if invalid. */
-export function parsePlace(text: string): { readonly host: string; readonly port: number } | null {
+export function parseHostPort(text: string): { readonly host: string; readonly port: number } | null {
   const socket = parseSocketAddress(text);
   if (socket !== null) return socket.port === 0 ? null : { host: socket.address, port: socket.port };
   // A host name must contain a letter; otherwise it is a mistyped IP address.
@@ -66,7 +66,7 @@ export function parseNetwork(text: string): Network | null {
 }
 
 /** Whether two listeners would bind the same socket. A wildcard covers its whole address family. */
-export function collide(a: SocketAddress, b: SocketAddress): boolean {
+export function listenersCollide(a: SocketAddress, b: SocketAddress): boolean {
   if (a.port !== b.port || a.port === 0 || isIPv4(a.address) !== isIPv4(b.address)) return false;
   return canonical(a.address) === canonical(b.address) || isWildcard(a.address) || isWildcard(b.address);
 }
@@ -75,7 +75,7 @@ export function collide(a: SocketAddress, b: SocketAddress): boolean {
  * Adds a `0.0.0.0` listener for each `[::]` listener, unless another setting uses that port on IPv4 (`taken`). Port 0
  * is skipped because it would yield two different ports.
  */
-export function onBothFamilies<T extends ApiListener | SocketAddress>(
+export function expandDualStack<T extends ApiListener | SocketAddress>(
   listen: readonly T[],
   taken: ReadonlySet<number>,
 ): readonly T[] {

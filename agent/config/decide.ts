@@ -15,18 +15,18 @@ import type { ApiListener, SocketAddress } from "#agent/ports/listen.ts";
 import type { ServiceSetting } from "#shared/services/setting.ts";
 
 import {
-  collide,
-  onBothFamilies,
+  listenersCollide,
+  expandDualStack,
   parseApiListener,
   parseNetwork,
-  parsePlace,
+  parseHostPort,
   parseSocketAddress,
   type Network,
 } from "./address.ts";
-import { parseEngine, sharedByEngines } from "./engines.ts";
+import { parseEngine, findEngineConflicts } from "./engines.ts";
 import type { RawSettings } from "./raw.ts";
-import { parseServiceEntry, sharedByServices } from "./services.ts";
-import { parseSystem, sharedBySystems } from "./systems.ts";
+import { parseServiceEntry, findServiceConflicts } from "./services.ts";
+import { parseSystem, findSystemConflicts } from "./systems.ts";
 import { flagOf, SETTING_KEYS, SETTINGS, type SettingKey } from "./schema.ts";
 
 /** Validated, complete agent configuration. Paths are absolute. */
@@ -43,7 +43,7 @@ export interface Config {
   readonly paths: StoragePaths;
   readonly engines: readonly EngineSetting[];
   readonly database: {
-    readonly patienceMs: number;
+    readonly busyTimeoutMs: number;
     readonly endWithAgent: boolean;
     readonly backups: DatabaseBackupSetting;
     /** Listeners for load balancers' health checks of this host's databases. */
@@ -54,7 +54,7 @@ export interface Config {
   readonly services: readonly ServiceSetting[];
   readonly instances: {
     readonly systems: readonly SystemSetting[];
-    readonly folder: string;
+    readonly directory: string;
     readonly exports: string;
     /** Storage quota per instance, excluding its disks; 0 means unlimited. */
     readonly homeMb: number;
@@ -101,10 +101,10 @@ export interface Config {
 }
 
 /** The effective settings in config file form, for `--print-config`. Loading them reproduces the configuration. */
-export type Settled = Readonly<Partial<Record<SettingKey, unknown>>>;
+export type EffectiveSettings = Readonly<Partial<Record<SettingKey, unknown>>>;
 
-export type Decision =
-  | { readonly config: Config; readonly settled: Settled }
+export type ConfigResult =
+  | { readonly config: Config; readonly effective: EffectiveSettings }
   | { readonly problems: readonly string[] };
 
 /**
@@ -119,10 +119,10 @@ const SENTINEL_PORTS = [26_379, 8001];
 const HEALTH_PORT = 8008;
 
 /** Builds a `Config` from raw settings, or returns all validation errors, each naming its source. */
-export function decide(raw: RawSettings, hostname: string): Decision {
+export function resolveConfig(raw: RawSettings, hostname: string): ConfigResult {
   const problems: string[] = [];
   const origin = (key: SettingKey): string => raw.get(key)?.origin ?? `${key} (default)`;
-  const complain = (key: SettingKey, rule: string): void => void problems.push(`${origin(key)}: ${rule}`);
+  const addProblem = (key: SettingKey, rule: string): void => void problems.push(`${origin(key)}: ${rule}`);
 
   const values: Partial<Record<SettingKey, unknown>> = {};
   for (const key of SETTING_KEYS) {
@@ -131,32 +131,32 @@ export function decide(raw: RawSettings, hostname: string): Decision {
     // Strip the trailing dot of a fully qualified DNS name.
     const value = key === "name" && typeof given === "string" ? given.replace(/\.$/, "") : given;
     if (value === undefined) continue;
-    const broken = brokenRule(schema, value);
-    if (broken === null) values[key] = value;
-    else complain(key, broken);
+    const violation = firstSchemaError(schema, value);
+    if (violation === null) values[key] = value;
+    else addProblem(key, violation);
   }
   if (problems.length > 0) return { problems };
 
   const text = (key: SettingKey): string => values[key] as string;
-  const whole = (key: SettingKey): number => values[key] as number;
+  const integer = (key: SettingKey): number => values[key] as number;
   const list = (key: SettingKey): readonly string[] => values[key] as string[];
   /** Parses each item of a list setting and records an error for each invalid item. */
-  const each = <T>(key: SettingKey, parse: (item: string) => T | string): T[] =>
+  const parseList = <T>(key: SettingKey, parse: (item: string) => T | string): T[] =>
     list(key).flatMap((item) => {
       const parsed = parse(item);
       if (typeof parsed !== "string") return [parsed];
-      complain(key, parsed);
+      addProblem(key, parsed);
       return [];
     });
   /** Parses each entry of a setting that is a list of objects and records its validation errors. */
-  const described = <T extends object>(
+  const parseObjectList = <T extends object>(
     key: SettingKey,
     parse: (item: unknown, number: number) => T | readonly string[],
   ): T[] =>
     (values[key] as unknown[]).flatMap((item, index) => {
       const parsed = parse(item, index + 1);
-      if (!isBroken(parsed)) return [parsed];
-      for (const rule of parsed) complain(key, rule);
+      if (!isErrorList(parsed)) return [parsed];
+      for (const rule of parsed) addProblem(key, rule);
       return [];
     });
   const socketAddress = (item: string): SocketAddress | string =>
@@ -166,20 +166,20 @@ export function decide(raw: RawSettings, hostname: string): Decision {
 
   const dataDir = resolve(text("data_dir"));
   const path = (key: SettingKey, fallback: string): string => resolve((values[key] as string) ?? fallback);
-  const bucket = bucketIn(values, complain);
+  const bucket = parseBucket(values, addProblem);
   const config: Config = {
     name: text("name"),
     dataDir,
     api: {
-      listen: each("api_listen", parseApiListener),
-      advertise: each("api_advertise", parseUrl).map((url) => url.origin),
+      listen: parseList("api_listen", parseApiListener),
+      advertise: parseList("api_advertise", parseUrl).map((url) => url.origin),
     },
     mesh: {
-      listen: each("mesh_listen", socketAddress),
-      advertise: each("mesh_advertise", socketAddress),
-      seeds: each(
+      listen: parseList("mesh_listen", socketAddress),
+      advertise: parseList("mesh_advertise", socketAddress),
+      seeds: parseList(
         "mesh_seeds",
-        (item) => parsePlace(item) ?? `${item} is not NAME:PORT or ADDR:PORT (IPv6 in brackets)`,
+        (item) => parseHostPort(item) ?? `${item} is not NAME:PORT or ADDR:PORT (IPv6 in brackets)`,
       ),
       beacon: values["mesh_beacon"] === "on",
     },
@@ -188,16 +188,18 @@ export function decide(raw: RawSettings, hostname: string): Decision {
       ephemeral: path("ephemeral_path", join(dataDir, "tmp")),
       bigstore: values.bigstore_path === undefined ? null : path("bigstore_path", ""),
     },
-    engines: described("engines", parseEngine),
+    engines: parseObjectList("engines", parseEngine),
     database: {
-      patienceMs: whole("database.patience_s") * 1000,
+      busyTimeoutMs: integer("database.patience_s") * 1000,
       endWithAgent: values["database.end_with_agent"] === "on",
       healthListen:
-        values["database.health_listen"] === undefined ? [] : each("database.health_listen", socketAddress),
+        values["database.health_listen"] === undefined
+          ? []
+          : parseList("database.health_listen", socketAddress),
       portListen:
         values["database.port_listen"] === undefined
           ? []
-          : each("database.port_listen", (item) =>
+          : parseList("database.port_listen", (item) =>
               isIP(item) === 0 ? `${item} is not an IP address` : { address: item },
             ).map(({ address }) => address),
       backups: {
@@ -209,46 +211,46 @@ export function decide(raw: RawSettings, hostname: string): Decision {
         ...(values["database.backup_encryption_key_file"] !== undefined && {
           encryptionKeyFile: path("database.backup_encryption_key_file", ""),
         }),
-        intervalMs: whole("database.backup_interval_h") * 3_600_000,
-        keepMs: whole("database.backup_keep_days") * 86_400_000,
+        intervalMs: integer("database.backup_interval_h") * 3_600_000,
+        keepMs: integer("database.backup_keep_days") * 86_400_000,
       },
     },
-    services: described("services", parseServiceEntry),
+    services: parseObjectList("services", parseServiceEntry),
     instances: {
-      systems: described("systems", parseSystem),
-      folder: path("instances_path", join(path("persistent_path", join(dataDir, "persist")), "instances")),
-      homeMb: whole("instances_home_mb"),
+      systems: parseObjectList("systems", parseSystem),
+      directory: path("instances_path", join(path("persistent_path", join(dataDir, "persist")), "instances")),
+      homeMb: integer("instances_home_mb"),
       exports: path("exports_path", join(path("persistent_path", join(dataDir, "persist")), "exports")),
       shared: values.shared_path === undefined ? null : path("shared_path", ""),
       volumeGroup: (values.volume_group as string | undefined) ?? null,
     },
     balancer: (values.balancer_listen as string | undefined) ?? null,
     sentinel: {
-      listen: values["sentinel.listen"] === undefined ? [] : each("sentinel.listen", socketAddress),
+      listen: values["sentinel.listen"] === undefined ? [] : parseList("sentinel.listen", socketAddress),
       passwordFile:
         values["sentinel.password_file"] === undefined ? null : path("sentinel.password_file", ""),
     },
-    serviceDownMs: whole("service_down_s") * 1000,
+    serviceDownMs: integer("service_down_s") * 1000,
     bootstrap: {
-      allowFrom: each("bootstrap.allow_from", network),
+      allowFrom: parseList("bootstrap.allow_from", network),
       socketOnly: values["bootstrap.callers"] === "socket",
       openStatus: values["bootstrap.open_status"] === "local",
-      clockLimitMs: whole("bootstrap.clock_limit_ms"),
+      clockLimitMs: integer("bootstrap.clock_limit_ms"),
     },
-    backup: { intervalMs: whole("backup.interval_h") * 3_600_000 },
+    backup: { intervalMs: integer("backup.interval_h") * 3_600_000 },
     log: {
       level: values["log.level"] as Config["log"]["level"],
       format: values["log.format"] as Config["log"]["format"],
     },
     raft: {
-      tickMs: whole("raft.tick_ms"),
-      heartbeatTicks: whole("raft.heartbeat_ms") / whole("raft.tick_ms"),
-      electionTicks: whole("raft.election_ms") / whole("raft.tick_ms"),
+      tickMs: integer("raft.tick_ms"),
+      heartbeatTicks: integer("raft.heartbeat_ms") / integer("raft.tick_ms"),
+      electionTicks: integer("raft.election_ms") / integer("raft.tick_ms"),
     },
-    disk: { reserveBytes: whole("disk.reserve_mb") * 1024 * 1024 },
-    password: { scryptN: whole("password.scrypt_n") },
+    disk: { reserveBytes: integer("disk.reserve_mb") * 1024 * 1024 },
+    password: { scryptN: integer("password.scrypt_n") },
     senlin: {
-      webhooksTo: each("senlin.webhooks_to", network),
+      webhooksTo: parseList("senlin.webhooks_to", network),
       deletesInUse: values["senlin.delete_in_use"] === "detach",
     },
     ganeti: {
@@ -258,16 +260,16 @@ export function decide(raw: RawSettings, hostname: string): Decision {
     openstack: { identity: values["openstack.identity"] === "on" },
   };
   if (problems.length > 0) return { problems };
-  for (const [key, rule] of contradictions(config)) complain(key, rule);
+  for (const [key, rule] of findConflicts(config)) addProblem(key, rule);
   return problems.length > 0
     ? { problems }
     : {
-        config: listening(config, values),
-        settled: settle(values, config),
+        config: withDefaultListeners(config, values),
+        effective: effectiveSettings(values, config),
       };
 }
 
-function listening(config: Config, given: Settled): Config {
+function withDefaultListeners(config: Config, given: EffectiveSettings): Config {
   const { api, mesh, engines, sentinel, database } = config;
   const chosen = [...sentinel.listen, ...database.healthListen];
   const all = [...api.listen, ...mesh.listen, ...chosen, ...engines.map(({ listen }) => listen)];
@@ -275,15 +277,17 @@ function listening(config: Config, given: Settled): Config {
   const taken = new Set(onIpv4);
   const placed = {
     ...config,
-    api: { ...api, listen: onBothFamilies(api.listen, taken) },
-    mesh: { ...mesh, listen: onBothFamilies(mesh.listen, taken) },
+    api: { ...api, listen: expandDualStack(api.listen, taken) },
+    mesh: { ...mesh, listen: expandDualStack(mesh.listen, taken) },
   };
   const forClients = (
     key: SettingKey,
     listen: readonly SocketAddress[],
     ports: readonly number[],
   ): readonly SocketAddress[] =>
-    given[key] === undefined ? besideApi(placed, chosen, ports) : onBothFamilies(listen, taken);
+    given[key] === undefined
+      ? listenersOnApiAddresses(placed, chosen, ports)
+      : expandDualStack(listen, taken);
   return {
     ...placed,
     sentinel: { ...sentinel, listen: forClients("sentinel.listen", sentinel.listen, SENTINEL_PORTS) },
@@ -291,7 +295,7 @@ function listening(config: Config, given: Settled): Config {
       ...database,
       healthListen: forClients("database.health_listen", database.healthListen, [HEALTH_PORT]),
       portListen:
-        given["database.port_listen"] === undefined ? forApplications(placed.api) : database.portListen,
+        given["database.port_listen"] === undefined ? defaultProxyAddresses(placed.api) : database.portListen,
     },
   };
 }
@@ -300,7 +304,7 @@ function listening(config: Config, given: Settled): Config {
  * Returns the API's addresses plus loopback. If the API is already on loopback, nothing is added, because several
  * agents may share a machine.
  */
-function forApplications({ listen }: Config["api"]): readonly string[] {
+function defaultProxyAddresses({ listen }: Config["api"]): readonly string[] {
   const addresses = [...new Set(listen.flatMap((at) => (at.type === "tcp" ? [at.address] : [])))];
   const isOnHost = addresses.some((address) => /^(127\.|::1$|0\.0\.0\.0$|::$)/.test(address));
   return isOnHost ? addresses : [...addresses, "127.0.0.1", "::1"];
@@ -310,7 +314,7 @@ function forApplications({ listen }: Config["api"]): readonly string[] {
  * Returns default listeners on the API's addresses, so that any API client can also discover the primary. Skips sockets
  * that other settings use.
  */
-function besideApi(
+function listenersOnApiAddresses(
   { api, mesh, engines }: Config,
   chosen: readonly SocketAddress[],
   ports: readonly number[],
@@ -320,24 +324,24 @@ function besideApi(
   const taken = [...tcp, ...mesh.listen, ...chosen, ...engines.map(({ listen }) => listen)];
   return ports
     .flatMap((port) => addresses.map((address) => ({ address, port })))
-    .filter((at) => !taken.some((other) => collide(other, at)));
+    .filter((at) => !taken.some((other) => listenersCollide(other, at)));
 }
 
 /** Describes the first schema violation of a value; null if it is valid. */
-function brokenRule(schema: TSchema, value: unknown): string | null {
+function firstSchemaError(schema: TSchema, value: unknown): string | null {
   const first = Value.Errors(schema, value)[0];
   if (first === undefined) return null;
-  const shown = JSON.stringify(value);
+  const formatted = JSON.stringify(value);
   if (first.keyword === "enum") {
     const { allowedValues } = first.params as { allowedValues: readonly unknown[] };
-    return `${shown} is none of ${allowedValues.join(", ")}`;
+    return `${formatted} is none of ${allowedValues.join(", ")}`;
   }
   if (first.keyword === "pattern")
-    return `${shown} is not a host name; give this host one (--name, or hostnamectl)`;
-  return `${shown} ${first.message}`;
+    return `${formatted} is not a host name; give this host one (--name, or hostnamectl)`;
+  return `${formatted} ${first.message}`;
 }
 
-function isBroken(parsed: object): parsed is readonly string[] {
+function isErrorList(parsed: object): parsed is readonly string[] {
   return Array.isArray(parsed);
 }
 
@@ -352,7 +356,7 @@ function parseUrl(item: string): URL | string {
 }
 
 /** Yields errors for settings that are valid individually but conflict with each other. */
-function* contradictions(config: Config): Generator<readonly [SettingKey, string]> {
+function* findConflicts(config: Config): Generator<readonly [SettingKey, string]> {
   const { api, mesh, paths, bootstrap, raft, password } = config;
   if (api.listen.length === 0) yield ["api_listen", "needs at least one listener"];
   if (mesh.listen.length === 0) yield ["mesh_listen", "needs at least one address"];
@@ -368,15 +372,15 @@ function* contradictions(config: Config): Generator<readonly [SettingKey, string
   const sockets: { readonly key: SettingKey; readonly at: SocketAddress; readonly shown: string }[] = [];
   for (const listener of api.listen) {
     if (listener.type === "unix") continue;
-    const shown = `${listener.scheme}://${hostInUrl(listener.address)}:${listener.port}`;
-    sockets.push({ key: "api_listen", at: listener, shown });
+    const formatted = `${listener.scheme}://${hostInUrl(listener.address)}:${listener.port}`;
+    sockets.push({ key: "api_listen", at: listener, shown: formatted });
   }
   for (const at of mesh.listen) {
     sockets.push({ key: "mesh_listen", at, shown: `${hostInUrl(at.address)}:${at.port}` });
   }
   for (const { name, listen } of config.engines) {
-    const shown = `${hostInUrl(listen.address)}:${listen.port} of ${name}`;
-    sockets.push({ key: "engines", at: listen, shown });
+    const formatted = `${hostInUrl(listen.address)}:${listen.port} of ${name}`;
+    sockets.push({ key: "engines", at: listen, shown: formatted });
   }
   for (const [key, listen] of [
     ["sentinel.listen", config.sentinel.listen],
@@ -384,33 +388,33 @@ function* contradictions(config: Config): Generator<readonly [SettingKey, string
   ] as const)
     for (const at of listen) sockets.push({ key, at, shown: `${hostInUrl(at.address)}:${at.port}` });
   for (const [index, socket] of sockets.entries()) {
-    const other = sockets.slice(0, index).find(({ at }) => collide(at, socket.at));
+    const other = sockets.slice(0, index).find(({ at }) => listenersCollide(at, socket.at));
     if (other !== undefined) {
       yield [socket.key, `${socket.shown} is the same place as ${other.shown} (${flagOf(other.key)})`];
     }
   }
 
-  for (const rule of sharedByEngines(config.engines)) yield ["engines", rule];
-  for (const rule of sharedByServices(config.services, config.engines)) yield ["services", rule];
-  for (const rule of sharedBySystems(config.instances.systems)) yield ["systems", rule];
+  for (const rule of findEngineConflicts(config.engines)) yield ["engines", rule];
+  for (const rule of findServiceConflicts(config.services, config.engines)) yield ["services", rule];
+  for (const rule of findSystemConflicts(config.instances.systems)) yield ["systems", rule];
   if (config.balancer !== null && isIP(config.balancer) === 0)
     yield ["balancer_listen", `${config.balancer} is not an IP address`];
-  const folders: readonly (readonly [SettingKey, string | null])[] = [
+  const directories: readonly (readonly [SettingKey, string | null])[] = [
     ["data_dir", config.dataDir],
     ["persistent_path", paths.persistent],
     ["ephemeral_path", paths.ephemeral],
     ["bigstore_path", paths.bigstore],
-    ["instances_path", config.instances.folder],
+    ["instances_path", config.instances.directory],
     ["exports_path", config.instances.exports],
     ["database.backup_path", config.database.backups.place],
     ["shared_path", config.instances.shared],
     ...config.engines.map(({ workDir }) => ["engines", workDir] as const),
   ];
-  for (const [index, [key, folder]] of folders.entries()) {
-    const other = folders
+  for (const [index, [key, directory]] of directories.entries()) {
+    const other = directories
       .slice(0, index)
-      .find(([purpose, earlier]) => earlier === folder && purpose !== "engines");
-    if (folder !== null && other !== undefined) yield [key, `${folder} is the ${other[0]} already`];
+      .find(([purpose, earlier]) => earlier === directory && purpose !== "engines");
+    if (directory !== null && other !== undefined) yield [key, `${directory} is the ${other[0]} already`];
   }
 
   if (!Number.isInteger(raft.heartbeatTicks)) {
@@ -426,19 +430,22 @@ function* contradictions(config: Config): Generator<readonly [SettingKey, string
 }
 
 /** Returns the S3 backup bucket, or null if none is configured. Records an error per missing setting. */
-function bucketIn(values: Settled, complain: (key: SettingKey, rule: string) => void): BucketSetting | null {
+function parseBucket(
+  values: EffectiveSettings,
+  addProblem: (key: SettingKey, rule: string) => void,
+): BucketSetting | null {
   const of = (name: "endpoint" | "bucket" | "key_file" | "prefix" | "region" | "address"): string =>
     (values[`database.backup_s3_${name}`] as string | undefined) ?? "";
   const needed = ["endpoint", "bucket", "key_file"] as const;
   const missing = needed.filter((name) => of(name) === "");
   if (missing.length === needed.length) return null;
   for (const name of missing)
-    complain(`database.backup_s3_${name}`, "is needed for backups in an object store");
+    addProblem(`database.backup_s3_${name}`, "is needed for backups in an object store");
   const endpoint = URL.parse(of("endpoint"));
   const isPlain =
     endpoint !== null && /^https?:$/.test(endpoint.protocol) && endpoint.href === `${endpoint.origin}/`;
   if (of("endpoint") !== "" && !isPlain)
-    complain(
+    addProblem(
       "database.backup_s3_endpoint",
       "must be a URL like https://s3.example.com, without a path or login",
     );
@@ -453,14 +460,14 @@ function bucketIn(values: Settled, complain: (key: SettingKey, rule: string) => 
   };
 }
 
-function settle(values: Settled, config: Config): Settled {
-  const settled: Settled = {
+function effectiveSettings(values: EffectiveSettings, config: Config): EffectiveSettings {
+  const effective: EffectiveSettings = {
     ...values,
     data_dir: config.dataDir,
     persistent_path: config.paths.persistent,
     ephemeral_path: config.paths.ephemeral,
     ...(config.paths.bigstore === null ? {} : { bigstore_path: config.paths.bigstore }),
-    instances_path: config.instances.folder,
+    instances_path: config.instances.directory,
     exports_path: config.instances.exports,
     "database.backup_path": config.database.backups.place,
     ...(config.instances.shared === null ? {} : { shared_path: config.instances.shared }),
@@ -471,6 +478,6 @@ function settle(values: Settled, config: Config): Settled {
     ...(config.ganeti.users === null ? {} : { "ganeti.users": config.ganeti.users }),
     ...(config.ganeti.domainSecret === null ? {} : { "ganeti.domain_secret": config.ganeti.domainSecret }),
   };
-  const given = SETTING_KEYS.filter((key) => settled[key] !== undefined);
-  return Object.fromEntries(given.map((key) => [key, settled[key]]));
+  const given = SETTING_KEYS.filter((key) => effective[key] !== undefined);
+  return Object.fromEntries(given.map((key) => [key, effective[key]]));
 }

@@ -5,7 +5,7 @@ import { Type } from "typebox";
 import type { EngineSetting, RedisFiles } from "#agent/ports/engines.ts";
 import { EngineKind, ENGINES } from "#shared/model/engine-kinds.ts";
 import { REDIS_FILES } from "#shared/lib/redis-files.ts";
-import { brokenFields, meantFields, type Fields } from "#shared/model/fields.ts";
+import { fieldErrors, normalizeFields, type Fields } from "#shared/model/fields.ts";
 import { parseSocketAddress } from "./address.ts";
 
 const Text = Type.String({ minLength: 1, maxLength: 4096 });
@@ -23,7 +23,7 @@ const FIELDS: Fields = {
   uuid: { schema: Type.String({ pattern: UUID }), rule: "is not a UUID in lower case" },
   work_dir: Path,
   listen: {
-    schema: Type.Refine(Text, isPlace),
+    schema: Type.Refine(Text, isFixedSocketAddress),
     rule: "is not ADDR:PORT (an IP address, IPv6 in brackets, and a port)",
   },
   command: {
@@ -36,7 +36,7 @@ const FIELDS: Fields = {
 };
 const REQUIRED = ["engine", "name", "work_dir", "listen"];
 
-interface Written extends RedisFiles {
+interface EngineEntry extends RedisFiles {
   readonly engine: EngineKind;
   readonly name: string;
   readonly uuid?: string;
@@ -52,36 +52,36 @@ export function parseEngine(item: unknown, number: number): EngineSetting | read
   if (typeof item !== "object" || item === null || Array.isArray(item)) {
     return [`entry ${number} is no object like {"engine": "tarantool", "name": "tnt1", …}`];
   }
-  const given = meantFields(item as Readonly<Record<string, unknown>>, FIELDS);
+  const given = normalizeFields(item as Readonly<Record<string, unknown>>, FIELDS);
   const name = typeof given["name"] === "string" ? ` (${given["name"]})` : "";
-  const broken = [...brokenRules(given)];
-  if (broken.length > 0) return broken.map((rule) => `entry ${number}${name}: ${rule}`);
-  const written = given as unknown as Written;
+  const errors = [...validateEntry(given)];
+  if (errors.length > 0) return errors.map((rule) => `entry ${number}${name}: ${rule}`);
+  const entry = given as unknown as EngineEntry;
   return {
-    engine: written.engine,
-    name: written.name,
-    uuid: written.uuid ?? null,
-    workDir: resolve(written.work_dir),
-    listen: parseSocketAddress(written.listen) ?? { address: "", port: 0 },
-    command: written.command ?? null,
-    managed: written.managed ?? true,
-    ...(written.isolated === false && { isolated: false }),
-    ...filesOf(written),
+    engine: entry.engine,
+    name: entry.name,
+    uuid: entry.uuid ?? null,
+    workDir: resolve(entry.work_dir),
+    listen: parseSocketAddress(entry.listen) ?? { address: "", port: 0 },
+    command: entry.command ?? null,
+    managed: entry.managed ?? true,
+    ...(entry.isolated === false && { isolated: false }),
+    ...filesOf(entry),
   };
 }
 
-function filesOf(written: Written): Pick<EngineSetting, "files"> {
+function filesOf(entry: EngineEntry): Pick<EngineSetting, "files"> {
   const given = REDIS_FILES.flatMap((key) => {
-    const path = written[key];
+    const path = entry[key];
     return path === undefined ? [] : [[key, resolve(path)] as const];
   });
   return given.length === 0 ? {} : { files: Object.fromEntries(given) };
 }
 
-function* brokenRules(item: Readonly<Record<string, unknown>>): Generator<string> {
+function* validateEntry(item: Readonly<Record<string, unknown>>): Generator<string> {
   // If `login_file` holds the login instead of a path, mask it to keep it out of logs.
   const isLogin = typeof item["login_file"] === "string" && !item["login_file"].startsWith("/");
-  yield* brokenFields(isLogin ? { ...item, login_file: "********" } : item, FIELDS, REQUIRED);
+  yield* fieldErrors(isLogin ? { ...item, login_file: "********" } : item, FIELDS, REQUIRED);
   if (item["managed"] === false && Object.hasOwn(item, "command"))
     yield "`command` is for a database that the agent starts, and `managed` is false";
   const has = (key: string): boolean => Object.hasOwn(item, key);
@@ -99,13 +99,13 @@ function* brokenRules(item: Readonly<Record<string, unknown>>): Generator<string
 }
 
 /** Rejects port 0: other hosts must be able to find the database at its configured address. */
-function isPlace(value: unknown): boolean {
+function isFixedSocketAddress(value: unknown): boolean {
   const port = typeof value === "string" ? parseSocketAddress(value)?.port : undefined;
   return port !== undefined && port > 0;
 }
 
 /** Yields an error for each name, UUID or working directory that two databases of a host share. */
-export function* sharedByEngines(engines: readonly EngineSetting[]): Generator<string> {
+export function* findEngineConflicts(engines: readonly EngineSetting[]): Generator<string> {
   const of = {
     name: (engine: EngineSetting) => engine.name,
     uuid: (engine: EngineSetting) => engine.uuid,

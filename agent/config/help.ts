@@ -29,19 +29,21 @@ function placeholder(key: SettingKey): string {
 }
 
 function describe(key: SettingKey): string {
-  const allowed = allowedFor(key);
-  return [SETTINGS[key].about, ...(allowed === "" ? [] : [allowed]), `default: ${defaultOf(key)}`].join("; ");
+  const allowed = describeAllowedValues(key);
+  return [SETTINGS[key].description, ...(allowed === "" ? [] : [allowed]), `default: ${defaultOf(key)}`].join(
+    "; ",
+  );
 }
 
 /** Describes a setting's default value. */
 export function defaultOf(key: SettingKey): string {
-  const { fallback, otherwise = "none" } = SETTINGS[key];
-  const shown = typeof fallback === "object" ? fallback.join(" ") : String(fallback ?? "");
-  return shown === "" ? otherwise : shown;
+  const { fallback, defaultText = "none" } = SETTINGS[key];
+  const formatted = typeof fallback === "object" ? fallback.join(" ") : String(fallback ?? "");
+  return formatted === "" ? defaultText : formatted;
 }
 
 /** Describes a setting's range or choices; an empty string if it has neither. */
-export function allowedFor(key: SettingKey): string {
+export function describeAllowedValues(key: SettingKey): string {
   const { schema } = SETTINGS[key];
   const {
     minimum,

@@ -2,13 +2,13 @@ import { readFileSync } from "node:fs";
 import { hostname } from "node:os";
 import { parseArgs, type ParseArgsOptionsConfig } from "node:util";
 
-import { savedJson } from "#shared/lib/json-place.ts";
-import { NotText, textOf } from "#shared/lib/text-bytes.ts";
+import { parseLenientJson } from "#shared/lib/json-place.ts";
+import { TextEncodingError, decodeTextFile } from "#shared/lib/text-bytes.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
-import { nearest } from "#shared/lib/nearest.ts";
+import { closestMatch } from "#shared/lib/nearest.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 
-import { decide, type Config, type Settled } from "./decide.ts";
+import { resolveConfig, type Config, type EffectiveSettings } from "./decide.ts";
 import { helpText } from "./help.ts";
 import type { RawSetting } from "./raw.ts";
 import { flagOf, SETTING_KEYS, SETTINGS, variableOf, type SettingKey } from "./schema.ts";
@@ -37,8 +37,8 @@ export function readConfig(
   env: Readonly<Record<string, string | undefined>>,
 ): Outcome {
   const flags = readFlags(argv);
-  if (flags.asked === "help") return { type: "print", text: helpText() };
-  if (flags.asked === "version") return { type: "print", text: SOFTWARE_VERSION };
+  if (flags.action === "help") return { type: "print", text: helpText() };
+  if (flags.action === "version") return { type: "print", text: SOFTWARE_VERSION };
 
   const variables = readVariables(env);
   const named = flags.configFile ?? variables.configFile;
@@ -46,14 +46,17 @@ export function readConfig(
   const problems = [...file.problems, ...variables.problems, ...flags.problems];
   if (problems.length > 0) return { type: "refused", problems };
 
-  const decision = decide(new Map([...file.settings, ...variables.settings, ...flags.settings]), hostname());
-  if ("problems" in decision) return { type: "refused", problems: decision.problems };
-  if (flags.asked === "print-config") return { type: "print", text: unflatten(decision.settled) };
-  return { type: "run", config: decision.config };
+  const result = resolveConfig(
+    new Map([...file.settings, ...variables.settings, ...flags.settings]),
+    hostname(),
+  );
+  if ("problems" in result) return { type: "refused", problems: result.problems };
+  if (flags.action === "print-config") return { type: "print", text: unflatten(result.effective) };
+  return { type: "run", config: result.config };
 }
 
 /** Variables that configure the `muster` CLI client. They may also be set in an agent's environment. */
-const OF_THE_COMMAND_LINE = new Set([
+const CLI_CLIENT_VARIABLES = new Set([
   "MUSTER_URL",
   "MUSTER_USER",
   "MUSTER_PASSWORD_FILE",
@@ -66,16 +69,16 @@ class Source {
   readonly settings = new Map<SettingKey, RawSetting>();
   readonly problems: string[] = [];
   configFile: string | null = null;
-  asked: "help" | "version" | "print-config" | null = null;
+  action: "help" | "version" | "print-config" | null = null;
 }
 
 function readFile(path: string, optional: boolean): Source {
   const source = new Source();
   let text: string;
   try {
-    text = textOf(readFileSync(path));
+    text = decodeTextFile(readFileSync(path));
   } catch (error) {
-    if (error instanceof NotText) {
+    if (error instanceof TextEncodingError) {
       source.problems.push(`${path}: ${error.message}`);
       return source;
     }
@@ -89,7 +92,7 @@ function readFile(path: string, optional: boolean): Source {
     return source;
   }
   if (text.trim() === "") return source;
-  const saved = savedJson(text);
+  const saved = parseLenientJson(text);
   if ("fault" in saved) {
     source.problems.push(`${path}: ${saved.fault}`);
     return source;
@@ -115,7 +118,7 @@ function readVariables(env: Readonly<Record<string, string | undefined>>): Sourc
   const keys = new Map(SETTING_KEYS.map((key) => [variableOf(key), key]));
   for (const [variable, value] of Object.entries(env)) {
     if (!variable.startsWith("MUSTER_") || value === undefined || isServiceLink(variable, value)) continue;
-    if (OF_THE_COMMAND_LINE.has(variable)) continue;
+    if (CLI_CLIENT_VARIABLES.has(variable)) continue;
     const key = keys.get(variable);
     if (variable === "MUSTER_CONFIG") source.configFile = value;
     else if (key !== undefined && value === "" && !isList(key)) continue;
@@ -155,23 +158,23 @@ function readFlags(argv: readonly string[]): Source {
     tokens: true,
   });
   const given = new Map<string, string[]>();
-  let afterMistake = false; // The argument after an invalid flag is not a second error.
+  let afterInvalidFlag = false; // The argument after an invalid flag is not a second error.
   for (const token of tokens) {
-    if (token.kind === "positional" && !afterMistake) {
+    if (token.kind === "positional" && !afterInvalidFlag) {
       source.problems.push(`${token.value}: only flags are understood here`);
     }
-    afterMistake = false;
+    afterInvalidFlag = false;
     if (token.kind !== "option") continue;
     const { name, value } = token;
     if (options[name] === undefined) {
       const known = Object.keys(options).map((option) => `--${option}`);
       source.problems.push(`${token.rawName} is not a known flag${didYouMean(token.rawName, known)}`);
-      afterMistake = true;
+      afterInvalidFlag = true;
     } else if (options[name].type === "boolean") {
-      source.asked ??= name as "help" | "version" | "print-config";
+      source.action ??= name as "help" | "version" | "print-config";
     } else if (value === undefined || (value.startsWith("--") && !token.inlineValue)) {
       source.problems.push(`--${name} needs a value`);
-      afterMistake = true;
+      afterInvalidFlag = true;
     } else {
       given.set(name, [...(given.get(name) ?? []), value]);
     }
@@ -219,7 +222,7 @@ function* flatten(file: Record<string, unknown>): Generator<readonly [string, un
 }
 
 /** Nests dotted keys into sections and formats them as JSON for `--print-config`. */
-function unflatten(settled: Settled): string {
+function unflatten(settled: EffectiveSettings): string {
   const file: Record<string, unknown> = {};
   for (const [key, value] of Object.entries(settled)) {
     const [section = key, inner] = key.split(".");
@@ -242,6 +245,6 @@ function isSetting(key: string): key is SettingKey {
 }
 
 function didYouMean(given: string, known: readonly string[]): string {
-  const candidate = nearest(given, known);
+  const candidate = closestMatch(given, known);
   return candidate === null ? "" : `; did you mean ${candidate}?`;
 }

@@ -13,29 +13,29 @@ interface Setting {
   readonly kind: "text" | "list" | "integer" | "choice" | "json";
   readonly schema: TSchema;
   /** One line for `--help` and the manual. */
-  readonly about: string;
+  readonly description: string;
   /** Default value. Undefined if decide.ts computes the default or the setting is optional. */
   readonly fallback?: string | number | readonly unknown[];
   /** Description of the default, for settings without a `fallback`. */
-  readonly otherwise?: string;
+  readonly defaultText?: string;
 }
 
-function path(about: string, otherwise: string): Setting {
-  return { kind: "text", schema: Type.String({ minLength: 1, maxLength: 4096 }), about, otherwise };
+function path(description: string, defaultText: string): Setting {
+  return { kind: "text", schema: Type.String({ minLength: 1, maxLength: 4096 }), description, defaultText };
 }
 
 const LIST = Type.Array(Type.String({ minLength: 1, maxLength: 4096 }), { maxItems: LIST_ITEMS_MAX });
 
-function list(about: string, fallback: readonly string[] = []): Setting {
-  return { kind: "list", schema: LIST, about, fallback };
+function list(description: string, fallback: readonly string[] = []): Setting {
+  return { kind: "list", schema: LIST, description, fallback };
 }
 
-function choice(about: string, values: readonly string[], fallback: string): Setting {
-  return { kind: "choice", schema: Type.Enum([...values]), about, fallback };
+function choice(description: string, values: readonly string[], fallback: string): Setting {
+  return { kind: "choice", schema: Type.Enum([...values]), description, fallback };
 }
 
-function integer(about: string, minimum: number, maximum: number, fallback: number): Setting {
-  return { kind: "integer", schema: Type.Integer({ minimum, maximum }), about, fallback };
+function integer(description: string, minimum: number, maximum: number, fallback: number): Setting {
+  return { kind: "integer", schema: Type.Integer({ minimum, maximum }), description, fallback };
 }
 
 /**
@@ -51,8 +51,8 @@ const TABLE = {
       maxLength: 253,
       pattern: "^[A-Za-z0-9]([A-Za-z0-9._-]*[A-Za-z0-9])?$",
     }),
-    about: "name of this host in the cluster",
-    otherwise: "the system's hostname",
+    description: "name of this host in the cluster",
+    defaultText: "the system's hostname",
   },
   api_listen: list("where the REST API listens: https://ADDR:PORT, http://ADDR:PORT or unix:PATH", [
     "https://0.0.0.0:9443",
@@ -74,7 +74,7 @@ const TABLE = {
   engines: {
     kind: "json",
     schema: Type.Array(Type.Unknown(), { maxItems: ENGINES_PER_HOST_MAX }),
-    about: "databases on this host, as a list in JSON: docs/DATABASES.md",
+    description: "databases on this host, as a list in JSON: docs/DATABASES.md",
     fallback: [],
   },
   "database.backup_path": path(
@@ -84,14 +84,15 @@ const TABLE = {
   "database.backup_s3_endpoint": {
     kind: "text",
     schema: Type.String({ minLength: 1, maxLength: 512 }),
-    about: "URL of an object store (S3) that gets these backups instead of the folder: docs/DATABASES.md",
-    otherwise: "none",
+    description:
+      "URL of an object store (S3) that gets these backups instead of the folder: docs/DATABASES.md",
+    defaultText: "none",
   },
   "database.backup_s3_bucket": {
     kind: "text",
     schema: Type.String({ pattern: "^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$" }),
-    about: "its bucket, which is there",
-    otherwise: "none",
+    description: "its bucket, which is there",
+    defaultText: "none",
   },
   "database.backup_s3_key_file": path(
     "file with ACCESS_KEY:SECRET_KEY for it, and any session token on the next line",
@@ -100,13 +101,13 @@ const TABLE = {
   "database.backup_s3_prefix": {
     kind: "text",
     schema: Type.String({ maxLength: 256 }),
-    about: "what the names of all objects there begin with",
+    description: "what the names of all objects there begin with",
     fallback: "muster",
   },
   "database.backup_s3_region": {
     kind: "text",
     schema: Type.String({ pattern: "^[A-Za-z0-9-]{1,64}$" }),
-    about: "its region",
+    description: "its region",
     fallback: "us-east-1",
   },
   "database.backup_s3_address": choice(
@@ -133,15 +134,15 @@ const TABLE = {
   "database.health_listen": {
     kind: "list",
     schema: LIST,
-    about: "where load balancers ask how the databases of this host are: ADDR:PORT, or an empty list",
-    otherwise: "port 8008 at the addresses of api_listen",
+    description: "where load balancers ask how the databases of this host are: ADDR:PORT, or an empty list",
+    defaultText: "port 8008 at the addresses of api_listen",
   },
   "database.port_listen": {
     kind: "list",
     schema: LIST,
-    about:
+    description:
       "IP addresses where this host has the ports of replica sets, which lead to whoever takes writes; or an empty list",
-    otherwise: "those of api_listen, and loopback",
+    defaultText: "those of api_listen, and loopback",
   },
   "database.end_with_agent": choice(
     "whether the databases that the agent keeps running end when it is stopped",
@@ -157,13 +158,13 @@ const TABLE = {
   services: {
     kind: "json",
     schema: Type.Array(Type.Unknown(), { maxItems: SERVICES_PER_HOST_MAX }),
-    about: "services to watch on this host, as a list in JSON: docs/SERVICES.md",
+    description: "services to watch on this host, as a list in JSON: docs/SERVICES.md",
     fallback: [],
   },
   systems: {
     kind: "json",
     schema: Type.Array(Type.Unknown(), { maxItems: SYSTEMS_PER_HOST_MAX }),
-    about:
+    description:
       "programs, and images of virtual machines and containers, that instances may run on this host, as a list in JSON: docs/INSTANCES.md",
     fallback: [],
   },
@@ -182,15 +183,15 @@ const TABLE = {
   volume_group: {
     kind: "text",
     schema: Type.String({ pattern: String.raw`^[\w+][\w+.-]{0,63}$` }),
-    about: "volume group of LVM for disks of virtual machines (disk template plain): docs/VOLUMES.md",
-    otherwise: "none",
+    description: "volume group of LVM for disks of virtual machines (disk template plain): docs/VOLUMES.md",
+    defaultText: "none",
   },
   balancer_listen: {
     kind: "text",
     schema: Type.String({ minLength: 1, maxLength: 45 }),
-    about:
+    description:
       "address where this host balances the load of elastic clusters, 0.0.0.0 for all: docs/INSTANCES.md",
-    otherwise: "none",
+    defaultText: "none",
   },
   service_down_s: integer(
     "seconds after which a service that reports itself counts as down when it is silent",
@@ -250,8 +251,9 @@ const TABLE = {
   "sentinel.listen": {
     kind: "list",
     schema: LIST,
-    about: "where clients of Redis ask who takes writes, as they ask a Sentinel: ADDR:PORT, or an empty list",
-    otherwise: "ports 26379 and 8001 at the addresses of api_listen",
+    description:
+      "where clients of Redis ask who takes writes, as they ask a Sentinel: ADDR:PORT, or an empty list",
+    defaultText: "ports 26379 and 8001 at the addresses of api_listen",
   },
   "sentinel.password_file": path(
     "file with the password that these clients have to send; without one any will do",

@@ -7,18 +7,18 @@ export function parseServiceEntry(item: unknown, number: number): ServiceSetting
     return [`entry ${number} is no object like {"binary": "nginx", "check": {"http": "http://127.0.0.1/"}}`];
   }
   const parsed = parseService(item as Readonly<Record<string, unknown>>);
-  if (!isBroken(parsed)) return parsed;
-  const called = ["name", "binary"].map((key) => (item as Readonly<Record<string, unknown>>)[key]);
-  const name = called.find((value) => typeof value === "string");
+  if (!isErrorList(parsed)) return parsed;
+  const nameCandidates = ["name", "binary"].map((key) => (item as Readonly<Record<string, unknown>>)[key]);
+  const name = nameCandidates.find((value) => typeof value === "string");
   return parsed.map((rule) => `entry ${number}${name === undefined ? "" : ` (${name})`}: ${rule}`);
 }
 
-function isBroken(parsed: ServiceSetting | readonly string[]): parsed is readonly string[] {
+function isErrorList(parsed: ServiceSetting | readonly string[]): parsed is readonly string[] {
   return Array.isArray(parsed);
 }
 
 /** Yields an error for each duplicate service name. The agent and the databases count as services. */
-export function* sharedByServices(
+export function* findServiceConflicts(
   services: readonly ServiceSetting[],
   engines: readonly EngineSetting[],
 ): Generator<string> {

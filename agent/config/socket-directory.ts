@@ -10,10 +10,10 @@ import type { Config } from "./decide.ts";
 export function socketDirectory({ api, dataDir }: Pick<Config, "api" | "dataDir">): string | undefined {
   return api.listen
     .flatMap((listen) => (listen.type === "unix" ? [dirname(listen.path)] : []))
-    .find((folder) => !isWithin(folder, dataDir) && !isWithin(dataDir, folder));
+    .find((directory) => !isWithin(directory, dataDir) && !isWithin(dataDir, directory));
 }
 
 function isWithin(inner: string, outer: string): boolean {
-  const way = relative(outer, inner);
-  return way !== ".." && !way.startsWith("../");
+  const relativePath = relative(outer, inner);
+  return relativePath !== ".." && !relativePath.startsWith("../");
 }

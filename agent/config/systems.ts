@@ -1,14 +1,14 @@
 import { Type } from "typebox";
 
 import type { Boot, SystemSetting } from "#agent/ports/instances.ts";
-import { brokenFields, meantFields, type Fields } from "#shared/model/fields.ts";
+import { fieldErrors, normalizeFields, type Fields } from "#shared/model/fields.ts";
 import { INSTANCE_KINDS, InstanceKind } from "#shared/model/instances.ts";
 
 const FILE = { schema: Type.String({ pattern: "^/", maxLength: 4096 }), rule: "is no absolute path" };
 
 /** Default timeout for the scripts of an OS definition. */
-const DEFINITION_MS = 3_600_000;
-const DEFINITION_MS_MAX = 6 * 3_600_000;
+const DEFINITION_TIMEOUT_MS = 3_600_000;
+const DEFINITION_TIMEOUT_MS_MAX = 6 * 3_600_000;
 
 /** Validation rules for the fields that specify how a guest boots. */
 const BOOT_FIELDS: Fields = {
@@ -25,8 +25,8 @@ const BOOT_FIELDS: Fields = {
     rule: "is not the absolute path of a folder, like /usr/share/ganeti/os/debootstrap",
   },
   timeout_ms: {
-    schema: Type.Integer({ minimum: 1000, maximum: DEFINITION_MS_MAX }),
-    rule: `is not a number from 1000 to ${DEFINITION_MS_MAX}`,
+    schema: Type.Integer({ minimum: 1000, maximum: DEFINITION_TIMEOUT_MS_MAX }),
+    rule: `is not a number from 1000 to ${DEFINITION_TIMEOUT_MS_MAX}`,
   },
   kernel: FILE,
   initrd: FILE,
@@ -58,24 +58,24 @@ const FIELDS: Fields = {
 const KINDS: Readonly<
   Record<
     InstanceKind,
-    { readonly needs: readonly string[]; readonly lacks: readonly string[]; readonly called: string }
+    { readonly required: readonly string[]; readonly forbidden: readonly string[]; readonly label: string }
   >
 > = {
-  process: { needs: ["name", "command"], lacks: Object.keys(BOOT_FIELDS), called: "a program" },
-  vm: { needs: ["name"], lacks: ["command"], called: "a virtual machine" },
+  process: { required: ["name", "command"], forbidden: Object.keys(BOOT_FIELDS), label: "a program" },
+  vm: { required: ["name"], forbidden: ["command"], label: "a virtual machine" },
   container: {
-    needs: ["name", "image", "command"],
-    lacks: ["user", "definition", "timeout_ms", "kernel", "initrd", "kernel_args"],
-    called: "a container",
+    required: ["name", "image", "command"],
+    forbidden: ["user", "definition", "timeout_ms", "kernel", "initrd", "kernel_args"],
+    label: "a container",
   },
   fake: {
-    needs: ["name"],
-    lacks: ["command", ...Object.keys(BOOT_FIELDS)],
-    called: "a fake, which runs nothing",
+    required: ["name"],
+    forbidden: ["command", ...Object.keys(BOOT_FIELDS)],
+    label: "a fake, which runs nothing",
   },
 };
 
-type Written = Partial<Pick<SystemSetting, "command" | "user">> &
+type SystemEntry = Partial<Pick<SystemSetting, "command" | "user">> &
   Pick<SystemSetting, "name"> & { readonly timeout_ms?: number } & Partial<
     Record<"definition" | "image" | "checksum" | "kernel" | "initrd" | "kernel_args", string>
   >;
@@ -84,21 +84,21 @@ type Written = Partial<Pick<SystemSetting, "command" | "user">> &
 export function parseSystem(item: unknown, number: number): SystemSetting | readonly string[] {
   if (typeof item !== "object" || item === null || Array.isArray(item))
     return [`entry ${number} is no object like {"name": "web", "command": ["/usr/bin/nginx"]}`];
-  const given = meantFields(item as Readonly<Record<string, unknown>>, FIELDS);
+  const given = normalizeFields(item as Readonly<Record<string, unknown>>, FIELDS);
   const name = typeof given["name"] === "string" ? ` (${given["name"]})` : "";
   const kind = InstanceKind.enum.find((one) => one === given["kind"]) ?? impliedKind(given);
-  const broken = [...brokenFields(given, FIELDS, KINDS[kind].needs), ...misplacedIn(given, kind)];
-  if (broken.length > 0) return broken.map((rule) => `entry ${number}${name}: ${rule}`);
-  const { command = null, user = null, ...written } = given as unknown as Written;
+  const errors = [...fieldErrors(given, FIELDS, KINDS[kind].required), ...findFieldConflicts(given, kind)];
+  if (errors.length > 0) return errors.map((rule) => `entry ${number}${name}: ${rule}`);
+  const { command = null, user = null, ...entry } = given as unknown as SystemEntry;
   const { isGuest } = INSTANCE_KINDS[kind];
-  const { definition: folder, timeout_ms: timeoutMs = DEFINITION_MS } = written;
+  const { definition: directory, timeout_ms: timeoutMs = DEFINITION_TIMEOUT_MS } = entry;
   return {
-    name: written.name,
+    name: entry.name,
     kind,
     command,
     user,
-    ...(isGuest && { boot: bootOf(written) }),
-    ...(folder !== undefined && { definition: { folder: folder.replace(/\/$/, ""), timeoutMs } }),
+    ...(isGuest && { boot: bootOf(entry) }),
+    ...(directory !== undefined && { definition: { directory: directory.replace(/\/$/, ""), timeoutMs } }),
   };
 }
 
@@ -108,32 +108,35 @@ function impliedKind(given: object): InstanceKind {
   return has("image") || has("kernel") || has("definition") ? "vm" : "process";
 }
 
-function* misplacedIn(given: Readonly<Record<string, unknown>>, kind: InstanceKind): Generator<string> {
-  const { lacks, called } = KINDS[kind];
+function* findFieldConflicts(
+  given: Readonly<Record<string, unknown>>,
+  kind: InstanceKind,
+): Generator<string> {
+  const { forbidden, label } = KINDS[kind];
   const has = (key: string): boolean => Object.hasOwn(given, key);
-  for (const key of lacks.filter(has)) yield `\`${key}\` is not for ${called}`;
-  if (lacks.includes("image")) return;
+  for (const key of forbidden.filter(has)) yield `\`${key}\` is not for ${label}`;
+  if (forbidden.includes("image")) return;
   if (/^http/i.test(String(given["image"])) && !has("checksum"))
     yield "`checksum` is missing: an image from a server needs one";
   if (has("checksum") && !has("image")) yield "`checksum` is of no `image`";
-  if (has("definition") && has("image") && !lacks.includes("definition"))
+  if (has("definition") && has("image") && !forbidden.includes("definition"))
     yield "`definition` and `image` both fill its disks: take one";
-  if (has("timeout_ms") && !has("definition") && !lacks.includes("definition"))
+  if (has("timeout_ms") && !has("definition") && !forbidden.includes("definition"))
     yield "`timeout_ms` is of no `definition`";
   for (const key of ["initrd", "kernel_args"].filter(has))
-    if (!has("kernel") && !lacks.includes(key)) yield `\`${key}\` needs \`kernel\``;
+    if (!has("kernel") && !forbidden.includes(key)) yield `\`${key}\` needs \`kernel\``;
 }
 
-function bootOf({ image, checksum, kernel, initrd, kernel_args: args = "" }: Written): Boot {
-  const sum = checksum?.replace(/^.*[:=]/, "").toLowerCase() ?? null;
+function bootOf({ image, checksum, kernel, initrd, kernel_args: args = "" }: SystemEntry): Boot {
+  const digest = checksum?.replace(/^.*[:=]/, "").toLowerCase() ?? null;
   return {
-    image: image === undefined ? null : { source: image, checksum: sum },
+    image: image === undefined ? null : { source: image, checksum: digest },
     kernel: kernel === undefined ? null : { path: kernel, initrd: initrd ?? null, args },
   };
 }
 
 /** Yields an error for each duplicate name in the `systems` setting. */
-export function* sharedBySystems(systems: readonly SystemSetting[]): Generator<string> {
+export function* findSystemConflicts(systems: readonly SystemSetting[]): Generator<string> {
   const seen = new Set<string>();
   for (const { name } of systems) {
     if (seen.has(name)) yield `two systems have the name ${name}`;

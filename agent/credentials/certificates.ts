@@ -8,7 +8,7 @@ import {
   type SignKeyObjectInput,
 } from "node:crypto";
 
-import { FORGEABLE_DIGEST, NO_AUTHORITY, whyRefused } from "./client-chain.ts";
+import { FORGEABLE_DIGEST, NO_AUTHORITY, chainRejectionReason } from "./client-chain.ts";
 import type { CertificateHolder, Certificates, ScramBinding } from "#agent/ports/credentials.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { canonicalJson } from "#shared/lib/order.ts";
@@ -21,7 +21,7 @@ const CHAIN_MAX = 5;
 const AUTHORITIES_MAX = 64;
 /** Shorter RSA keys are rejected (NIST SP 800-131A). */
 const RSA_BITS_MIN = 2048;
-const BLOCK = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
+const PEM_BLOCK = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
 
 /**
  * Validates certificates with OpenSSL, by the rules for TLS clients. There is no revocation lookup: to revoke a
@@ -29,25 +29,25 @@ const BLOCK = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
  */
 export class X509Certificates implements Certificates {
   holder(pem: { readonly certificate: string; readonly key: string }): CertificateHolder {
-    const wrong = (field: string, rule: string): AppError =>
+    const configError = (field: string, rule: string): AppError =>
       new AppError("config_error", { field: `credentials.${field}`, rule });
     const chain = parse(pem.certificate, CHAIN_MAX);
-    const [own] = chain ?? [];
-    if (chain === null || own === undefined) {
-      throw wrong("client_cert", `must be one to ${CHAIN_MAX} certificates in PEM`);
+    const [leaf] = chain ?? [];
+    if (chain === null || leaf === undefined) {
+      throw configError("client_cert", `must be one to ${CHAIN_MAX} certificates in PEM`);
     }
     const key = privateKey(pem.key);
-    if (key === null) throw wrong("client_key", "must be a private key in PEM, not encrypted");
-    if (!own.checkPrivateKey(key)) throw wrong("client_key", "is not the key of the certificate");
-    if (!isStrong(key)) throw wrong("client_key", KEY_RULE);
+    if (key === null) throw configError("client_key", "must be a private key in PEM, not encrypted");
+    if (!leaf.checkPrivateKey(key)) throw configError("client_key", "is not the key of the certificate");
+    if (!isStrong(key)) throw configError("client_key", KEY_RULE);
     return {
       // Re-serialize the chain so that a private key in the same PEM file is never sent.
       chain: chain.map(String).join(""),
-      sign: (binding) => sign(hashFor(key), textOf(binding), withPadding(key)).toString("base64"),
+      sign: (binding) => sign(hashFor(key), signedPayload(binding), withPadding(key)).toString("base64"),
     };
   }
 
-  demandAuthorities(pem: string): void {
+  requireAuthorities(pem: string): void {
     if ((parse(pem, AUTHORITIES_MAX) ?? []).length > 0) return;
     throw new AppError("config_error", {
       field: "credentials.trusted_ca",
@@ -55,24 +55,24 @@ export class X509Certificates implements Certificates {
     });
   }
 
-  async holderOf(shown: {
+  async holderOf(presented: {
     readonly chain: string;
     readonly signature: string;
     readonly binding: ScramBinding;
     readonly trustedCa: string;
   }): Promise<string> {
-    const { chain, signature, binding, trustedCa } = shown;
+    const { chain, signature, binding, trustedCa } = presented;
     const given = parse(chain, CHAIN_MAX);
-    const [own, ...between] = given ?? [];
-    if (given === null || own === undefined) throw denied("the certificate cannot be read");
-    const key = own.publicKey;
+    const [leaf, ...intermediates] = given ?? [];
+    if (given === null || leaf === undefined) throw denied("the certificate cannot be read");
+    const key = leaf.publicKey;
     if (!isStrong(key)) throw denied(`the certificate's key ${KEY_RULE}`);
-    if (!verify(hashFor(key), textOf(binding), withPadding(key), Buffer.from(signature, "base64"))) {
+    if (!verify(hashFor(key), signedPayload(binding), withPadding(key), Buffer.from(signature, "base64"))) {
       throw denied("the joiner does not have the key of the certificate that it shows");
     }
-    const reason = await whyRefused(own, between, parse(trustedCa, AUTHORITIES_MAX) ?? []);
-    if (reason !== null) throw denied(inWords(reason, own));
-    const name: unknown = own.toLegacyObject().subject.CN;
+    const reason = await chainRejectionReason(leaf, intermediates, parse(trustedCa, AUTHORITIES_MAX) ?? []);
+    if (reason !== null) throw denied(describeRejection(reason, leaf));
+    const name: unknown = leaf.toLegacyObject().subject.CN;
     if (typeof name !== "string" || name === "")
       throw denied("the certificate has no common name, or several");
     return name;
@@ -97,7 +97,7 @@ const REASONS: Readonly<Record<string, string>> = {
   PATH_LENGTH_EXCEEDED: "the certificate has more authorities above it than one of them allows (pathlen)",
 };
 
-function inWords(
+function describeRejection(
   reason: string,
   { validFrom, validTo, validFromDate, validToDate }: X509Certificate,
 ): string {
@@ -112,7 +112,7 @@ function inWords(
 
 /** Parses PEM certificates in order, ignoring other text. Null if there are too many or one is invalid. */
 function parse(pem: string, max: number): X509Certificate[] | null {
-  const blocks = pem.match(BLOCK) ?? [];
+  const blocks = pem.match(PEM_BLOCK) ?? [];
   if (blocks.length > max) return null;
   try {
     return blocks.map((block) => new X509Certificate(block));
@@ -149,6 +149,6 @@ function withPadding(key: KeyObject): SignKeyObjectInput {
   };
 }
 
-function textOf(binding: ScramBinding): Buffer {
+function signedPayload(binding: ScramBinding): Buffer {
   return Buffer.from(canonicalJson([LABEL, binding]), "utf8");
 }

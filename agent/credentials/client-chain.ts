@@ -2,12 +2,12 @@ import type { X509Certificate } from "node:crypto";
 import { duplexPair } from "node:stream";
 import { connect, createSecureContext, createServer, type SecureContextOptions } from "node:tls";
 
-import { standIns } from "./stand-ins.ts";
+import { createSurrogateCertificates } from "./stand-ins.ts";
 
 /** Arbitrary SNI name (RFC 6066, section 3), sent so that the server uses the `SNICallback` context. */
 const SERVER_NAME = "cluster";
 /** OpenSSL's level for keys of at least 112 bits of security (NIST SP 800-131A). */
-const STRENGTH = "DEFAULT@SECLEVEL=2";
+const SECURITY_LEVEL = "DEFAULT@SECLEVEL=2";
 /** Digest algorithms weak enough to forge a second certificate with the same signature. */
 const FORGEABLE = /md\d|sha-?1$|sha1with/i;
 
@@ -21,33 +21,33 @@ export const FORGEABLE_DIGEST = "FORGEABLE_DIGEST";
  * `FORGEABLE_DIGEST`. Null if the chain is valid. OpenSSL performs all checks of RFC 5280, section 6, except revocation
  * lists.
  */
-export async function whyRefused(
-  own: X509Certificate,
-  between: readonly X509Certificate[],
+export async function chainRejectionReason(
+  leaf: X509Certificate,
+  intermediates: readonly X509Certificate[],
   trusted: readonly X509Certificate[],
 ): Promise<string | null> {
-  if (isForgeable(own)) return FORGEABLE_DIGEST;
-  const signers = signersAbove(own, [...between, ...trusted]);
-  const above = new Set([...signers.values()].flat());
-  const anchors = trusted.filter((one) => above.has(one));
+  if (isForgeable(leaf)) return FORGEABLE_DIGEST;
+  const signers = findIssuers(leaf, [...intermediates, ...trusted]);
+  const ancestors = new Set([...signers.values()].flat());
+  const anchors = trusted.filter((one) => ancestors.has(one));
   // Skip the costly handshake if the chain reaches no trusted CA.
   if (anchors.length === 0) return NO_AUTHORITY;
-  const shown = standIns((certificate) => signers.get(certificate)?.[0] ?? null);
-  return judge({
-    cert: [own, ...between.filter((one) => above.has(one))].map(shown.of).join(""),
-    key: shown.keyOf(own),
-    ca: anchors.map(shown.of),
+  const surrogates = createSurrogateCertificates((certificate) => signers.get(certificate)?.[0] ?? null);
+  return verifyByHandshake({
+    cert: [leaf, ...intermediates.filter((one) => ancestors.has(one))].map(surrogates.of).join(""),
+    key: surrogates.keyOf(leaf),
+    ca: anchors.map(surrogates.of),
     allowPartialTrustChain: true,
   });
 }
 
 /** Maps the leaf and each of its ancestors to the certificates whose keys signed it. */
-function signersAbove(
-  own: X509Certificate,
+function findIssuers(
+  leaf: X509Certificate,
   others: readonly X509Certificate[],
 ): ReadonlyMap<X509Certificate, readonly X509Certificate[]> {
   const signers = new Map<X509Certificate, readonly X509Certificate[]>();
-  const waiting = [own];
+  const waiting = [leaf];
   for (let next = waiting.pop(); next !== undefined; next = waiting.pop()) {
     if (signers.has(next) || isForgeable(next)) continue;
     const certificate = next;
@@ -69,7 +69,7 @@ function isForgeable({ signatureAlgorithm = "" }: X509Certificate): boolean {
 
 function hasStrongKey(certificate: X509Certificate): boolean {
   try {
-    createSecureContext({ cert: certificate.toString(), ca: [], ciphers: STRENGTH });
+    createSecureContext({ cert: certificate.toString(), ca: [], ciphers: SECURITY_LEVEL });
     return true;
   } catch {
     return false;
@@ -77,7 +77,7 @@ function hasStrongKey(certificate: X509Certificate): boolean {
 }
 
 /** Runs an in-memory TLS handshake with the same context as client and server. */
-function judge(options: SecureContextOptions): Promise<string | null> {
+function verifyByHandshake(options: SecureContextOptions): Promise<string | null> {
   const secureContext = createSecureContext(options);
   const [clientEnd, serverEnd] = duplexPair();
   const { promise, resolve } = Promise.withResolvers<string | null>();

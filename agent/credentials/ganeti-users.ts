@@ -5,12 +5,12 @@ import type { Credentials, FileUser, FileUsers } from "#agent/ports/credentials.
 import type { Log } from "#agent/ports/log.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 import { GANETI_USERS_BYTES_MAX } from "#shared/lib/limits.ts";
-import { textOf } from "#shared/lib/text-bytes.ts";
+import { decodeTextFile } from "#shared/lib/text-bytes.ts";
 
 /** The realm that is part of HA1 password hashes (RFC 2617, section 3.2.2.2). */
 const REALM = "Ganeti Remote API";
 
-interface Listed extends FileUser {
+interface UserEntry extends FileUser {
   /** How `secret` is derived from the password; `plain` means cleartext. */
   readonly scheme: "plain" | "ha1";
   readonly secret: string;
@@ -18,15 +18,15 @@ interface Listed extends FileUser {
 
 interface Content {
   /** Changes whenever the users file changes. */
-  readonly stamp: string;
-  readonly users: ReadonlyMap<string, Listed>;
+  readonly fingerprint: string;
+  readonly users: ReadonlyMap<string, UserEntry>;
 }
 
 /** The users file of Ganeti's remote API ("Users and passwords"), read again when it has changed. */
 export class GanetiUsers implements FileUsers {
   readonly #log: Log;
   readonly #path: string;
-  #content: Promise<Content> = Promise.resolve({ stamp: "", users: new Map() });
+  #content: Promise<Content> = Promise.resolve({ fingerprint: "", users: new Map() });
 
   constructor(deps: { readonly log: Log }, options: { readonly path: string }) {
     this.#log = deps.log;
@@ -36,20 +36,20 @@ export class GanetiUsers implements FileUsers {
   async find({ username, password }: Credentials): Promise<FileUser | null> {
     const user = (await this.#current()).get(username.normalize("NFC"));
     if (user === undefined) return null;
-    const said =
+    const presented =
       user.scheme === "plain" ? password.normalize("NFC") : hash("md5", `${username}:${REALM}:${password}`);
-    return isSame(said, user.secret) ? { name: user.name, may: user.may } : null;
+    return constantTimeEqual(presented, user.secret) ? { name: user.name, may: user.may } : null;
   }
 
   async #current(): Promise<Content["users"]> {
-    const stamp = await this.#stamp();
-    const known = await this.#content;
-    if (known.stamp === stamp) return known.users;
-    this.#content = this.#read(stamp);
+    const fingerprint = await this.#fingerprint();
+    const cached = await this.#content;
+    if (cached.fingerprint === fingerprint) return cached.users;
+    this.#content = this.#read(fingerprint);
     return (await this.#content).users;
   }
 
-  async #stamp(): Promise<string> {
+  async #fingerprint(): Promise<string> {
     try {
       const { ino, size, mtimeNs, ctimeNs } = await stat(this.#path, { bigint: true });
       return [ino, size, mtimeNs, ctimeNs].join(" ");
@@ -59,45 +59,45 @@ export class GanetiUsers implements FileUsers {
   }
 
   /** Treats an unreadable users file as empty, so that removed users cannot retain access. */
-  async #read(stamp: string): Promise<Content> {
+  async #read(fingerprint: string): Promise<Content> {
     const path = this.#path;
     try {
       const bytes = await readFile(path);
       if (bytes.length > GANETI_USERS_BYTES_MAX)
         throw new Error(`larger than ${GANETI_USERS_BYTES_MAX} bytes`);
-      const { users, faults } = parseUsers(textOf(bytes).normalize("NFC"));
+      const { users, faults } = parseUsers(decodeTextFile(bytes).normalize("NFC"));
       if (faults.length > 0) this.#log.warn({ path, faults }, "ignored invalid lines in the users file");
       this.#log.info({ path, users: users.size }, "loaded the users file");
-      return { stamp, users };
+      return { fingerprint, users };
     } catch (error) {
       this.#log.warn(
         { path, cause: error instanceof Error ? error.message : String(error) },
         "failed to read the users file",
       );
-      return { stamp, users: new Map() };
+      return { fingerprint, users: new Map() };
     }
   }
 }
 
 /** Parses the users file; a user's last line wins. `faults` lists skipped lines without their content. */
 function parseUsers(text: string): {
-  readonly users: ReadonlyMap<string, Listed>;
+  readonly users: ReadonlyMap<string, UserEntry>;
   readonly faults: readonly string[];
 } {
-  const users = new Map<string, Listed>();
+  const users = new Map<string, UserEntry>();
   const faults: string[] = [];
   for (const [index, line] of text.split("\n").entries()) {
     const [name, password, ...options] = line.trim().split(/\s+/);
     if (name === undefined || name === "" || name.startsWith("#")) continue;
-    const secret = password === undefined ? "it has no password" : secretOf(password);
+    const secret = password === undefined ? "it has no password" : parseSecret(password);
     if (typeof secret === "string") faults.push(`line ${index + 1}: ${secret}`);
-    else users.set(name, { name, may: rightOf(options.join(" ")), ...secret });
+    else users.set(name, { name, may: permissionOf(options.join(" ")), ...secret });
   }
   return { users, faults };
 }
 
 /** Parses the password field of a line, or returns an error message. */
-function secretOf(text: string): Pick<Listed, "scheme" | "secret"> | string {
+function parseSecret(text: string): Pick<UserEntry, "scheme" | "secret"> | string {
   const [, scheme, rest = ""] = /^\{([^}]*)\}(.*)$/s.exec(text) ?? [];
   if (scheme === undefined) {
     return text.startsWith("{")
@@ -110,12 +110,12 @@ function secretOf(text: string): Pick<Listed, "scheme" | "secret"> | string {
   return { scheme: "ha1", secret: rest.toLowerCase() };
 }
 
-function rightOf(options: string): FileUser["may"] {
+function permissionOf(options: string): FileUser["may"] {
   const named = new Set(options.split(/[\s,]+/).map((option) => option.toLowerCase()));
   if (named.has("write")) return "write";
   return named.has("read") ? "ask" : "look";
 }
 
-function isSame(a: string, b: string): boolean {
+function constantTimeEqual(a: string, b: string): boolean {
   return timingSafeEqual(hash("sha256", a, "buffer"), hash("sha256", b, "buffer"));
 }

@@ -1,19 +1,26 @@
 import type { Clock } from "#agent/ports/clock.ts";
-import type { Guesser, GuessLimit } from "#agent/ports/credentials.ts";
+import type { AttemptSource, LoginThrottle } from "#agent/ports/credentials.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { countAt, lastOf, nextOf, NO_GUESSES, oneMore, type WrongGuesses } from "#shared/lib/guesses.ts";
-import { GUESSERS_MAX, GUESSES_WAITING_MAX } from "#shared/lib/limits.ts";
+import {
+  failureCountAt,
+  indexToEvict,
+  indexToAdmit,
+  NO_FAILED_LOGINS,
+  addFailure,
+  type FailedLogins,
+} from "#shared/lib/guesses.ts";
+import { FAILED_LOGIN_SOURCES_MAX, QUEUED_LOGINS_MAX } from "#shared/lib/limits.ts";
 
 /** Default time for which a throttled caller's failed attempt blocks all throttled callers. */
-const EVERY_MS = 2000;
+const DEFAULT_PENALTY_MS = 2000;
 /** Maximum time a login attempt waits in the queue. */
 const WAIT_MS_MAX = 30_000;
 
-interface Waiting {
+interface Waiter {
   /** Identifies the caller. */
   readonly name: string;
   /** Whether any of the names that this attempt counts against has too many failed attempts. */
-  readonly slow: boolean;
+  readonly throttled: boolean;
   readonly enter: () => void;
   readonly refuse: () => void;
 }
@@ -24,116 +31,121 @@ interface Waiting {
  * all throttled callers for `penaltyMs`. A success adds no delay. Attempts in flight count as failures, so parallel
  * attempts gain nothing.
  */
-export class GuessLine implements GuessLimit {
+export class QueuedLoginThrottle implements LoginThrottle {
   readonly #clock: Clock;
-  readonly #everyMs: number;
+  readonly #penaltyMs: number;
   /** Failed attempts by caller name, least recent first. */
-  readonly #wrong = new Map<string, WrongGuesses>();
-  readonly #underWay = new Map<string, number>();
+  readonly #failures = new Map<string, FailedLogins>();
+  readonly #inFlight = new Map<string, number>();
   /** Waiting login attempts, oldest first. */
-  #line: readonly Waiting[] = [];
+  #queue: readonly Waiter[] = [];
   #checking = false;
-  #closedToSlow = false;
+  #penaltyActive = false;
 
-  constructor(deps: { readonly clock: Clock }, options: { readonly everyMs?: number } = {}) {
+  constructor(deps: { readonly clock: Clock }, options: { readonly penaltyMs?: number } = {}) {
     this.#clock = deps.clock;
-    this.#everyMs = options.everyMs ?? EVERY_MS;
+    this.#penaltyMs = options.penaltyMs ?? DEFAULT_PENALTY_MS;
   }
 
-  slows({ name, free }: Guesser): boolean {
+  isThrottled({ name, free }: AttemptSource): boolean {
     return this.#countOf(name) >= free;
   }
 
-  async judge<T>(
-    by: readonly [Guesser, ...Guesser[]],
+  async attempt<T>(
+    sources: readonly [AttemptSource, ...AttemptSource[]],
     check: () => Promise<T>,
     isWrong: (found: T) => boolean,
   ): Promise<T> {
-    const slow = by.some((one) => this.slows(one));
-    for (const { name } of by) this.#underWay.set(name, (this.#underWay.get(name) ?? 0) + 1);
+    const throttled = sources.some((one) => this.isThrottled(one));
+    for (const { name } of sources) this.#inFlight.set(name, (this.#inFlight.get(name) ?? 0) + 1);
     let wrong = false;
     try {
-      await this.#turn(by[0].name, slow);
+      await this.#waitForTurn(sources[0].name, throttled);
       try {
         const found = await check();
         wrong = isWrong(found);
         return found;
       } finally {
-        if (slow && wrong) this.#closeToSlow();
+        if (throttled && wrong) this.#startPenalty();
         this.#checking = false;
-        this.#callNext();
+        this.#admitNext();
       }
     } finally {
-      for (const { name } of by) this.#end(name, wrong);
+      for (const { name } of sources) this.#finishAttempt(name, wrong);
     }
   }
 
-  #turn(name: string, slow: boolean): Promise<void> {
+  #waitForTurn(name: string, throttled: boolean): Promise<void> {
     return new Promise((resolve, reject) => {
-      const over = new AbortController();
+      const abort = new AbortController();
       const leave = (): void => {
-        over.abort();
-        this.#line = this.#line.filter((one) => one !== waiting);
+        abort.abort();
+        this.#queue = this.#queue.filter((one) => one !== waiter);
       };
-      const waiting: Waiting = {
+      const waiter: Waiter = {
         name,
-        slow,
+        throttled,
         enter: () => {
           leave();
           resolve();
         },
         refuse: () => {
           leave();
-          reject(slow ? this.#tooMany() : new AppError("overloaded", { what: "the checking of passwords" }));
+          reject(
+            throttled
+              ? this.#tooManyAttemptsError()
+              : new AppError("overloaded", { what: "the checking of passwords" }),
+          );
         },
       };
-      this.#line = [...this.#line, waiting];
-      void this.#clock.sleep(WAIT_MS_MAX, over.signal).then(waiting.refuse, () => undefined);
-      if (this.#line.length > GUESSES_WAITING_MAX) this.#line[lastOf(this.#countsOf(this.#line))]?.refuse();
-      this.#callNext();
+      this.#queue = [...this.#queue, waiter];
+      void this.#clock.sleep(WAIT_MS_MAX, abort.signal).then(waiter.refuse, () => undefined);
+      if (this.#queue.length > QUEUED_LOGINS_MAX)
+        this.#queue[indexToEvict(this.#countsOf(this.#queue))]?.refuse();
+      this.#admitNext();
     });
   }
 
-  #tooMany(): AppError {
-    return new AppError("too_many_attempts", { retry_after_s: Math.ceil(this.#everyMs / 1000) });
+  #tooManyAttemptsError(): AppError {
+    return new AppError("too_many_attempts", { retry_after_s: Math.ceil(this.#penaltyMs / 1000) });
   }
 
-  #callNext(): void {
+  #admitNext(): void {
     if (this.#checking) return;
-    const ready = this.#closedToSlow ? this.#line.filter(({ slow }) => !slow) : this.#line;
-    const next = ready[nextOf(this.#countsOf(ready))];
+    const ready = this.#penaltyActive ? this.#queue.filter(({ throttled }) => !throttled) : this.#queue;
+    const next = ready[indexToAdmit(this.#countsOf(ready))];
     if (next === undefined) return;
     this.#checking = true;
     next.enter();
   }
 
-  #closeToSlow(): void {
-    this.#closedToSlow = true;
+  #startPenalty(): void {
+    this.#penaltyActive = true;
     const open = (): void => {
-      this.#closedToSlow = false;
-      this.#callNext();
+      this.#penaltyActive = false;
+      this.#admitNext();
     };
-    void this.#clock.sleep(this.#everyMs).then(open);
+    void this.#clock.sleep(this.#penaltyMs).then(open);
   }
 
-  #countsOf(line: readonly Waiting[]): number[] {
-    return line.map(({ name }) => this.#countOf(name));
+  #countsOf(queue: readonly Waiter[]): number[] {
+    return queue.map(({ name }) => this.#countOf(name));
   }
 
   #countOf(name: string): number {
-    const wrong = countAt(this.#wrong.get(name) ?? NO_GUESSES, this.#clock.monotonicMs());
-    return wrong + (this.#underWay.get(name) ?? 0);
+    const wrong = failureCountAt(this.#failures.get(name) ?? NO_FAILED_LOGINS, this.#clock.monotonicMs());
+    return wrong + (this.#inFlight.get(name) ?? 0);
   }
 
-  #end(name: string, wrong: boolean): void {
-    const left = (this.#underWay.get(name) ?? 1) - 1;
-    if (left === 0) this.#underWay.delete(name);
-    else this.#underWay.set(name, left);
+  #finishAttempt(name: string, wrong: boolean): void {
+    const left = (this.#inFlight.get(name) ?? 1) - 1;
+    if (left === 0) this.#inFlight.delete(name);
+    else this.#inFlight.set(name, left);
     if (!wrong) return;
-    const guesses = oneMore(this.#wrong.get(name) ?? NO_GUESSES, this.#clock.monotonicMs());
-    this.#wrong.delete(name);
-    this.#wrong.set(name, guesses);
-    const [oldest] = this.#wrong.keys();
-    if (this.#wrong.size > GUESSERS_MAX && oldest !== undefined) this.#wrong.delete(oldest);
+    const failures = addFailure(this.#failures.get(name) ?? NO_FAILED_LOGINS, this.#clock.monotonicMs());
+    this.#failures.delete(name);
+    this.#failures.set(name, failures);
+    const [oldest] = this.#failures.keys();
+    if (this.#failures.size > FAILED_LOGIN_SOURCES_MAX && oldest !== undefined) this.#failures.delete(oldest);
   }
 }

@@ -1,9 +1,9 @@
 import { scrypt } from "node:crypto";
 
-import { RecentKeys } from "./recent-keys.ts";
+import { DerivedKeyCache } from "./recent-keys.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { PASSWORD_HASHES_WAITING_MAX } from "#shared/lib/limits.ts";
-import { Shares } from "#shared/lib/shares.ts";
+import { FairShareLimiter } from "#shared/lib/shares.ts";
 
 /** Length of the scrypt output: the size of a SHA-256 digest, as in SCRAM's Hi(). */
 export const KEY_BYTES = 32;
@@ -21,14 +21,14 @@ export interface ScryptCost {
  */
 export class ScryptQueue {
   /** Cache of recently derived keys. */
-  readonly recent = new RecentKeys();
+  readonly recent = new DerivedKeyCache();
   /** Limits the number of running and queued hashes. */
-  readonly #places: Shares;
+  readonly #slots: FairShareLimiter;
   #last: Promise<unknown> = Promise.resolve();
 
   constructor(options: { readonly waitingMax?: number } = {}) {
     // One slot for the running hash, the rest for queued ones.
-    this.#places = new Shares(1 + (options.waitingMax ?? PASSWORD_HASHES_WAITING_MAX));
+    this.#slots = new FairShareLimiter(1 + (options.waitingMax ?? PASSWORD_HASHES_WAITING_MAX));
   }
 
   /**
@@ -36,7 +36,7 @@ export class ScryptQueue {
    * Rejects with `overloaded` if too many hashes are queued, overall or for this caller (see `Passwords`).
    */
   async derive(password: string, salt: Uint8Array, cost: ScryptCost, caller = ""): Promise<Buffer> {
-    const release = this.#places.take(caller);
+    const release = this.#slots.take(caller);
     if (release === null) throw new AppError("overloaded", { what: "the checking of passwords" });
     const turn = this.#last.then(() => hash(password.normalize("NFC"), salt, cost));
     this.#last = turn.catch(() => undefined);

@@ -2,14 +2,14 @@ import { existsSync } from "node:fs";
 import { chmod, mkdir, open, readdir, rm, stat } from "node:fs/promises";
 import { join } from "node:path";
 
-import { writeWhole } from "#agent/files/whole-file.ts";
+import { writeFileAtomic } from "#agent/files/whole-file.ts";
 import type { Log } from "#agent/ports/log.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 import { LoginKey } from "./login-key.ts";
 
-const ENDING = ".key";
+const EXTENSION = ".key";
 const MODE = 0o600;
-const OTHERS = 0o077;
+const GROUP_OTHER_BITS = 0o077;
 /** Maximum size of a key file, allowing for characters added by an editor or by copying. */
 const FILE_BYTES_MAX = 1024;
 /** Maximum keys per host. The key rotates whenever a host leaves; old keys decrypt old backups. */
@@ -26,7 +26,7 @@ export class LoginKeyFiles {
   readonly #adding = new Map<string, Promise<void>>();
   readonly #listeners = new Set<() => void>();
   /** Unusable key files, each with the cause that was logged. */
-  readonly #refused = new Map<string, string>();
+  readonly #unreadable = new Map<string, string>();
 
   constructor(dir: string, deps: { readonly log: Log }) {
     this.#dir = dir;
@@ -49,8 +49,8 @@ export class LoginKeyFiles {
    * `needed`.
    */
   add(key: LoginKey, { needed }: { readonly needed: () => ReadonlySet<string> }): Promise<void> {
-    const known = this.#adding.get(key.id);
-    if (known !== undefined) return known;
+    const inFlight = this.#adding.get(key.id);
+    if (inFlight !== undefined) return inFlight;
     const adding = this.#add(key, needed).finally(() => this.#adding.delete(key.id));
     this.#adding.set(key.id, adding);
     return adding;
@@ -60,8 +60,8 @@ export class LoginKeyFiles {
     if (this.#keys.has(key.id)) return;
     if (this.#keys.size >= KEYS_MAX) await this.#dropOldest(needed());
     await mkdir(this.#dir, { recursive: true, mode: 0o700 });
-    await writeWhole(join(this.#dir, key.id + ENDING), `${key.secret.toString("base64url")}\n`, MODE);
-    this.#added(key);
+    await writeFileAtomic(join(this.#dir, key.id + EXTENSION), `${key.secret.toString("base64url")}\n`, MODE);
+    this.#register(key);
   }
 
   /** Loads new key files from the directory. Logs read errors and never rejects. */
@@ -70,24 +70,24 @@ export class LoginKeyFiles {
     try {
       names = await readdir(this.#dir);
     } catch (error) {
-      if (errorCode(error) !== "ENOENT") this.#refuse(this.#dir, error);
+      if (errorCode(error) !== "ENOENT") this.#warnUnreadable(this.#dir, error);
       return;
     }
-    for (const name of names.filter((one) => one.endsWith(ENDING))) {
-      if (this.#keys.has(name.slice(0, -ENDING.length))) continue;
+    for (const name of names.filter((one) => one.endsWith(EXTENSION))) {
+      if (this.#keys.has(name.slice(0, -EXTENSION.length))) continue;
       const path = join(this.#dir, name);
       try {
         const key = await readKey(path);
-        this.#refused.delete(path);
-        if (!this.#keys.has(key.id)) this.#added(key);
+        this.#unreadable.delete(path);
+        if (!this.#keys.has(key.id)) this.#register(key);
       } catch (error) {
-        this.#refuse(path, error);
+        this.#warnUnreadable(path, error);
       }
     }
   }
 
   async #dropOldest(needed: ReadonlySet<string>): Promise<void> {
-    const pathOf = (id: string): string => join(this.#dir, id + ENDING);
+    const pathOf = (id: string): string => join(this.#dir, id + EXTENSION);
     let oldest: { readonly id: string; readonly atMs: number } | null = null;
     for (const id of this.#keys.keys()) {
       // Never evict a key that was copied in under a different file name.
@@ -101,16 +101,16 @@ export class LoginKeyFiles {
     this.#log.info({ keyId: oldest.id }, "evicted the oldest unused login key");
   }
 
-  #added(key: LoginKey): void {
+  #register(key: LoginKey): void {
     this.#keys.set(key.id, key);
     this.#log.info({ keyId: key.id }, "loaded a login key");
     for (const listener of this.#listeners) listener();
   }
 
-  #refuse(path: string, error: unknown): void {
+  #warnUnreadable(path: string, error: unknown): void {
     const cause = error instanceof Error ? error.message : String(error);
-    if (this.#refused.get(path) === cause) return;
-    this.#refused.set(path, cause);
+    if (this.#unreadable.get(path) === cause) return;
+    this.#unreadable.set(path, cause);
     this.#log.warn({ path, cause }, "failed to read a login key");
   }
 }
@@ -123,7 +123,7 @@ async function readKey(path: string): Promise<LoginKey> {
   // An editor may have added a byte order mark, changed line endings or saved the key as UTF-16.
   const secret = Buffer.from(text.replaceAll(/[^\w-]/g, ""), "base64url");
   if (secret.length !== 32) throw new Error("it is no key, or a damaged one");
-  if ((mode & OTHERS) !== 0) await chmod(path, MODE);
+  if ((mode & GROUP_OTHER_BITS) !== 0) await chmod(path, MODE);
   return new LoginKey(secret);
 }
 
@@ -131,7 +131,7 @@ async function readKey(path: string): Promise<LoginKey> {
  * Deletes the login keys of a host that has left its cluster, so that it cannot decrypt logins in remaining registry
  * data, such as backups.
  */
-export async function forgetLoginKeys(dir: string, { log }: { readonly log: Log }): Promise<void> {
+export async function deleteLoginKeys(dir: string, { log }: { readonly log: Log }): Promise<void> {
   try {
     await rm(dir, { recursive: true, force: true });
   } catch (error) {

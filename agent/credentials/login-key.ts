@@ -10,7 +10,7 @@ import type { LoginField } from "#shared/registry/records/node.ts";
 // Encryption is thus deterministic per node, so the registry detects unchanged logins and repeated requests without
 // decrypting. No agent ever uses a nonce for two different plaintexts.
 
-const FORM = "1";
+const FORMAT_VERSION = "1";
 const CIPHER = "aes-256-gcm";
 const SECRET_BYTES = 32;
 const NONCE_BYTES = 12;
@@ -19,7 +19,7 @@ const TAG_BYTES = 16;
 const ID_CHARS = 16;
 
 /** The node and field in which a database login is stored. */
-export interface LoginPlace {
+export interface LoginLocation {
   readonly node: string;
   readonly field: LoginField;
 }
@@ -44,32 +44,37 @@ export class LoginKey {
     this.#nonceKey = derived("nonce");
   }
 
-  static draw(): LoginKey {
+  static generate(): LoginKey {
     return new LoginKey(randomBytes(SECRET_BYTES));
   }
 
-  seal(login: string, place: LoginPlace): string {
-    const about = aboutOf(place);
+  encrypt(login: string, location: LoginLocation): string {
+    const aad = associatedData(location);
     const text = JSON.stringify(login);
     const nonce = createHmac("sha256", this.#nonceKey)
-      .update(`${about}\n${text}`)
+      .update(`${aad}\n${text}`)
       .digest()
       .subarray(0, NONCE_BYTES);
     const cipher = createCipheriv(CIPHER, this.#cipherKey, nonce, { authTagLength: TAG_BYTES });
-    cipher.setAAD(Buffer.from(about));
-    const sealed = Buffer.concat([nonce, cipher.update(text, "utf8"), cipher.final(), cipher.getAuthTag()]);
-    return `${FORM}.${this.id}.${sealed.toString("base64url")}`;
+    cipher.setAAD(Buffer.from(aad));
+    const encrypted = Buffer.concat([
+      nonce,
+      cipher.update(text, "utf8"),
+      cipher.final(),
+      cipher.getAuthTag(),
+    ]);
+    return `${FORMAT_VERSION}.${this.id}.${encrypted.toString("base64url")}`;
   }
 
   /** Decrypts a login. Null if it is corrupt or was encrypted with another key or for another location. */
-  open(sealed: string, place: LoginPlace): string | null {
-    const [form, id, data = ""] = sealed.split(".");
+  decrypt(encrypted: string, location: LoginLocation): string | null {
+    const [version, id, data = ""] = encrypted.split(".");
     const bytes = Buffer.from(data, "base64url");
-    if (form !== FORM || id !== this.id || bytes.length < NONCE_BYTES + TAG_BYTES) return null;
+    if (version !== FORMAT_VERSION || id !== this.id || bytes.length < NONCE_BYTES + TAG_BYTES) return null;
     const decipher = createDecipheriv(CIPHER, this.#cipherKey, bytes.subarray(0, NONCE_BYTES), {
       authTagLength: TAG_BYTES,
     });
-    decipher.setAAD(Buffer.from(aboutOf(place)));
+    decipher.setAAD(Buffer.from(associatedData(location)));
     decipher.setAuthTag(bytes.subarray(-TAG_BYTES));
     try {
       const login = decipher.update(bytes.subarray(NONCE_BYTES, -TAG_BYTES));
@@ -81,11 +86,11 @@ export class LoginKey {
 }
 
 /** Returns the ID of the key that a login was encrypted with. */
-export function keyIdOf(sealed: string): string {
-  return sealed.split(".", 2)[1] ?? "";
+export function keyIdOf(encrypted: string): string {
+  return encrypted.split(".", 2)[1] ?? "";
 }
 
 /** Returns the AES-GCM associated data. It never contains a line break, because JSON escapes them. */
-function aboutOf({ node, field }: LoginPlace): string {
-  return JSON.stringify([FORM, node, field]);
+function associatedData({ node, field }: LoginLocation): string {
+  return JSON.stringify([FORMAT_VERSION, node, field]);
 }

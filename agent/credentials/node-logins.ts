@@ -1,4 +1,4 @@
-import type { SealedLogins } from "#agent/ports/logins.ts";
+import type { ReencryptedLogins } from "#agent/ports/logins.ts";
 import type { Command } from "#shared/registry/commands.ts";
 import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
 import { loginKeyOf } from "#shared/registry/queries/logins.ts";
@@ -6,7 +6,7 @@ import {
   LOGIN_FIELDS,
   type LoginField,
   type RegisteredNode,
-  type SealedLogin,
+  type EncryptedLogin,
   type StoredLogin,
 } from "#shared/registry/records/node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -15,49 +15,57 @@ import { keyIdOf, type LoginKey } from "./login-key.ts";
 type Keys = ReadonlyMap<string, LoginKey>;
 
 /** Result of decrypting a login: the plaintext, the ID of the missing key, or corruption. */
-export type Opened = { readonly login: string } | { readonly missing: string } | { readonly damaged: true };
+export type DecryptResult =
+  | { readonly login: string }
+  | { readonly missing: string }
+  | { readonly damaged: true };
 
-export function openLogin(node: RegisteredNode, field: LoginField, stored: StoredLogin, keys: Keys): Opened {
+export function decryptLogin(
+  node: RegisteredNode,
+  field: LoginField,
+  stored: StoredLogin,
+  keys: Keys,
+): DecryptResult {
   if (typeof stored === "string") return { login: stored };
   const id = keyIdOf(stored.sealed);
   const key = keys.get(id);
   if (key === undefined) return { missing: id };
-  const login = key.open(stored.sealed, { node: stored.node ?? node.uuid, field });
+  const login = key.decrypt(stored.sealed, { node: stored.node ?? node.uuid, field });
   return login === null ? { damaged: true } : { login };
 }
 
-export function sealLogin(login: string, node: string, field: LoginField, key: LoginKey): SealedLogin {
+export function encryptLogin(login: string, node: string, field: LoginField, key: LoginKey): EncryptedLogin {
   const colon = login.indexOf(":");
-  const sealed = key.seal(login, { node, field });
-  return colon === -1 ? { sealed } : { name: login.slice(0, colon), sealed };
+  const encrypted = key.encrypt(login, { node, field });
+  return colon === -1 ? { sealed: encrypted } : { name: login.slice(0, colon), sealed: encrypted };
 }
 
 /** Returns a node's logins re-encrypted with key `id`, omitting those that are current or unreadable. */
-export function resealed(node: RegisteredNode, keys: Keys, id: string): SealedLogins {
+export function reencryptLogins(node: RegisteredNode, keys: Keys, id: string): ReencryptedLogins {
   const key = keys.get(id);
-  const found: { user?: SealedLogin; replUser?: SealedLogin } = {};
+  const found: { user?: EncryptedLogin; replUser?: EncryptedLogin } = {};
   for (const field of LOGIN_FIELDS) {
     const stored = node[field];
     if (key === undefined || stored === undefined) continue;
     if (typeof stored === "object" && stored.node === undefined && keyIdOf(stored.sealed) === id) continue;
-    const opened = openLogin(node, field, stored, keys);
-    if ("login" in opened) found[field] = sealLogin(opened.login, node.uuid, field, key);
+    const decrypted = decryptLogin(node, field, stored, keys);
+    if ("login" in decrypted) found[field] = encryptLogin(decrypted.login, node.uuid, field, key);
   }
   return found;
 }
 
 /** Returns the command with its logins encrypted, or unchanged if it has none. */
-export function sealedCommand<C extends Command>(command: C, key: LoginKey): C {
+export function encryptCommandLogins<C extends Command>(command: C, key: LoginKey): C {
   if (command.type === "replicaset.transact")
-    return { ...command, commands: command.commands.map((inner) => sealedCommand(inner, key)) };
+    return { ...command, commands: command.commands.map((inner) => encryptCommandLogins(inner, key)) };
   if (command.type !== "node.register" && command.type !== "node.update") return command;
   const { user, repl_user, ...rest } = command;
   if (user === undefined && repl_user === undefined) return command;
   const { uuid } = command;
   return {
     ...rest,
-    ...(user === undefined ? {} : { sealed_user: sealLogin(user, uuid, "user", key) }),
-    ...(repl_user === undefined ? {} : { sealed_repl_user: sealLogin(repl_user, uuid, "replUser", key) }),
+    ...(user === undefined ? {} : { sealed_user: encryptLogin(user, uuid, "user", key) }),
+    ...(repl_user === undefined ? {} : { sealed_repl_user: encryptLogin(repl_user, uuid, "replUser", key) }),
   } as C;
 }
 
@@ -68,18 +76,18 @@ export function hasLogins(command: Command): boolean {
 }
 
 /** Returns the IDs of the active key and of the keys used by registered nodes and the applied configuration. */
-export function keysNeeded(state: Readonly<RegistryState>): Set<string> {
+export function requiredKeyIds(state: Readonly<RegistryState>): Set<string> {
   const needed = new Set<string>();
   const inUse = loginKeyOf(state);
   if (inUse !== null) needed.add(inUse.id);
   for (const nodes of [state.nodes.values(), appliedConfiguration(state)?.nodes ?? []]) {
-    for (const node of nodes) for (const id of keysOf(node)) needed.add(id);
+    for (const node of nodes) for (const id of keyIdsOf(node)) needed.add(id);
   }
   return needed;
 }
 
 /** Returns the IDs of the keys that this node's logins are encrypted with. */
-export function keysOf(node: RegisteredNode): string[] {
+export function keyIdsOf(node: RegisteredNode): string[] {
   return LOGIN_FIELDS.flatMap((field) => {
     const login = node[field];
     return typeof login === "object" ? [keyIdOf(login.sealed)] : [];

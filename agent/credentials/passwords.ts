@@ -18,34 +18,34 @@ export class ScryptPasswords implements Passwords {
   readonly #kdf: ScryptQueue;
   readonly #cost: ScryptCost;
   /** Checked for unknown users so that the response takes equally long. Matches no password. */
-  readonly #nobody: PasswordVerifier;
+  readonly #dummyVerifier: PasswordVerifier;
 
   constructor(deps: { readonly kdf: ScryptQueue }, options: { readonly n?: number } = {}) {
     this.#kdf = deps.kdf;
     this.#cost = { ...DEFAULT_COST, n: options.n ?? DEFAULT_COST.n };
     const zero = toBase64(new Uint8Array(SALT_BYTES));
-    this.#nobody = { kdf: "scrypt", ...this.#cost, salt: zero, stored_key: "", server_key: "" };
+    this.#dummyVerifier = { kdf: "scrypt", ...this.#cost, salt: zero, stored_key: "", server_key: "" };
   }
 
   async derive(password: string, caller?: string): Promise<PasswordVerifier> {
     const salt = randomBytes(SALT_BYTES);
     const salted = await this.#kdf.derive(password, salt, this.#cost, caller);
     const storedKey = storedKeyOf(clientKeyOf(salted));
-    const salting = { ...this.#cost, salt: toBase64(salt) };
-    this.#kdf.recent.remember(password, salting, storedKey);
+    const params = { ...this.#cost, salt: toBase64(salt) };
+    this.#kdf.recent.remember(password, params, storedKey);
     return {
       kdf: "scrypt",
-      ...salting,
+      ...params,
       stored_key: toBase64(storedKey),
       server_key: toBase64(serverKeyOf(salted)),
     };
   }
 
   async verify(password: string, verifier: PasswordVerifier | null, caller?: string): Promise<boolean> {
-    const salting = verifier ?? this.#nobody;
+    const params = verifier ?? this.#dummyVerifier;
     const storedKey =
-      this.#kdf.recent.take(password, salting) ?? (await this.#derive(password, salting, caller));
-    return sameKey(storedKey, fromBase64(salting.stored_key)) && verifier !== null;
+      this.#kdf.recent.take(password, params) ?? (await this.#derive(password, params, caller));
+    return sameKey(storedKey, fromBase64(params.stored_key)) && verifier !== null;
   }
 
   async #derive(password: string, { salt, n, r, p }: PasswordVerifier, caller?: string): Promise<Buffer> {

@@ -3,10 +3,10 @@ import { createHmac, createSecretKey, randomBytes } from "node:crypto";
 import type { PasswordVerifier } from "#shared/registry/records/user.ts";
 
 /** The cache is small: creating a user or joining a cluster is rare, and one login follows each. */
-const RECENT_MAX = 8;
+const ENTRIES_MAX = 8;
 
 /** The scrypt inputs other than the password. The salt is base64. */
-type Salting = Pick<PasswordVerifier, "salt" | "n" | "r" | "p">;
+type ScryptParams = Pick<PasswordVerifier, "salt" | "n" | "r" | "p">;
 
 /**
  * Caches the SCRAM stored keys of passwords just set or verified on this agent. A client that creates or joins a
@@ -15,14 +15,14 @@ type Salting = Pick<PasswordVerifier, "salt" | "n" | "r" | "p">;
  * The registry already holds the stored keys. Passwords are held only as MACs under a random key private to this
  * object. Each entry serves one login.
  */
-export class RecentKeys {
+export class DerivedKeyCache {
   readonly #macKey = createSecretKey(randomBytes(32));
   readonly #storedKeys = new Map<string, Uint8Array>();
 
   /** Call only for correct passwords, so that response times reveal nothing about wrong ones. */
-  remember(password: string, salting: Salting, storedKey: Uint8Array): void {
-    this.#storedKeys.set(this.#keyOf(password, salting), storedKey);
-    if (this.#storedKeys.size <= RECENT_MAX) return;
+  remember(password: string, params: ScryptParams, storedKey: Uint8Array): void {
+    this.#storedKeys.set(this.#keyOf(password, params), storedKey);
+    if (this.#storedKeys.size <= ENTRIES_MAX) return;
     for (const oldest of this.#storedKeys.keys()) {
       this.#storedKeys.delete(oldest);
       return;
@@ -30,14 +30,14 @@ export class RecentKeys {
   }
 
   /** Removes and returns the cached stored key; undefined on a miss. */
-  take(password: string, salting: Salting): Uint8Array | undefined {
-    const key = this.#keyOf(password, salting);
+  take(password: string, params: ScryptParams): Uint8Array | undefined {
+    const key = this.#keyOf(password, params);
     const storedKey = this.#storedKeys.get(key);
     this.#storedKeys.delete(key);
     return storedKey;
   }
 
-  #keyOf(password: string, { salt, n, r, p }: Salting): string {
+  #keyOf(password: string, { salt, n, r, p }: ScryptParams): string {
     return createHmac("sha256", this.#macKey)
       .update(JSON.stringify([password.normalize("NFC"), salt, n, r, p]))
       .digest("base64");

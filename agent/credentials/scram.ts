@@ -34,7 +34,7 @@ const R_MIN = 8;
 const COST_BYTES_MAX = 256 * 1024 * 1024;
 
 /** Clamps scrypt's N to the range that joining hosts accept (with r = 8, p = 1). */
-export function provableN(n: number): number {
+export function clampScryptN(n: number): number {
   return Math.min(Math.max(n, SCRYPT_N_MIN), COST_BYTES_MAX / (128 * R_MIN));
 }
 
@@ -67,8 +67,8 @@ export class ScramSha256 implements Scram {
       // Do the same work for an unknown user or a proof of the wrong length, to avoid a timing leak.
       const clientKey = xor(given, hmac(storedKey, signed));
       const signature = toBase64(hmac(fromBase64(verifier.server_key), signed));
-      const right = sameKey(storedKeyOf(clientKey), storedKey) && given.length === KEY_BYTES;
-      return right && user !== null ? signature : null;
+      const isCorrect = sameKey(storedKeyOf(clientKey), storedKey) && given.length === KEY_BYTES;
+      return isCorrect && user !== null ? signature : null;
     };
     return { challenge, check };
   }
@@ -80,7 +80,7 @@ export class ScramSha256 implements Scram {
     binding: ScramBinding,
   ): Promise<ScramProof> {
     const { salt, n, r, p } = challenge;
-    this.#refuseUnfitCost({ n, r, p });
+    this.#validateCost({ n, r, p });
     const salted = await this.#kdf.derive(password, fromBase64(salt), { n, r, p });
     const signed = authMessage(first, challenge, binding);
     const clientKey = clientKeyOf(salted);
@@ -95,10 +95,11 @@ export class ScramSha256 implements Scram {
     return { proof: toBase64(proof), confirmedBy };
   }
 
-  #refuseUnfitCost({ n, r, p }: ScryptCost): void {
-    const whole = [n, r, p].every((value) => Number.isSafeInteger(value) && value > 0);
-    const fits = whole && Number.isInteger(Math.log2(n)) && 128 * n * r * p <= COST_BYTES_MAX;
-    if (fits && n >= this.#nMin && r >= R_MIN) return;
+  #validateCost({ n, r, p }: ScryptCost): void {
+    const arePositiveIntegers = [n, r, p].every((value) => Number.isSafeInteger(value) && value > 0);
+    const isValid =
+      arePositiveIntegers && Number.isInteger(Math.log2(n)) && 128 * n * r * p <= COST_BYTES_MAX;
+    if (isValid && n >= this.#nMin && r >= R_MIN) return;
     const text = `the other side asks for a password hash of unfit cost (scrypt N=${n}, r=${r}, p=${p})`;
     throw new AppError("access_denied", {}, text);
   }

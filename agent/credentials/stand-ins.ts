@@ -1,7 +1,7 @@
 import { generateKeyPairSync, sign, type KeyObject, type X509Certificate } from "node:crypto";
 
 /** PEM certificates identical to the originals except that they use locally generated keys. */
-export interface StandIns {
+export interface SurrogateCertificates {
   readonly of: (certificate: X509Certificate) => string;
   /** Returns the surrogate certificate's private key in PEM. */
   readonly keyOf: (certificate: X509Certificate) => string;
@@ -20,7 +20,9 @@ const VERSION = 0xa0;
  * byte, so validating the copies validates the originals, provided that the original signatures are correct. `issuerOf`
  * must ensure this: it returns the certificate whose key signed the given one, or null.
  */
-export function standIns(issuerOf: (certificate: X509Certificate) => X509Certificate | null): StandIns {
+export function createSurrogateCertificates(
+  issuerOf: (certificate: X509Certificate) => X509Certificate | null,
+): SurrogateCertificates {
   const pairs = new Map<string, { readonly publicKey: KeyObject; readonly privateKey: KeyObject }>();
   const pairFor = (real: KeyObject) => {
     const name = real.export({ type: "spki", format: "der" }).toString("base64");
@@ -34,14 +36,14 @@ export function standIns(issuerOf: (certificate: X509Certificate) => X509Certifi
       // A certificate with no known issuer is signed with a throwaway key.
       const { privateKey } =
         issuer === null ? generateKeyPairSync("ec", { namedCurve: "P-256" }) : pairFor(issuer.publicKey);
-      return toPem(signedAnew(certificate.raw, pairFor(certificate.publicKey).publicKey, privateKey));
+      return toPem(resignCertificate(certificate.raw, pairFor(certificate.publicKey).publicKey, privateKey));
     },
     keyOf: ({ publicKey }) =>
       pairFor(publicKey).privateKey.export({ type: "pkcs8", format: "pem" }).toString(),
   };
 }
 
-function signedAnew(certificate: Buffer, publicKey: KeyObject, issuerKey: KeyObject): Buffer {
+function resignCertificate(certificate: Buffer, publicKey: KeyObject, issuerKey: KeyObject): Buffer {
   const [content = certificate] = elementsOf(certificate);
   const fields = elementsOf(content);
   const serial = fields[0]?.[0] === VERSION ? 1 : 0;

@@ -2,7 +2,7 @@ import { randomBytes } from "node:crypto";
 
 import { clientKeyOf, fromBase64, hmac, sameKey, serverKeyOf, storedKeyOf, toBase64, xor } from "./keys.ts";
 import { KEY_BYTES } from "./kdf.ts";
-import type { DrawnToken, ScramBinding, ScramProof, TokenSecrets } from "#agent/ports/credentials.ts";
+import type { GeneratedToken, ScramBinding, ScramProof, TokenSecrets } from "#agent/ports/credentials.ts";
 import { canonicalJson } from "#shared/lib/order.ts";
 import type { TokenKeys } from "#shared/registry/records/token.ts";
 
@@ -13,14 +13,14 @@ const ID_BYTES = 9;
 const SECRET_BYTES = 32;
 
 /** Checked for unknown tokens so that the response takes equally long. Matches no secret. */
-const NOBODY: TokenKeys = { stored_key: "", server_key: "" };
+const DUMMY_KEYS: TokenKeys = { stored_key: "", server_key: "" };
 
 /** Generates token secrets, and creates and verifies proofs of possession. */
 export class RandomTokenSecrets implements TokenSecrets {
-  draw(): DrawnToken {
+  generate(): GeneratedToken {
     const secret = randomBytes(SECRET_BYTES);
     return {
-      id: drawId(),
+      id: randomId(),
       secret: secret.toString("base64url"),
       keys: {
         stored_key: toBase64(storedKeyOf(clientKeyOf(secret))),
@@ -29,14 +29,14 @@ export class RandomTokenSecrets implements TokenSecrets {
     };
   }
 
-  fits(secret: string, { stored_key }: TokenKeys): boolean {
+  matches(secret: string, { stored_key }: TokenKeys): boolean {
     const own = storedKeyOf(clientKeyOf(Buffer.from(secret, "base64url")));
     return sameKey(own, fromBase64(stored_key));
   }
 
   prove(secret: string, binding: ScramBinding): ScramProof {
     const key = Buffer.from(secret, "base64url");
-    const signed = textOf(binding);
+    const signed = signedPayload(binding);
     const clientKey = clientKeyOf(key);
     const proof = xor(clientKey, hmac(storedKeyOf(clientKey), signed));
     const expected = hmac(serverKeyOf(key), signed);
@@ -47,22 +47,22 @@ export class RandomTokenSecrets implements TokenSecrets {
   }
 
   check(keys: TokenKeys | null, proof: string, binding: ScramBinding): string | null {
-    const { stored_key, server_key } = keys ?? NOBODY;
-    const signed = textOf(binding);
+    const { stored_key, server_key } = keys ?? DUMMY_KEYS;
+    const signed = signedPayload(binding);
     const storedKey = fromBase64(stored_key);
     const given = fromBase64(proof);
     const clientKey = xor(given, hmac(storedKey, signed));
     const signature = toBase64(hmac(fromBase64(server_key), signed));
-    const right = sameKey(storedKeyOf(clientKey), storedKey) && given.length === KEY_BYTES;
-    return right && keys !== null ? signature : null;
+    const isCorrect = sameKey(storedKeyOf(clientKey), storedKey) && given.length === KEY_BYTES;
+    return isCorrect && keys !== null ? signature : null;
   }
 }
 
 /** Generates a token ID without a leading dash, which `muster token revoke ID` would parse as a flag. */
-function drawId(): string {
+function randomId(): string {
   return randomBytes(ID_BYTES).toString("base64url").replace(/^-/, "_");
 }
 
-function textOf(binding: ScramBinding): string {
+function signedPayload(binding: ScramBinding): string {
   return canonicalJson([LABEL, binding]);
 }

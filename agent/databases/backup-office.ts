@@ -7,11 +7,11 @@ import type { Registry } from "#agent/ports/registry.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { MeshDatabaseBackups } from "./backups/exchange.ts";
-import { FolderStore } from "./backups/folder-store.ts";
-import { BackupKeeper } from "./backups/keeper.ts";
+import { DirectoryStore } from "./backups/folder-store.ts";
+import { BackupScheduler } from "./backups/keeper.ts";
 import type { BackupSource, BackupStore } from "./backups/store.ts";
 import type { Database } from "./database.ts";
-import type { Neighbours } from "./neighbours.ts";
+import type { PeerDatabases } from "./neighbours.ts";
 
 const LIST_MS_MAX = 4000;
 
@@ -23,17 +23,17 @@ interface Deps {
   readonly log: Log;
   /** Absent if this host does not serve its backups over the mesh. */
   readonly backups?: MeshDatabaseBackups;
-  readonly neighbours: Pick<Neighbours, "statusOf">;
+  readonly neighbours: Pick<PeerDatabases, "statusOf">;
 }
 
 type Setting = DatabaseBackupSetting & { readonly dataDir: string };
 
 /** Schedules this host's database backups and gives access to the backup store. */
-export class BackupOffice implements Disposable {
+export class BackupManager implements Disposable {
   readonly #deps: Deps;
   /** Null if backups are disabled. */
   readonly #setting: Setting | null;
-  #keeper: BackupKeeper | null = null;
+  #scheduler: BackupScheduler | null = null;
   /** The backup store, opened on first use. */
   #store: Promise<BackupStore> | null = null;
   readonly #stack = new DisposableStack();
@@ -54,37 +54,38 @@ export class BackupOffice implements Disposable {
         .requireMounted()
         .catch(() => {});
     const store = (): Promise<BackupStore> => this.#storeOf(setting);
-    const list = async () => this.#keeper?.list() ?? (await store()).list(AbortSignal.timeout(LIST_MS_MAX));
+    const list = async () =>
+      this.#scheduler?.list() ?? (await store()).list(AbortSignal.timeout(LIST_MS_MAX));
     const source = {
-      piece: async (...asked: Parameters<BackupStore["piece"]>) => (await store()).piece(...asked),
+      readChunk: async (...args: Parameters<BackupStore["readChunk"]>) => (await store()).readChunk(...args),
     };
-    const told = () => this.#keeper?.toldOfSets ?? new Map<string, never>();
+    const statuses = () => this.#scheduler?.setStatuses ?? new Map<string, never>();
     // Peers can list an S3 bucket themselves, so a host without databases does not list it for them.
-    const tellsOthers = () => setting.bucket === undefined || hasDatabases();
-    this.#stack.use(backups.serve({ list, source, told, tellsOthers }));
+    const listsForPeers = () => setting.bucket === undefined || hasDatabases();
+    this.#stack.use(backups.serve({ list, source, statuses, listsForPeers }));
   }
 
   /** Starts scheduled backups of `databases`. Returns the scheduler, or null if backups are disabled. */
-  async keep(databases: readonly Database[]): Promise<BackupKeeper | null> {
+  async startScheduler(databases: readonly Database[]): Promise<BackupScheduler | null> {
     const { registry, self, clock, log, neighbours } = this.#deps;
     if (this.#setting === null) return null;
     const store = await this.#storeOf(this.#setting);
     const statusOf = (uuid: string) => neighbours.statusOf(uuid);
-    const keeper = new BackupKeeper(
+    const scheduler = new BackupScheduler(
       { registry, self, clock, log, store, statusOf },
       databases,
       this.#setting,
     );
-    keeper.start();
-    this.#keeper = keeper;
-    return keeper;
+    scheduler.start();
+    this.#scheduler = scheduler;
+    return scheduler;
   }
 
   /** Backs up a database immediately, for a job task. */
   async take({ uuid }: Database, { job, signal }: HostTask): Promise<unknown> {
     const what = "back it up";
     try {
-      const backup = await this.#keeper?.take(uuid, job, signal);
+      const backup = await this.#scheduler?.take(uuid, job, signal);
       return { id: backup?.id, bytes: backup?.bytes, checked: backup?.checked };
     } catch (error) {
       signal.throwIfAborted();
@@ -111,10 +112,10 @@ export class BackupOffice implements Disposable {
     this.#stack.dispose();
   }
 
-  #storeOf({ place: folder, bucket, dataDir }: Setting): Promise<BackupStore> {
+  #storeOf({ place: directory, bucket, dataDir }: Setting): Promise<BackupStore> {
     this.#store ??=
       bucket === undefined
-        ? Promise.resolve(new FolderStore({ folder, dataDir }))
+        ? Promise.resolve(new DirectoryStore({ directory, dataDir }))
         : openBucket(this.#deps, bucket);
     return this.#store;
   }

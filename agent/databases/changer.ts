@@ -3,45 +3,45 @@ import { randomBytes } from "node:crypto";
 import { Type } from "typebox";
 import { Value } from "typebox/value";
 
-import type { HostTask, HostWork } from "#agent/ports/jobs.ts";
-import { CHANGE, cfgAfter, loginCommands, SetChange } from "#shared/databases/changing.ts";
+import type { HostTask, TaskHandler } from "#agent/ports/jobs.ts";
+import { CHANGE_TASK, cfgAfter, loginCommands, SetChange } from "#shared/databases/changing.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { canonicalJson } from "#shared/lib/order.ts";
 import { EngineKind } from "#shared/model/engine-kinds.ts";
-import type { SealedLogin } from "#shared/registry/records/node.ts";
+import type { EncryptedLogin } from "#shared/registry/records/node.ts";
 import type { SetCommand } from "#shared/registry/reducers/replica-set-transaction.ts";
 import { commitSet, type TransactionDeps } from "./set-transaction.ts";
 
 /** Generated passwords have 192 random bits. */
 const PASSWORD_BYTES = 24;
 
-const Ordered = Type.Object({ ...SetChange.properties, engine: EngineKind });
+const TaskParams = Type.Object({ ...SetChange.properties, engine: EngineKind });
 
 /** Decrypts a login that a job carries. `uuid` is the id that the login was encrypted for. */
-export function openedLogin(
+export function decryptLogin(
   logins: TransactionDeps["logins"],
   uuid: string,
-  user: SealedLogin,
+  user: EncryptedLogin,
 ): string | undefined {
   return logins.open({ uuid, user, zoneId: 0, uri: "", cfg: {}, hostname: "", name: "" }).user;
 }
 
-export function drawnPassword(): string {
+export function randomPassword(): string {
   return randomBytes(PASSWORD_BYTES).toString("base64url");
 }
 
 /** Returns the task handler that updates a replica set in the registry and applies it to its databases. */
-export function changing(deps: TransactionDeps): HostWork {
+export function changeSetHandler(deps: TransactionDeps): TaskHandler {
   const { registry, logins } = deps;
-  const carryOut = async (task: HostTask): Promise<null> => {
-    const { engine, ...change } = Value.Parse(Ordered, task.params);
+  const execute = async (task: HostTask): Promise<null> => {
+    const { engine, ...change } = Value.Parse(TaskParams, task.params);
     const { replicaset: uuid, name, promise, port } = change;
     const { state } = registry;
     const set = state.replicaSets.get(uuid);
     if (set === undefined) throw new AppError("replicaset_not_found", { replicaset: uuid });
     const commands: SetCommand[] = [];
-    const user = change.user && openedLogin(logins, uuid, change.user);
-    const password = change.new_password === true ? drawnPassword() : null;
+    const user = change.user && decryptLogin(logins, uuid, change.user);
+    const password = change.new_password === true ? randomPassword() : null;
     for (const { uuid: node } of set.nodes) {
       const known = state.nodes.get(node);
       if (known === undefined) continue;
@@ -55,8 +55,8 @@ export function changing(deps: TransactionDeps): HostWork {
     // The current primary keeps its role.
     const writer = state.masters.get(uuid)?.node;
     const stays = set.nodes.some((node) => node.uuid === writer && !node.off);
-    const master = stays ? writer : set.master;
-    const nodes = set.nodes.map((node) => ({ ...node, master: node.uuid === master }));
+    const primary = stays ? writer : set.master;
+    const nodes = set.nodes.map((node) => ({ ...node, master: node.uuid === primary }));
     commands.push({
       type: "replicaset.update",
       uuid,
@@ -69,5 +69,5 @@ export function changing(deps: TransactionDeps): HostWork {
     await commitSet(deps, task, [...commands, { type: "config.apply_set", uuid }]);
     return null;
   };
-  return { name: CHANGE, carryOut };
+  return { name: CHANGE_TASK, execute };
 }

@@ -1,46 +1,50 @@
 import { Type } from "typebox";
 
 import type { Transport } from "#agent/ports/transport.ts";
-import { checkerOf } from "#shared/lib/checker.ts";
+import { lazyValidator } from "#shared/lib/checker.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
 const METHOD = "engines.consent";
 /** Timeout for a host's approval. A later one would come too late to extend the lease. */
-const ANSWER_MS_MAX = 1000;
+const RESPONSE_MS_MAX = 1000;
 
 /** Requests approval from `node` for its set's primary in `term` to accept writes without a quorum. */
-export const Question = Type.Object({ node: Type.String(), replicaset: Type.String(), term: Type.Integer() });
-export type Question = Type.Static<typeof Question>;
-const questions = checkerOf(Question);
-const answers = checkerOf(Type.Object({ agrees: Type.Boolean() }));
+export const FailsafeLeaseRequest = Type.Object({
+  node: Type.String(),
+  replicaset: Type.String(),
+  term: Type.Integer(),
+});
+export type FailsafeLeaseRequest = Type.Static<typeof FailsafeLeaseRequest>;
+const requestChecker = lazyValidator(FailsafeLeaseRequest);
+const responseChecker = lazyValidator(Type.Object({ agrees: Type.Boolean() }));
 
 /**
  * Mesh client and server for failsafe leases, which keep a primary writable without a quorum. See
  * shared/databases/consent.ts.
  */
-export class MeshConsents {
+export class FailsafeLeaseRpc {
   readonly #transport: Pick<Transport, "request">;
-  #answer: (question: Question) => Promise<boolean> = async () => false;
+  #handler: (request: FailsafeLeaseRequest) => Promise<boolean> = async () => false;
 
   constructor({ transport }: { readonly transport: Pick<Transport, "request" | "onRequest"> }) {
     this.#transport = transport;
     transport.onRequest(METHOD, async (_from, body) => ({
-      agrees: questions.Check(body) && (await this.#answer(body)),
+      agrees: requestChecker.Check(body) && (await this.#handler(body)),
     }));
   }
 
   /** Passes incoming failsafe lease requests to `handler` until the result is disposed. */
-  serve(answer: (question: Question) => Promise<boolean>): Disposable {
-    this.#answer = answer;
-    return { [Symbol.dispose]: () => void (this.#answer = async () => false) };
+  serve(handler: (request: FailsafeLeaseRequest) => Promise<boolean>): Disposable {
+    this.#handler = handler;
+    return { [Symbol.dispose]: () => void (this.#handler = async () => false) };
   }
 
   /** Returns whether `peer` grants the failsafe lease. Never rejects. */
-  async ask(peer: MemberId, question: Question): Promise<boolean> {
-    const options = { timeoutMs: ANSWER_MS_MAX };
-    const answer = await this.#transport
-      .request(peer, "control", METHOD, question, options)
+  async request(peer: MemberId, request: FailsafeLeaseRequest): Promise<boolean> {
+    const options = { timeoutMs: RESPONSE_MS_MAX };
+    const response = await this.#transport
+      .request(peer, "control", METHOD, request, options)
       .catch(() => null);
-    return answers.Check(answer) && answer.agrees;
+    return responseChecker.Check(response) && response.agrees;
   }
 }

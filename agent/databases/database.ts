@@ -10,28 +10,28 @@ import type { Supervisor } from "#agent/supervision/supervisor.ts";
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { EngineReport, EngineStatus } from "#shared/model/engines.ts";
-import type { OpenLogins } from "#shared/registry/queries/logins.ts";
-import type { BackupKeeper } from "./backups/keeper.ts";
+import type { DecryptLogins } from "#shared/registry/queries/logins.ts";
+import type { BackupScheduler } from "./backups/keeper.ts";
 import type { BackupSource } from "./backups/store.ts";
 import type { DataFiles } from "./engines/data-files.ts";
 import type { HostedEngine } from "./engines/kind.ts";
-import { Follower } from "./follower.ts";
-import { CONSENT_MS, Consent } from "#shared/databases/consent.ts";
-import type { MeshConsents } from "./consents.ts";
-import { waitsForNewer } from "#shared/databases/waiting.ts";
-import { HangWatch } from "./hang-watch.ts";
-import { HeirWatch } from "./heir-watch.ts";
+import { Configurator } from "./follower.ts";
+import { FAILSAFE_LEASE_MS, FailsafeGrant } from "#shared/databases/consent.ts";
+import type { FailsafeLeaseRpc } from "./consents.ts";
+import { describeBlockedElection } from "#shared/databases/waiting.ts";
+import { HangMonitor } from "./hang-watch.ts";
+import { InSyncMonitor } from "./heir-watch.ts";
 import { fence } from "./fencing.ts";
 import { DRIVERS } from "./engines/kinds.ts";
-import { LastWords } from "./last-words.ts";
-import type { LeaseOffice } from "#agent/supervision/lease.ts";
-import { MastershipKeeper } from "./mastership.ts";
-import { Moving } from "./moving.ts";
-import type { DatabaseMemory } from "./memory.ts";
-import { renewFor } from "./renewal-task.ts";
-import { Renewal } from "./renewal.ts";
-import { restoreFor } from "./restore-task.ts";
-import { SetLease, type Serving } from "./set-lease.ts";
+import { ExitReason } from "./last-words.ts";
+import type { LeaseManager } from "#agent/supervision/lease.ts";
+import { PrimaryRoleReconciler } from "./mastership.ts";
+import { LegacyIsolator } from "./moving.ts";
+import type { LocalStateStore } from "./memory.ts";
+import { runReinitializeTask } from "./renewal-task.ts";
+import { Reinitializer } from "./renewal.ts";
+import { runRestoreTask } from "./restore-task.ts";
+import { PrimaryLease, type ServingTerm } from "./set-lease.ts";
 import { Sharder } from "./sharder.ts";
 import { timedCalls } from "#agent/supervision/timed-calls.ts";
 import { uptimeMs } from "#agent/supervision/uptime.ts";
@@ -48,15 +48,15 @@ interface Deps {
   readonly clock: Clock;
   readonly log: Log;
   readonly supervisor: Supervisor;
-  readonly office: LeaseOffice;
-  readonly consents: MeshConsents;
-  readonly memory: DatabaseMemory;
-  readonly openLogins: OpenLogins;
+  readonly leaseManager: LeaseManager;
+  readonly failsafeLeases: FailsafeLeaseRpc;
+  readonly localState: LocalStateStore;
+  readonly openLogins: DecryptLogins;
   /** Records the duration of driver calls, if present. */
   readonly timings?: Timings;
-  /** Whether the stopping agent is about to start again. See `MastershipKeeper`. */
-  readonly returns: () => Promise<boolean>;
-  readonly patienceMs: number;
+  /** Whether the stopping agent is about to start again. See `PrimaryRoleReconciler`. */
+  readonly willRestart: () => Promise<boolean>;
+  readonly busyTimeoutMs: number;
   /** Returns a node's report from its host's agent, or null if there is no response. */
   readonly reportOf: (uuid: string) => Promise<EngineReport | null>;
   /** Returns the version of an engine installed on this host, or null if unknown. */
@@ -64,17 +64,17 @@ interface Deps {
   /** Returns a node's full status from its host's agent. */
   readonly statusOf: (uuid: string) => Promise<EngineStatus | null>;
   /** Describes which two databases in the node's replica set have diverged; null if none have. */
-  readonly rivals: (uuid: string) => Promise<string | null>;
+  readonly describeDivergence: (uuid: string) => Promise<string | null>;
   /** Explains why the node belongs to another host; null if it belongs to this host. */
-  readonly elsewhere: (uuid: string) => string | null;
+  readonly describeOtherOwner: (uuid: string) => string | null;
 }
 
 interface TaskParts {
   readonly clock: Clock;
   readonly registry: Registry;
   readonly kind: EngineKind;
-  readonly follower: Follower;
-  readonly renewal: Renewal;
+  readonly configurator: Configurator;
+  readonly reinitializer: Reinitializer;
   /** Returns the engine version that a restart would run, or null if unknown. */
   readonly installed: () => Promise<string | null>;
   readonly completeUpgrade: HostedEngine["completeUpgrade"];
@@ -83,12 +83,12 @@ interface TaskParts {
 
 type Parts = readonly [
   Engine,
-  Follower,
-  MastershipKeeper,
-  HangWatch,
-  HeirWatch,
-  Renewal,
-  Moving,
+  Configurator,
+  PrimaryRoleReconciler,
+  HangMonitor,
+  InSyncMonitor,
+  Reinitializer,
+  LegacyIsolator,
   Sharder | null,
 ];
 
@@ -101,72 +101,72 @@ export class Database implements AsyncDisposable {
   readonly agentDir: string;
   readonly locate: Locate;
   readonly #clock: Clock;
-  readonly #memory: DatabaseMemory;
+  readonly #localState: LocalStateStore;
   readonly #registry: Registry;
   readonly #data: () => Promise<DataFiles>;
   readonly #installed: () => Promise<string | null>;
   readonly #completeUpgrade: HostedEngine["completeUpgrade"];
-  readonly #consent: Consent;
+  readonly #failsafeLease: FailsafeGrant;
   readonly #engine: Engine;
-  readonly #follower: Follower;
-  readonly #keeper: MastershipKeeper;
-  readonly #hangs: HangWatch;
-  readonly #heirs: HeirWatch;
-  readonly #lastWords: LastWords;
-  readonly #renewal: Renewal;
-  readonly #moving: Moving;
+  readonly #configurator: Configurator;
+  readonly #primaryRole: PrimaryRoleReconciler;
+  readonly #hangMonitor: HangMonitor;
+  readonly #inSyncMonitor: InSyncMonitor;
+  readonly #exitReason: ExitReason;
+  readonly #reinitializer: Reinitializer;
+  readonly #legacyIsolator: LegacyIsolator;
   readonly #sharder: Sharder | null;
   /** The report request in flight, shared by concurrent callers. */
-  #asked: Promise<EngineReport | null> | null = null;
-  #last: EngineReport | null = null;
+  #pendingReport: Promise<EngineReport | null> | null = null;
+  #lastReport: EngineReport | null = null;
   /** Why the agent cannot access the database, if the cause needs operator action. */
-  #barred: string | null = null;
+  #accessError: string | null = null;
 
   private constructor(
-    { clock, memory, registry }: Deps,
+    { clock, localState, registry }: Deps,
     {
       setting,
-      folder,
+      directory,
       locate,
       data,
       installed,
       completeUpgrade,
-      lastWords,
-      consent,
+      exitReason,
+      failsafeLease,
     }: {
       readonly setting: EngineSetting;
-      readonly folder: string;
+      readonly directory: string;
       readonly locate: Locate;
       readonly data: () => Promise<DataFiles>;
       readonly installed: () => Promise<string | null>;
       readonly completeUpgrade: HostedEngine["completeUpgrade"];
-      readonly lastWords: LastWords;
-      readonly consent: Consent;
+      readonly exitReason: ExitReason;
+      readonly failsafeLease: FailsafeGrant;
     },
     parts: Parts,
   ) {
     this.#clock = clock;
-    this.#memory = memory;
+    this.#localState = localState;
     this.name = setting.name;
     this.kind = setting.engine;
     this.managed = setting.managed;
     this.workDir = setting.workDir;
-    this.agentDir = folder;
+    this.agentDir = directory;
     this.locate = locate;
     this.#registry = registry;
     this.#data = data;
     this.#installed = installed;
     this.#completeUpgrade = completeUpgrade;
-    this.#consent = consent;
-    this.#lastWords = lastWords;
+    this.#failsafeLease = failsafeLease;
+    this.#exitReason = exitReason;
     [
       this.#engine,
-      this.#follower,
-      this.#keeper,
-      this.#hangs,
-      this.#heirs,
-      this.#renewal,
-      this.#moving,
+      this.#configurator,
+      this.#primaryRole,
+      this.#hangMonitor,
+      this.#inSyncMonitor,
+      this.#reinitializer,
+      this.#legacyIsolator,
       this.#sharder,
     ] = parts;
   }
@@ -176,96 +176,104 @@ export class Database implements AsyncDisposable {
     deps: Deps,
     {
       setting,
-      folder,
+      directory,
       locate,
-    }: { readonly setting: EngineSetting; readonly locate: Locate; readonly folder: string },
+    }: { readonly setting: EngineSetting; readonly locate: Locate; readonly directory: string },
   ): Promise<Database> {
-    const { uuid } = deps.memory.known;
+    const { uuid } = deps.localState.current;
     const started = (): void => {
-      follower.started();
-      keeper.wake();
-      moving.wake();
+      configurator.started();
+      primaryRole.wake();
+      legacyIsolator.wake();
       sharder?.wake();
     };
     // Process events can arrive before the components that handle them are constructed.
     const ready = Promise.withResolvers<void>();
     const { managed, workDir } = setting;
-    const lastWords = new LastWords(workDir);
+    const exitReason = new ExitReason(workDir);
     const hosted = await DRIVERS[setting.engine].host(deps, setting, {
       uuid,
-      folder,
+      directory,
       locate,
       watcher: {
         started: () => void ready.promise.then(started),
         ended: (reason) => {
-          lastWords.ended(reason);
-          void ready.promise.then(() => keeper.wake());
+          exitReason.record(reason);
+          void ready.promise.then(() => primaryRole.wake());
         },
       },
     });
     const engine = timedCalls(hosted.engine, deps.clock, ({ call, ...how }) =>
-      deps.timings?.called(setting.engine, call, how),
+      deps.timings?.recordDriverCall(setting.engine, call, how),
     );
     const { shard } = hosted;
     const sharder = shard && new Sharder({ ...deps, shard }, { uuid, workDir });
-    const renewal = new Renewal({ ...deps, ...hosted, engine }, setting);
-    const follower = new Follower({
+    const reinitializer = new Reinitializer({ ...deps, ...hosted, engine }, setting);
+    const configurator = new Configurator({
       ...deps,
       engine,
-      renewal,
-      isMaster: async (master) => (await deps.reportOf(master))?.takesWrites === true,
-      rivals: () => deps.rivals(uuid),
-      elsewhere: () => deps.elsewhere(uuid),
+      reinitializer,
+      isPrimary: async (primary) => (await deps.reportOf(primary))?.takesWrites === true,
+      describeDivergence: () => deps.describeDivergence(uuid),
+      describeOtherOwner: () => deps.describeOtherOwner(uuid),
     });
     // Unmanaged processes send no start event, so polling detects restarts.
     const restarted = managed ? () => {} : started;
-    const hangs = new HangWatch({ ...deps, engine, restarted, diverged: () => follower.wake() }, setting);
-    const heirs = new HeirWatch({ ...deps, engine, refuses: (reason) => keeper.refuses(reason) }, { uuid });
-    const consent = new Consent(deps.memory.known.consented === null ? undefined : uptimeMs() + CONSENT_MS);
-    const told = () => heirs.told;
-    const keeper = new MastershipKeeper({
+    const hangMonitor = new HangMonitor(
+      { ...deps, engine, restarted, diverged: () => configurator.wake() },
+      setting,
+    );
+    const inSyncMonitor = new InSyncMonitor(
+      { ...deps, engine, onWriteError: (reason) => primaryRole.setWriteError(reason) },
+      { uuid },
+    );
+    const failsafeLease = new FailsafeGrant(
+      deps.localState.current.consented === null ? undefined : uptimeMs() + FAILSAFE_LEASE_MS,
+    );
+    const reportedReplicas = () => inSyncMonitor.reported;
+    const primaryRole = new PrimaryRoleReconciler({
       ...deps,
       uptimeMs,
       engine,
-      leases: new SetLease({ ...deps, uptimeMs, told }, { node: uuid }),
-      isBound: () => consent.binds(uptimeMs()),
-      heir: (waitMs) => heirs.next(waitMs),
-      works: worksOf(deps.supervisor, workDir),
-      guard: () => hosted.guard(),
+      leases: new PrimaryLease({ ...deps, uptimeMs, reportedReplicas }, { node: uuid }),
+      hasGrantedFailsafeLease: () => failsafeLease.isActive(uptimeMs()),
+      findCandidate: (waitMs) => inSyncMonitor.bestCandidate(waitMs),
+      isActive: activityProbe(deps.supervisor, workDir),
+      startWatchdog: () => hosted.startWatchdog(),
       hasEnded: async () => managed && deps.supervisor.hasEnded(workDir),
       fence: (leaseMs) => fence(deps, setting, leaseMs),
       onPromoted: () => {
-        heirs.wake();
-        follower.wake();
+        inSyncMonitor.wake();
+        configurator.wake();
         sharder?.wake();
       },
     });
-    const moving = new Moving(
+    const legacyIsolator = new LegacyIsolator(
       {
         ...deps,
-        isBeside: () => deps.supervisor.isBeside(workDir),
+        needsIsolation: () => deps.supervisor.isLegacyUnisolated(workDir),
         whyNotIsolated: () => deps.supervisor.whyNotIsolated(workDir),
-        restart: () => renewal.restart(),
-        handOn: (reason, signal) => keeper.handOn(reason, signal),
+        restart: () => reinitializer.restart(),
+        switchOver: (reason, signal) => primaryRole.switchOver(reason, signal),
       },
       { uuid },
     );
     ready.resolve();
-    renewal.start();
-    follower.start();
+    reinitializer.start();
+    configurator.start();
     sharder?.start();
-    keeper.start();
-    heirs.start();
-    hangs.start();
-    moving.start();
+    primaryRole.start();
+    inSyncMonitor.start();
+    hangMonitor.start();
+    legacyIsolator.start();
     // A custom command may run any binary, so the installed version does not apply to it.
     const isOwn = managed && setting.command === null;
     const installed = async () => (isOwn ? deps.installedVersion(setting.engine) : null);
     const { data, completeUpgrade } = hosted;
     return new Database(
       deps,
-      { setting, folder, locate, data, installed, completeUpgrade, lastWords, consent },
-      [engine, follower, keeper, hangs, heirs, renewal, moving, sharder],
+      { setting, directory, locate, data, installed, completeUpgrade, exitReason, failsafeLease },
+      [engine, configurator, primaryRole, hangMonitor, inSyncMonitor, reinitializer, legacyIsolator, sharder],
     );
   }
 
@@ -274,30 +282,55 @@ export class Database implements AsyncDisposable {
   }
 
   get uuid(): string {
-    return this.#memory.known.uuid;
+    return this.#localState.current.uuid;
   }
 
   /**
    * Returns whether the primary may keep accepting writes without a quorum. While the grant lasts, this database
    * accepts none.
    */
-  async agrees({ replicaset, term }: Serving): Promise<boolean> {
-    if (!this.#consent.give(this.#registry.state.masters.get(replicaset), term, uptimeMs())) return false;
-    await this.#memory.change({ consented: { replicaset, term } });
+  async grantFailsafeLease({ replicaset, term }: ServingTerm): Promise<boolean> {
+    if (!this.#failsafeLease.grant(this.#registry.state.masters.get(replicaset), term, uptimeMs()))
+      return false;
+    await this.#localState.change({ consented: { replicaset, term } });
     return true;
   }
 
-  /** Runs a job's task to reinitialize this database. See `renewFor`. */
-  renew(task: HostTask): Promise<unknown> {
-    const [clock, memory, follower, renewal] = [this.#clock, this.#memory, this.#follower, this.#renewal];
-    return renewFor(task, { clock, memory, follower, renewal, report: () => this.#report() });
+  /** Runs a job's task to reinitialize this database. See `runReinitializeTask`. */
+  reinitialize(task: HostTask): Promise<unknown> {
+    const [clock, localState, configurator, reinitializer] = [
+      this.#clock,
+      this.#localState,
+      this.#configurator,
+      this.#reinitializer,
+    ];
+    return runReinitializeTask(task, {
+      clock,
+      localState,
+      configurator,
+      reinitializer,
+      report: () => this.#report(),
+    });
   }
 
-  /** Runs a job's task to restore a backup from `source`. See `restoreFor`. */
+  /** Runs a job's task to restore a backup from `source`. See `runRestoreTask`. */
   restore(task: HostTask, source: BackupSource, encryptionKeyFile: string | undefined): Promise<unknown> {
-    const [clock, registry, follower, renewal] = [this.#clock, this.#registry, this.#follower, this.#renewal];
+    const [clock, registry, configurator, reinitializer] = [
+      this.#clock,
+      this.#registry,
+      this.#configurator,
+      this.#reinitializer,
+    ];
     const of = { uuid: this.uuid, kind: this.kind, data: this.#data, report: () => this.#report() };
-    return restoreFor(task, { clock, registry, follower, renewal, source, encryptionKeyFile, ...of });
+    return runRestoreTask(task, {
+      clock,
+      registry,
+      configurator,
+      reinitializer,
+      source,
+      encryptionKeyFile,
+      ...of,
+    });
   }
 
   /** The components that job task handlers need. */
@@ -306,8 +339,8 @@ export class Database implements AsyncDisposable {
       clock: this.#clock,
       registry: this.#registry,
       kind: this.kind,
-      follower: this.#follower,
-      renewal: this.#renewal,
+      configurator: this.#configurator,
+      reinitializer: this.#reinitializer,
       installed: this.#installed,
       completeUpgrade: this.#completeUpgrade,
       report: () => this.#report(),
@@ -316,107 +349,114 @@ export class Database implements AsyncDisposable {
 
   /** Notifies the database's loops of a registry change. */
   wake(): void {
-    this.#keeper.wake();
-    this.#follower.hear();
-    this.#heirs.wake();
+    this.#primaryRole.wake();
+    this.#configurator.onRegistryChange();
+    this.#inSyncMonitor.wake();
     this.#sharder?.wake();
   }
 
   /** Returns why the engine would reject these options; null if they are valid or cannot be checked now. */
-  async faultOf(cfg: Readonly<Record<string, unknown>>): Promise<string | null> {
+  async validateOptions(cfg: Readonly<Record<string, unknown>>): Promise<string | null> {
     try {
-      await this.#engine.judge(cfg);
+      await this.#engine.validateOptions(cfg);
       return null;
     } catch (error) {
-      return error instanceof CfgRefused ? cut(error.message) : null;
+      return error instanceof CfgRefused ? truncate(error.message) : null;
     }
   }
 
-  async status(backups: Pick<BackupKeeper, "toldOf"> | null = null): Promise<EngineStatus> {
+  async status(backups: Pick<BackupScheduler, "backupStatusOf"> | null = null): Promise<EngineStatus> {
     const [report, installed] = await Promise.all([this.#report(), this.#installed().catch(() => null)]);
-    if (report !== null) this.#lastWords.answered();
-    const { applied, error } = this.#follower;
-    const { copies } = this.#renewal;
-    const backup = backups?.toldOf(this.uuid);
+    if (report !== null) this.#exitReason.clear();
+    const { applied, error } = this.#configurator;
+    const { copies } = this.#reinitializer;
+    const backup = backups?.backupStatusOf(this.uuid);
     const isOlder = installed !== null && report !== null && report.version !== installed;
     return {
       uuid: this.uuid,
       applied,
-      error: cut(
-        this.#barred ??
-          (await this.#lastWords.tell()) ??
-          waitsForNewer(this.#registry.state, this.uuid, {
+      error: truncate(
+        this.#accessError ??
+          (await this.#exitReason.describe()) ??
+          describeBlockedElection(this.#registry.state, this.uuid, {
             dataBytes: report?.dataBytes,
-            generation: this.#memory.known.generation,
+            generation: this.#localState.current.generation,
             until: report?.dataAt === undefined ? undefined : new Date(report.dataAt).toISOString(),
           }) ??
           error ??
-          this.#keeper.error ??
+          this.#primaryRole.error ??
           this.#sharder?.error ??
           null,
       ),
       report,
       ...(isOlder ? { installed } : {}),
-      ...(this.#moving.isBeside ? { beside: true } : {}),
+      ...(this.#legacyIsolator.needsIsolation ? { beside: true } : {}),
       ...(copies.length === 0 ? {} : { copies: [...copies] }),
       ...(backup === undefined ? {} : { backup }),
     };
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    await this.#moving[Symbol.asyncDispose]();
-    const parts = [this.#follower, this.#keeper, this.#hangs, this.#heirs, this.#sharder].filter(
-      (part) => part !== null,
-    );
+    await this.#legacyIsolator[Symbol.asyncDispose]();
+    const parts = [
+      this.#configurator,
+      this.#primaryRole,
+      this.#hangMonitor,
+      this.#inSyncMonitor,
+      this.#sharder,
+    ].filter((part) => part !== null);
     await Promise.all(parts.map((part) => part[Symbol.asyncDispose]()));
-    await this.#renewal[Symbol.asyncDispose]();
+    await this.#reinitializer[Symbol.asyncDispose]();
     await this.#engine[Symbol.asyncDispose]();
   }
 
   /** Returns the engine's report, or null if the engine does not respond in time. */
   async #report(): Promise<EngineReport | null> {
-    const over = new AbortController();
-    const late = this.#clock.sleep(REPORT_MS_MAX, over.signal).then(
+    const cancelTimeout = new AbortController();
+    const timeout = this.#clock.sleep(REPORT_MS_MAX, cancelTimeout.signal).then(
       () => null,
       () => null,
     );
-    this.#asked ??= this.#engine
+    this.#pendingReport ??= this.#engine
       .report()
       .then(
         (report) => {
-          this.#barred = null;
+          this.#accessError = null;
           return report;
         },
         (error: unknown) => {
-          this.#barred = error instanceof EngineUnreachable && error.isLasting ? error.message : null;
+          this.#accessError =
+            error instanceof EngineUnreachable && error.needsOperator ? error.message : null;
           return null;
         },
       )
       .finally(() => {
-        this.#asked = null;
+        this.#pendingReport = null;
       });
-    const answer = await Promise.race([this.#asked, late]);
-    over.abort();
-    if (answer !== null) this.#last = answer;
+    const response = await Promise.race([this.#pendingReport, timeout]);
+    cancelTimeout.abort();
+    if (response !== null) this.#lastReport = response;
     // A busy engine will resume in the same state, so reuse its last report.
-    const report = answer ?? (this.#keeper.isBusy ? this.#last : null);
+    const report = response ?? (this.#primaryRole.isBusy ? this.#lastReport : null);
     if (report === null) return null;
-    const replication = report.replication.map((link) => ({ ...link, error: cut(link.error) }));
-    const { generation } = this.#memory.known;
-    const warning = cut([report.warning, this.#moving.warning].filter(Boolean).join("; ") || null);
+    const replication = report.replication.map((link) => ({ ...link, error: truncate(link.error) }));
+    const { generation } = this.#localState.current;
+    const warning = truncate(
+      [report.warning, this.#legacyIsolator.warning].filter(Boolean).join("; ") || null,
+    );
     return {
       ...report,
       ...(warning === null ? {} : { warning }),
       ...(generation === undefined ? {} : { generation }),
-      ...(this.#consent.binds(uptimeMs()) ? { agreed: true } : {}),
-      ...(this.#follower.hasDiverged ? { diverged: true } : {}),
+      ...(this.#failsafeLease.isActive(uptimeMs()) ? { agreed: true } : {}),
+      ...(this.#configurator.hasDiverged ? { diverged: true } : {}),
       replication,
     };
   }
 }
 
 /** Returns a probe for whether the process has used CPU since the last call or is waiting for the disk. */
-function worksOf(supervisor: Supervisor, workDir: string): () => Promise<boolean> {
+function activityProbe(supervisor: Supervisor, workDir: string): () => Promise<boolean> {
   let before: number | null = null;
   return async () => {
     const now = await supervisor.activityOf(workDir);
@@ -426,6 +466,6 @@ function worksOf(supervisor: Supervisor, workDir: string): () => Promise<boolean
   };
 }
 
-function cut(text: string | null): string | null {
+function truncate(text: string | null): string | null {
   return text?.slice(0, TEXT_CHARS_MAX) ?? null;
 }

@@ -1,7 +1,7 @@
 import type { EngineSetting } from "#agent/ports/engines.ts";
 import type { HostingDeps } from "./engines/kind.ts";
 
-const KILL_MS = 5000;
+const KILL_TIMEOUT_MS = 5000;
 
 /** Ensures that an unresponsive database accepts no writes: kills it if managed, else waits out its lease. */
 export async function fence(
@@ -9,6 +9,6 @@ export async function fence(
   { managed, workDir }: EngineSetting,
   leaseMs: number,
 ): Promise<void> {
-  if (managed) await supervisor.kill(workDir, { timeoutMs: KILL_MS });
+  if (managed) await supervisor.kill(workDir, { timeoutMs: KILL_TIMEOUT_MS });
   else await clock.sleep(leaseMs);
 }

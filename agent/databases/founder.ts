@@ -1,9 +1,9 @@
 import { Value } from "typebox/value";
 
 import type { Clock } from "#agent/ports/clock.ts";
-import type { EngineJudges, EngineReports } from "#agent/ports/engines.ts";
-import type { HostTask, HostWork } from "#agent/ports/jobs.ts";
-import { JOIN, WholeSet } from "#shared/databases/founding.ts";
+import type { EngineOptionsValidator, EngineReports } from "#agent/ports/engines.ts";
+import type { HostTask, TaskHandler } from "#agent/ports/jobs.ts";
+import { JOIN_TASK, JoinTaskParams } from "#shared/databases/founding.ts";
 import { isJoined } from "#shared/databases/overdue.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
@@ -12,54 +12,54 @@ import { appliedConfiguration } from "#shared/registry/queries/configuration.ts"
 import { zonesById } from "#shared/registry/queries/zones.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { SetCommand } from "#shared/registry/reducers/replica-set-transaction.ts";
-import { changing, drawnPassword, openedLogin } from "./changer.ts";
+import { changeSetHandler, randomPassword, decryptLogin } from "./changer.ts";
 import { commitSet, type TransactionDeps } from "./set-transaction.ts";
-import { untilSo } from "./until-so.ts";
+import { waitForRegistry } from "./until-so.ts";
 
-const REPLICATOR = "replicator";
+const REPLICATION_USER = "replicator";
 /** The zone for hosts that were not assigned one. */
-const ZONE = "default";
+const DEFAULT_ZONE = "default";
 /** Interval between polls of a starting engine. */
 const POLL_MS = 100;
 
 interface Deps extends TransactionDeps {
-  readonly engines: EngineReports & EngineJudges;
+  readonly engines: EngineReports & EngineOptionsValidator;
   readonly clock: Pick<Clock, "sleep">;
 }
 
 /** Creates, resizes or deletes a replica set. Logins are generated here, so that no job record holds them. */
-export class Founder {
+export class ReplicaSetCreator {
   readonly #deps: Deps;
 
-  readonly works: readonly HostWork[];
+  readonly taskHandlers: readonly TaskHandler[];
 
   constructor(deps: Deps) {
     this.#deps = deps;
-    this.works = [{ name: JOIN, carryOut: (task) => this.#join(task) }, changing(deps)];
+    this.taskHandlers = [{ name: JOIN_TASK, execute: (task) => this.#join(task) }, changeSetHandler(deps)];
   }
 
   async #join(task: HostTask): Promise<unknown> {
     const { params, signal } = task;
-    const { replicaset, name, promise, port, uid, nodes, ...wish } = Value.Parse(WholeSet, params);
+    const { replicaset, name, promise, port, uid, nodes, ...spec } = Value.Parse(JoinTaskParams, params);
     const { state } = this.#deps.registry;
     const before = state.replicaSets.get(replicaset);
     const fresh = nodes.filter(({ uuid }) => !state.nodes.has(uuid));
-    const commands = fresh.length > 0 ? await this.#registrations({ name, ...wish, nodes }, signal) : [];
+    const commands = fresh.length > 0 ? await this.#registrations({ name, ...spec, nodes }, signal) : [];
     // A set whose replicas the operator manages does not get an automatic replica count.
-    const isKept = before === undefined || before.copies !== undefined;
+    const managesReplicaCount = before === undefined || before.copies !== undefined;
     const all = {
       uuid: replicaset,
       promise,
-      ...(isKept && nodes.length > 0 ? { copies: nodes.length } : {}),
+      ...(managesReplicaCount && nodes.length > 0 ? { copies: nodes.length } : {}),
       ...(before?.name === name || before === undefined ? { name } : {}),
       ...(port === null ? {} : { port }),
       ...(uid === undefined ? {} : { uid }),
     };
     // The primary recorded in the registry keeps its role if it stays in the set.
-    const master = nodes.some(({ uuid }) => uuid === before?.master) ? before?.master : nodes[0]?.uuid;
+    const primary = nodes.some(({ uuid }) => uuid === before?.master) ? before?.master : nodes[0]?.uuid;
     const members = nodes.map(({ uuid }) => ({
       uuid,
-      master: uuid === master,
+      master: uuid === primary,
       off: before?.nodes.some((one) => one.uuid === uuid && one.off) ?? false,
     }));
     const isSame = before?.nodes.map(({ uuid }) => uuid).join() === nodes.map(({ uuid }) => uuid).join();
@@ -77,7 +77,7 @@ export class Founder {
     if (nodes.length === 0) return null;
     // Wait until the replica set is ready, because the caller will use it next.
     const { registry } = this.#deps;
-    await untilSo(registry, { topics: ["masters"], signal }, () =>
+    await waitForRegistry(registry, { topics: ["masters"], signal }, () =>
       isJoined(registry.state, { replicaset, nodes }),
     );
     return null;
@@ -85,22 +85,22 @@ export class Founder {
 
   /** Returns commands that register the new nodes, with the logins and options of the existing ones. */
   async #registrations(
-    { name, engine, memory, nodes, ...asked }: Omit<WholeSet, "replicaset" | "promise" | "port" | "uid">,
+    { name, engine, memory, nodes, ...spec }: Omit<JoinTaskParams, "replicaset" | "promise" | "port" | "uid">,
     signal: AbortSignal,
   ): Promise<SetCommand[]> {
     const { registry, logins } = this.#deps;
     const { state } = registry;
-    const zone = await this.#zone(signal);
+    const zone = await this.#ensureZone(signal);
     const known = nodes.flatMap(({ uuid }) => state.nodes.get(uuid) ?? []).map((node) => logins.open(node));
     const [first] = known;
-    const given = asked.user && openedLogin(logins, nodes[0]?.uuid ?? "", asked.user);
-    const user = first === undefined ? (given ?? `${name}:${drawnPassword()}`) : first.user;
-    const repl_user = first === undefined ? `${REPLICATOR}:${drawnPassword()}` : first.replUser;
-    const room = memory === null ? {} : { [ENGINES[engine].memory.option]: memory };
+    const given = spec.user && decryptLogin(logins, nodes[0]?.uuid ?? "", spec.user);
+    const user = first === undefined ? (given ?? `${name}:${randomPassword()}`) : first.user;
+    const repl_user = first === undefined ? `${REPLICATION_USER}:${randomPassword()}` : first.replUser;
+    const memoryLimit = memory === null ? {} : { [ENGINES[engine].memory.option]: memory };
     const cfg = first?.cfg ?? {
-      ...(await this.#accepted(asked.saved_cfg ?? {}, nodes, signal)),
-      ...asked.cfg,
-      ...room,
+      ...(await this.#acceptedOptions(spec.saved_cfg ?? {}, nodes, signal)),
+      ...spec.cfg,
+      ...memoryLimit,
     };
     return nodes
       .filter(({ uuid }) => !state.nodes.has(uuid))
@@ -119,9 +119,9 @@ export class Founder {
    * Returns the backup's options that all new replicas accept, since their engine version may differ. The restore
    * reports the rest.
    */
-  async #accepted(
+  async #acceptedOptions(
     options: Readonly<Record<string, unknown>>,
-    nodes: WholeSet["nodes"],
+    nodes: JoinTaskParams["nodes"],
     signal: AbortSignal,
   ): Promise<Record<string, unknown>> {
     const { engines, clock } = this.#deps;
@@ -133,8 +133,8 @@ export class Founder {
       )
         await clock.sleep(POLL_MS, signal);
       for (const [name, value] of accepted) {
-        const faults = await engines.judge(peer, [{ uuid, cfg: { [name]: value } }]).catch(() => []);
-        if (faults.length > 0) accepted.delete(name);
+        const errors = await engines.validate(peer, [{ uuid, cfg: { [name]: value } }]).catch(() => []);
+        if (errors.length > 0) accepted.delete(name);
       }
     }
     return Object.fromEntries(accepted);
@@ -146,10 +146,13 @@ export class Founder {
   }
 
   /** Returns the id of the first zone, creating one if there is none. */
-  async #zone(signal: AbortSignal): Promise<number> {
+  async #ensureZone(signal: AbortSignal): Promise<number> {
     const { registry } = this.#deps;
     if (registry.state.zones.size === 0) {
-      const { result } = await registry.submit({ type: "zone.create", name: ZONE }, { by: "agent", signal });
+      const { result } = await registry.submit(
+        { type: "zone.create", name: DEFAULT_ZONE },
+        { by: "agent", signal },
+      );
       if (!result.ok) throw AppError.of(result.refusal);
     }
     return zonesById(registry.state)[0]?.id ?? 0;

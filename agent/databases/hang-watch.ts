@@ -3,13 +3,13 @@ import type { EngineSetting } from "#agent/ports/engines.ts";
 import type { Log } from "#agent/ports/log.ts";
 import { EngineUnreachable, type Engine } from "#agent/databases/engines/engine.ts";
 import type { Supervisor } from "#agent/supervision/supervisor.ts";
-import { Rounds } from "#agent/supervision/rounds.ts";
+import { Loop } from "#agent/supervision/rounds.ts";
 
 /** Drivers also rely on this poll to record the replication position. */
-const LOOK_EVERY_MS = 1000;
+const POLL_INTERVAL_MS = 1000;
 /** A database counts as hung after this long without a response or CPU use. */
-const HANGS_MS_MAX = 20_000;
-const KILL_MS = 5000;
+const HANG_TIMEOUT_MS = 20_000;
+const KILL_TIMEOUT_MS = 5000;
 
 interface Deps {
   readonly clock: Clock;
@@ -23,10 +23,10 @@ interface Deps {
 }
 
 /** Restarts a hung database. An unresponsive one that uses CPU time, for example to load data, is left alone. */
-export class HangWatch implements AsyncDisposable {
+export class HangMonitor implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #workDir: string;
-  readonly #rounds: Rounds;
+  readonly #loop: Loop;
   /** When the process became idle, and its CPU time at that point. */
   #idle: { readonly sinceMs: number; readonly ticks: number } | null = null;
   #uptimeS = 0;
@@ -35,23 +35,23 @@ export class HangWatch implements AsyncDisposable {
   constructor(deps: Deps, { workDir }: Pick<EngineSetting, "workDir">) {
     this.#deps = deps;
     this.#workDir = workDir;
-    this.#rounds = new Rounds(deps, async () => {
-      await this.#look().catch((err: unknown) => deps.log.warn({ err }, "failed to kill a hung database"));
-      return LOOK_EVERY_MS;
+    this.#loop = new Loop(deps, async () => {
+      await this.#poll().catch((err: unknown) => deps.log.warn({ err }, "failed to kill a hung database"));
+      return POLL_INTERVAL_MS;
     });
   }
 
   start(): void {
-    this.#rounds.start();
+    this.#loop.start();
   }
 
   [Symbol.asyncDispose](): Promise<void> {
-    return this.#rounds[Symbol.asyncDispose]();
+    return this.#loop[Symbol.asyncDispose]();
   }
 
-  async #look(): Promise<void> {
+  async #poll(): Promise<void> {
     const { clock, engine, log, supervisor, restarted, diverged } = this.#deps;
-    const answers = await engine.report().then(
+    const isResponsive = await engine.report().then(
       ({ uptimeS, diverged: hasDiverged = false }) => {
         if (uptimeS < this.#uptimeS) restarted();
         if (hasDiverged && !this.#hasDiverged) diverged();
@@ -59,16 +59,16 @@ export class HangWatch implements AsyncDisposable {
         this.#hasDiverged = hasDiverged;
         return true;
       },
-      (error: unknown) => !(error instanceof EngineUnreachable) || error.isLasting,
+      (error: unknown) => !(error instanceof EngineUnreachable) || error.needsOperator,
     );
-    const ticks = answers ? null : ((await supervisor.activityOf(this.#workDir))?.cpuTicks ?? null);
+    const ticks = isResponsive ? null : ((await supervisor.activityOf(this.#workDir))?.cpuTicks ?? null);
     const nowMs = clock.monotonicMs();
     if (ticks === null || ticks !== this.#idle?.ticks) {
       this.#idle = ticks === null ? null : { sinceMs: nowMs, ticks };
-    } else if (nowMs - this.#idle.sinceMs >= HANGS_MS_MAX) {
+    } else if (nowMs - this.#idle.sinceMs >= HANG_TIMEOUT_MS) {
       this.#idle = null;
       log.warn({}, "restarting a hung database");
-      await supervisor.kill(this.#workDir, { timeoutMs: KILL_MS });
+      await supervisor.kill(this.#workDir, { timeoutMs: KILL_TIMEOUT_MS });
     }
   }
 }

@@ -10,7 +10,7 @@ import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 import { DRIVERS } from "./engines/kinds.ts";
 import { takenPorts } from "./taken-ports.ts";
 
-const LOOK_EVERY_MS = 30_000;
+const REFRESH_INTERVAL_MS = 30_000;
 /** Timeout for running an engine with `--version`. */
 const VERSION_MS_MAX = 5000;
 
@@ -27,7 +27,7 @@ export class InstalledEngines implements Disposable {
   /** Cached versions, each with a file fingerprint that detects a replaced binary. */
   readonly #versions = new Map<
     EngineKind,
-    { readonly mark: string; readonly version: Promise<string | null> }
+    { readonly fingerprint: string; readonly version: Promise<string | null> }
   >();
   readonly #stack = new DisposableStack();
   readonly #deps: Deps;
@@ -36,11 +36,11 @@ export class InstalledEngines implements Disposable {
 
   constructor(deps: Deps) {
     this.#deps = deps;
-    this.#stack.use(deps.clock.every(LOOK_EVERY_MS, () => void this.look()));
+    this.#stack.use(deps.clock.every(REFRESH_INTERVAL_MS, () => void this.refresh()));
     // The port check needs this host's address, which comes from its member record.
     this.#stack.use(
       deps.registry.watch(["members"], (changes) => {
-        if (changes?.some(({ id }) => id === deps.self) !== false) void this.look();
+        if (changes?.some(({ id }) => id === deps.self) !== false) void this.refresh();
       }),
     );
   }
@@ -51,34 +51,34 @@ export class InstalledEngines implements Disposable {
     if (found === null) return null;
     const { path } = found;
     const { dev, ino, size, mtimeMs } = await stat(path);
-    const mark = [path, dev, ino, size, mtimeMs].join();
-    const known = this.#versions.get(kind);
-    if (known?.mark === mark) return known.version;
-    const said = runTool([path, "--version"], { timeout: VERSION_MS_MAX });
-    const version = said.then(({ stdout }) => DRIVERS[kind].versionIn(stdout)).catch(() => null);
-    this.#versions.set(kind, { mark, version });
+    const fingerprint = [path, dev, ino, size, mtimeMs].join();
+    const cached = this.#versions.get(kind);
+    if (cached?.fingerprint === fingerprint) return cached.version;
+    const output = runTool([path, "--version"], { timeout: VERSION_MS_MAX });
+    const version = output.then(({ stdout }) => DRIVERS[kind].parseVersion(stdout)).catch(() => null);
+    this.#versions.set(kind, { fingerprint, version });
     return version;
   }
 
   /** @param suspectPort An allocated port to check too, because another program may be using it. */
-  async look(doubted?: number): Promise<void> {
+  async refresh(suspectPort?: number): Promise<void> {
     const kinds = Object.entries(ENGINES);
-    const there = await Promise.all(kinds.map(([, { programs }]) => firstProgram(programs)));
+    const binaries = await Promise.all(kinds.map(([, { programs }]) => firstProgram(programs)));
     const found = kinds.flatMap(([engine], i) => {
-      const name = there[i]?.name;
+      const name = binaries[i]?.name;
       if (name === undefined) return [];
       // List Valkey separately, because Redis does not satisfy a request for Valkey.
       return name === "valkey-server" ? [engine, "valkey"] : [engine];
     });
-    const taken = await takenPorts(this.#deps, doubted);
+    const taken = await takenPorts(this.#deps, suspectPort);
     if (found.join() === this.found.join() && taken.join() === this.takenPorts.join()) return;
     this.found = found;
     this.takenPorts = taken;
-    this.changed();
+    this.notifyChanged();
   }
 
   /** Notifies listeners that this host's engines, ports or databases have changed. */
-  changed(): void {
+  notifyChanged(): void {
     for (const listener of this.#listeners) listener();
   }
 

@@ -1,16 +1,16 @@
-import type { EngineCfg, EngineFault } from "#agent/ports/engines.ts";
+import type { EngineCfg, EngineOptionsError } from "#agent/ports/engines.ts";
 
 /** Has each database validate its proposed options, and returns the errors. */
-export async function faultsOf(
+export async function collectOptionErrors(
   databases: readonly {
     readonly uuid: string;
-    faultOf(cfg: EngineCfg["cfg"]): Promise<string | null>;
+    validateOptions(cfg: EngineCfg["cfg"]): Promise<string | null>;
   }[],
   cfgs: readonly EngineCfg[],
-): Promise<readonly EngineFault[]> {
-  const judged = cfgs.map(async ({ uuid, cfg }): Promise<EngineFault[]> => {
-    const reason = (await databases.find((one) => one.uuid === uuid)?.faultOf(cfg)) ?? null;
+): Promise<readonly EngineOptionsError[]> {
+  const results = cfgs.map(async ({ uuid, cfg }): Promise<EngineOptionsError[]> => {
+    const reason = (await databases.find((one) => one.uuid === uuid)?.validateOptions(cfg)) ?? null;
     return reason === null ? [] : [{ uuid, reason }];
   });
-  return (await Promise.all(judged)).flat();
+  return (await Promise.all(results)).flat();
 }

@@ -1,4 +1,4 @@
-import { endOfOutput } from "#agent/supervision/output.ts";
+import { readOutputTail } from "#agent/supervision/output.ts";
 
 const LINES_MAX = 8;
 const CHARS_MAX = 300;
@@ -11,38 +11,38 @@ const IGNORED =
   /^(?:oO0OoO|Redis version=|Configuration loaded|Server initialized|WARNING.*(?:overcommit|TCP backlog|Huge Pages)|>>>|\[info\]|---|$)/;
 
 /** Returns the errors at the end of an engine's log as one line; empty if there are none. */
-export function complaintsOf(output: string): string {
-  const said = output
+export function extractLogErrors(output: string): string {
+  const errors = output
     .split("\n")
     .slice(-LINES_MAX)
     .flatMap((line) => {
       const { redis = "#", tarantool = "E", text = "" } = LINE.exec(line.trimEnd())?.groups ?? {};
       return redis === "#" && /[ECF]/.test(tarantool) && !IGNORED.test(text) ? [text] : [];
     });
-  return said.join("; ").slice(0, CHARS_MAX);
+  return errors.join("; ").slice(0, CHARS_MAX);
 }
 
 /** Holds the reason why a database process exited, until the database responds again. */
-export class LastWords {
-  readonly #folder: string;
+export class ExitReason {
+  readonly #directory: string;
   #reason: string | null = null;
 
-  constructor(folder: string) {
-    this.#folder = folder;
+  constructor(directory: string) {
+    this.#directory = directory;
   }
 
-  ended(reason: string): void {
+  record(reason: string): void {
     this.#reason = reason;
   }
 
-  answered(): void {
+  clear(): void {
     this.#reason = null;
   }
 
   /** Returns the exit reason with the last logged errors, or null if the process has not exited. */
-  async tell(): Promise<string | null> {
+  async describe(): Promise<string | null> {
     if (this.#reason === null) return null;
-    const complaints = complaintsOf(await endOfOutput(this.#folder));
-    return `its process ends (${this.#reason})${complaints === "" ? "" : `: ${complaints}`}`;
+    const errors = extractLogErrors(await readOutputTail(this.#directory));
+    return `its process ends (${this.#reason})${errors === "" ? "" : `: ${errors}`}`;
   }
 }

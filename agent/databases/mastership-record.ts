@@ -1,61 +1,65 @@
 import type { Registry } from "#agent/ports/registry.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { Position } from "#shared/model/engines.ts";
-import { mastershipOf, type Mastership } from "#shared/databases/assignment.ts";
-import type { DatabaseMemory } from "./memory.ts";
+import { primaryRoleOf, type PrimaryRole } from "#shared/databases/assignment.ts";
+import type { LocalStateStore } from "./memory.ts";
 
 const SUBMIT_MS = 5000;
 /** The first rules level at which the registry records that a primary accepts writes. */
-const LEVEL = 3;
+const REQUIRED_LEVEL = 3;
 
-type Held = Extract<Mastership, { type: "holds" }>;
-type Place = Pick<Held, "replicaset" | "term">;
+type Held = Extract<PrimaryRole, { type: "holds" }>;
+type SetTerm = Pick<Held, "replicaset" | "term">;
 
 interface Deps {
   readonly registry: Pick<Registry, "state" | "submit">;
   /** This host's member id. */
   readonly self: MemberId;
-  readonly memory: DatabaseMemory;
+  readonly localState: LocalStateStore;
 }
 
 /** Reads and updates the registry's record of one database's primary role. */
-export class MastershipRecord {
+export class PrimaryRoleRecord {
   readonly #deps: Deps;
-  #isTelling = false;
+  #isAnnouncing = false;
 
   constructor(deps: Deps) {
     this.#deps = deps;
   }
 
   /** The role that the registry currently assigns to this database. */
-  get now(): Mastership {
-    const { registry, memory, self } = this.#deps;
-    return mastershipOf(registry.state, memory.known.uuid, self);
+  get current(): PrimaryRole {
+    const { registry, localState, self } = this.#deps;
+    return primaryRoleOf(registry.state, localState.current.uuid, self);
   }
 
   /** Records that the replica set now has data, and the primary's maximum lease duration (null: the default). */
-  async serve({ replicaset, term }: Place, leaseMs: number | null, signal: AbortSignal): Promise<void> {
+  async serve({ replicaset, term }: SetTerm, leaseMs: number | null, signal: AbortSignal): Promise<void> {
     const command = { type: "master.serve", replicaset, term, lease_ms: leaseMs } as const;
     const { result } = await this.#deps.registry.submit(command, this.#options(signal));
     if (!result.ok) throw new Error("its set has another master by now");
   }
 
   /** Records that the primary accepts writes, so that clients are routed to it. Not awaited; the next call retries. */
-  tellOfWrites({ replicaset, term }: Place, signal: AbortSignal): void {
+  announceWritable({ replicaset, term }: SetTerm, signal: AbortSignal): void {
     const { registry } = this.#deps;
     const isKnown = registry.state.masters.get(replicaset)?.writer?.term === term;
-    if (isKnown || this.#isTelling || registry.state.level < LEVEL) return;
-    this.#isTelling = true;
+    if (isKnown || this.#isAnnouncing || registry.state.level < REQUIRED_LEVEL) return;
+    this.#isAnnouncing = true;
     void registry
       .submit({ type: "master.writes", replicaset, term }, this.#options(signal))
       .catch(() => {})
       .finally(() => {
-        this.#isTelling = false;
+        this.#isAnnouncing = false;
       });
   }
 
   /** Requests a switchover to `next`. Returns false if the registry record has changed. */
-  async handOn({ replicaset, term, version }: Held, next: string, signal: AbortSignal): Promise<boolean> {
+  async requestRelease(
+    { replicaset, term, version }: Held,
+    next: string,
+    signal: AbortSignal,
+  ): Promise<boolean> {
     const command = { type: "master.release", replicaset, term, next, version } as const;
     return (await this.#deps.registry.submit(command, this.#options(signal))).result.ok;
   }
@@ -64,7 +68,11 @@ export class MastershipRecord {
    * Records that the primary has stopped writes. A rejection means that the record has changed, which the next
    * iteration handles.
    */
-  async released({ replicaset, term }: Place, position: Position | null, signal: AbortSignal): Promise<void> {
+  async confirmRelease(
+    { replicaset, term }: SetTerm,
+    position: Position | null,
+    signal: AbortSignal,
+  ): Promise<void> {
     const command = { type: "master.released", replicaset, term, position } as const;
     await this.#deps.registry.submit(command, this.#options(signal));
   }

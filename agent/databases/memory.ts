@@ -4,10 +4,10 @@ import { Type, type Static } from "typebox";
 
 import { StoreDamaged } from "#agent/ports/store.ts";
 import { Generation } from "#shared/model/engines.ts";
-import { MemoryFile } from "#agent/databases/engines/memory-file.ts";
+import { StateFile } from "#agent/databases/engines/memory-file.ts";
 
 /** Engine-independent state that the agent persists for each database. */
-const Memory = Type.Object({
+const LocalState = Type.Object({
   version: Type.Literal(1),
   uuid: Type.String(),
   /** The replica set and primary that the database was last configured for. */
@@ -25,9 +25,9 @@ const Memory = Type.Object({
   /** The replica set and term for which this agent last granted a failsafe lease. */
   consented: Type.Union([Type.Object({ replicaset: Type.String(), term: Type.Integer() }), Type.Null()]),
 });
-export type Memory = Readonly<Static<typeof Memory>>;
+export type LocalState = Readonly<Static<typeof LocalState>>;
 
-const NOTHING: Memory = {
+const DEFAULTS: LocalState = {
   version: 1,
   uuid: "",
   follows: null,
@@ -36,13 +36,13 @@ const NOTHING: Memory = {
   consented: null,
 };
 
-export interface DatabaseMemory {
-  readonly known: Memory;
+export interface LocalStateStore {
+  readonly current: LocalState;
   /** Updates the state and resolves once it is on disk. */
-  change(changes: Partial<Omit<Memory, "version" | "uuid">>): Promise<void>;
+  change(changes: Partial<Omit<LocalState, "version" | "uuid">>): Promise<void>;
 }
 
-export interface OpenMemory extends DatabaseMemory {
+export interface AdoptableStateStore extends LocalStateStore {
   /** Resets the state and assigns another uuid. Takes effect at the agent's next start. */
   adopt(uuid: string): Promise<void>;
 }
@@ -52,24 +52,24 @@ export interface OpenMemory extends DatabaseMemory {
  *
  * @param givenUuid The uuid from the settings or the data files, or null.
  */
-export async function openMemory(path: string, given: string | null): Promise<OpenMemory> {
-  const file = new MemoryFile(path, { schema: Memory, nothing: NOTHING });
+export async function openLocalState(path: string, givenUuid: string | null): Promise<AdoptableStateStore> {
+  const file = new StateFile(path, { schema: LocalState, defaults: DEFAULTS });
   const before = await file.read().catch((error: unknown) => {
     const cause = error instanceof Error ? error.message : String(error);
     throw new StoreDamaged(cause, "remove it, and give the database its uuid in the configuration");
   });
-  const isNew = given === null && before.uuid === "";
-  const uuid = given ?? (isNew ? randomUUID() : before.uuid);
-  let known: Memory = before.uuid === uuid ? before : { ...NOTHING, uuid, drawn: isNew };
-  await file.change(known);
+  const isNew = givenUuid === null && before.uuid === "";
+  const uuid = givenUuid ?? (isNew ? randomUUID() : before.uuid);
+  let current: LocalState = before.uuid === uuid ? before : { ...DEFAULTS, uuid, drawn: isNew };
+  await file.change(current);
   return {
-    get known() {
-      return known;
+    get current() {
+      return current;
     },
     change: (changes) => {
-      known = { ...known, ...changes };
+      current = { ...current, ...changes };
       return file.change(changes);
     },
-    adopt: (other) => file.change({ ...NOTHING, uuid: other, drawn: false }),
+    adopt: (other) => file.change({ ...DEFAULTS, uuid: other, drawn: false }),
   };
 }

@@ -1,15 +1,15 @@
 import type { Registry } from "#agent/ports/registry.ts";
-import { firstMaster, type Candidate } from "#shared/databases/first-master.ts";
-import { countingReport } from "#shared/databases/generations.ts";
-import { nameIn } from "#shared/databases/naming.ts";
-import { placesOf } from "#shared/databases/seats.ts";
+import { firstPrimary, type Candidate } from "#shared/databases/first-master.ts";
+import { currentGenerationReport } from "#shared/databases/generations.ts";
+import { nodeDisplayName } from "#shared/databases/naming.ts";
+import { nodeLocationsOf } from "#shared/databases/seats.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { EngineReport, EngineStatus } from "#shared/model/engines.ts";
 import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
 import { detectedNode } from "#shared/registry/queries/nodes.ts";
 import type { MeshEngineReports } from "./reports.ts";
 
-export const COPIED =
+export const DUPLICATE_UUID_HINT =
   "if its folder was copied, empty the copy, and give that a `uuid` of its own in the configuration";
 
 interface Deps {
@@ -20,7 +20,7 @@ interface Deps {
 }
 
 /** Queries the status of databases on other hosts. */
-export class Neighbours {
+export class PeerDatabases {
   readonly #deps: Deps;
 
   constructor(deps: Deps) {
@@ -28,29 +28,29 @@ export class Neighbours {
   }
 
   /** Describes which two databases in the node's replica set have diverged; null if none have. */
-  async rivals(uuid: string): Promise<string | null> {
+  async describeDivergence(uuid: string): Promise<string | null> {
     const { registry, reports } = this.#deps;
     const applied = appliedConfiguration(registry.state);
     const set = applied?.replicaSets.find(({ nodes }) => nodes.some((node) => node.uuid === uuid));
-    const places = placesOf(registry.state);
+    const placements = nodeLocationsOf(registry.state);
     const candidates = (set?.nodes ?? []).map(async ({ uuid: node, off }): Promise<Candidate> => {
-      const peer = off ? undefined : places.get(node)?.peer;
+      const peer = off ? undefined : placements.get(node)?.peer;
       const engines = peer === undefined ? [] : await reports.of(peer).catch(() => []);
       const history = engines.find((one) => one.uuid === node)?.report?.history ?? [];
       return { node, history, progress: 0 };
     });
-    const first = firstMaster(await Promise.all(candidates), set?.master ?? "");
+    const first = firstPrimary(await Promise.all(candidates), set?.master ?? "");
     if (first.type !== "rivals") return null;
-    const [one, other] = first.nodes.map((node) => applied && nameIn(applied, set, node));
+    const [one, other] = first.nodes.map((node) => applied && nodeDisplayName(applied, set, node));
     return `${one} and ${other} have different data: take one of them out of the set, or end it and empty its folder`;
   }
 
   /** Explains why the node belongs to another host; null if it belongs to this host. */
-  elsewhere(uuid: string): string | null {
+  describeOtherOwner(uuid: string): string | null {
     const { registry, self } = this.#deps;
     const found = detectedNode(registry.state, uuid);
     if (found === undefined || found.peer === self) return null;
-    return `${found.hostname} has a database with the same uuid: ${COPIED}; if that host is gone for good, remove it`;
+    return `${found.hostname} has a database with the same uuid: ${DUPLICATE_UUID_HINT}; if that host is gone for good, remove it`;
   }
 
   /** Returns a node's report from its host's agent, or null if there is no response. */
@@ -59,7 +59,7 @@ export class Neighbours {
     const sets = appliedConfiguration(state)?.replicaSets ?? [];
     const set = sets.find(({ nodes }) => nodes.some((node) => node.uuid === uuid));
     const report = (await this.statusOf(uuid))?.report ?? null;
-    return countingReport(set && state.masters.get(set.uuid), report);
+    return currentGenerationReport(set && state.masters.get(set.uuid), report);
   }
 
   /** Returns a node's full status from its host's agent, or null. */

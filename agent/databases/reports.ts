@@ -1,28 +1,33 @@
 import { Type } from "typebox";
 
-import type { EngineCfg, EngineFault, EngineJudges, EngineReports } from "#agent/ports/engines.ts";
+import type {
+  EngineCfg,
+  EngineOptionsError,
+  EngineOptionsValidator,
+  EngineReports,
+} from "#agent/ports/engines.ts";
 import type { Transport, Wire } from "#agent/ports/transport.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { checkerOf } from "#shared/lib/checker.ts";
+import { lazyValidator } from "#shared/lib/checker.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { EngineStatus } from "#shared/model/engines.ts";
 import { ENGINES_PER_HOST_MAX } from "#shared/registry/limits.ts";
 
-const METHOD = "engines.report";
-const JUDGE = "engines.judge";
+const REPORT_METHOD = "engines.report";
+const VALIDATE_METHOD = "engines.judge";
 /** Request timeout. Longer than a host's own timeout for querying its databases. */
-const ANSWER_MS_MAX = 4000;
+const RESPONSE_MS_MAX = 4000;
 
-const Answer = Type.Object({ engines: Type.Array(EngineStatus, { maxItems: ENGINES_PER_HOST_MAX }) });
-const answers = checkerOf(Answer);
-const Wanted = checkerOf(
+const ReportResponse = Type.Object({ engines: Type.Array(EngineStatus, { maxItems: ENGINES_PER_HOST_MAX }) });
+const reportResponseChecker = lazyValidator(ReportResponse);
+const validateRequestChecker = lazyValidator(
   Type.Object({
     cfgs: Type.Array(Type.Object({ uuid: Type.String(), cfg: Type.Record(Type.String(), Type.Unknown()) }), {
       maxItems: ENGINES_PER_HOST_MAX,
     }),
   }),
 );
-const Judged = checkerOf(
+const validateResponseChecker = lazyValidator(
   Type.Object({
     faults: Type.Array(Type.Object({ uuid: Type.String(), reason: Type.String() }), {
       maxItems: ENGINES_PER_HOST_MAX,
@@ -31,56 +36,56 @@ const Judged = checkerOf(
 );
 
 /** Status and validation handlers for this host's databases. */
-interface Own {
+interface LocalHandlers {
   readonly reports: () => Promise<readonly EngineStatus[]>;
-  readonly judge: (cfgs: readonly EngineCfg[]) => Promise<readonly EngineFault[]>;
+  readonly validate: (cfgs: readonly EngineCfg[]) => Promise<readonly EngineOptionsError[]>;
 }
-const NONE: Own = { reports: async () => [], judge: async () => [] };
+const NONE: LocalHandlers = { reports: async () => [], validate: async () => [] };
 
 /** Mesh client and server for querying the status of a host's databases and validating their options. */
-export class MeshEngineReports implements EngineReports, EngineJudges {
+export class MeshEngineReports implements EngineReports, EngineOptionsValidator {
   readonly #transport: Pick<Transport, "self" | "request">;
-  #own: Own = NONE;
+  #local: LocalHandlers = NONE;
 
   constructor({ transport }: { readonly transport: Pick<Transport, "self" | "request" | "onRequest"> }) {
     this.#transport = transport;
-    transport.onRequest(METHOD, async () => ({ engines: await this.#own.reports() }));
-    transport.onRequest(JUDGE, async (_from, body) => {
-      if (!Wanted.Check(body))
+    transport.onRequest(REPORT_METHOD, async () => ({ engines: await this.#local.reports() }));
+    transport.onRequest(VALIDATE_METHOD, async (_from, body) => {
+      if (!validateRequestChecker.Check(body))
         throw new AppError("bad_request", { field: "cfgs", rule: "has an unknown form" });
-      const faults = await this.#own.judge(body.cfgs);
+      const faults = await this.#local.validate(body.cfgs);
       return { faults: faults.map(({ uuid, reason }) => ({ uuid, reason })) };
     });
   }
 
   /** Serves requests about this host's databases until the result is disposed. */
-  serve(reports: Own["reports"], judge: Own["judge"] = NONE.judge): Disposable {
-    this.#own = { reports, judge };
-    return { [Symbol.dispose]: () => void (this.#own = NONE) };
+  serve(reports: LocalHandlers["reports"], validate: LocalHandlers["validate"] = NONE.validate): Disposable {
+    this.#local = { reports, validate };
+    return { [Symbol.dispose]: () => void (this.#local = NONE) };
   }
 
-  async judge(peer: MemberId, cfgs: readonly EngineCfg[]): Promise<readonly EngineFault[]> {
-    if (peer === this.#transport.self) return this.#own.judge(cfgs);
-    const answer: unknown = await this.#transport.request(
+  async validate(peer: MemberId, cfgs: readonly EngineCfg[]): Promise<readonly EngineOptionsError[]> {
+    if (peer === this.#transport.self) return this.#local.validate(cfgs);
+    const response: unknown = await this.#transport.request(
       peer,
       "bulk",
-      JUDGE,
+      VALIDATE_METHOD,
       { cfgs: cfgs.map(({ uuid, cfg }) => ({ uuid, cfg: cfg as Wire })) },
-      { timeoutMs: ANSWER_MS_MAX },
+      { timeoutMs: RESPONSE_MS_MAX },
     );
-    return Judged.Check(answer) ? answer.faults : [];
+    return validateResponseChecker.Check(response) ? response.faults : [];
   }
 
   async of(peer: MemberId): Promise<readonly EngineStatus[]> {
-    if (peer === this.#transport.self) return this.#own.reports();
-    const answer: unknown = await this.#transport.request(
+    if (peer === this.#transport.self) return this.#local.reports();
+    const response: unknown = await this.#transport.request(
       peer,
       "bulk",
-      METHOD,
+      REPORT_METHOD,
       {},
-      { timeoutMs: ANSWER_MS_MAX },
+      { timeoutMs: RESPONSE_MS_MAX },
     );
-    if (answers.Check(answer)) return answer.engines;
+    if (reportResponseChecker.Check(response)) return response.engines;
     throw new AppError("peer_refused", {
       peer,
       reason: "it describes its databases in an unknown form",

@@ -13,22 +13,22 @@ import { DatabaseBackup, ENCRYPTED_VERSION } from "#shared/model/database-backup
 import type { EngineReport } from "#shared/model/engines.ts";
 import { appliedConfiguration, appliedSetOf } from "#shared/registry/queries/configuration.ts";
 import { settingDifferences, settingsOf } from "#shared/databases/backup-settings.ts";
-import { unfitFor } from "#shared/databases/backups.ts";
+import { whyNotRestorable } from "#shared/databases/backups.ts";
 import type { RestoreParams } from "#shared/databases/orders.ts";
 import { decrypt, readKeys } from "./backups/encryption.ts";
 import { fetchBackup } from "./backups/fetching.ts";
-import { memoryFor, openDump } from "./backups/opening.ts";
-import { ABOUT, type BackupSource } from "./backups/store.ts";
+import { memoryToLoad, verifyDump } from "./backups/opening.ts";
+import { MANIFEST_FILE, type BackupSource } from "./backups/store.ts";
 import { DRIVERS } from "./engines/kinds.ts";
 import type { DataFiles } from "./engines/data-files.ts";
-import type { Follower } from "./follower.ts";
-import { RESTORED, type Renewal } from "./renewal.ts";
+import type { Configurator } from "./follower.ts";
+import { RESTORE_REASON, type Reinitializer } from "./renewal.ts";
 
 const SUBMIT_MS = 10_000;
 /** Interval between checks of whether the restored database accepts writes. */
-const LOOK_EVERY_MS = 500;
-const ABOUT_BYTES_MAX = 64 * 2 ** 20;
-const OPENING = "open";
+const POLL_INTERVAL_MS = 500;
+const MANIFEST_BYTES_MAX = 64 * 2 ** 20;
+const VERIFY_DIRECTORY = "open";
 
 interface Parts {
   readonly uuid: string;
@@ -38,8 +38,8 @@ interface Parts {
   /** Reads backups from the host named by the task's `from`. */
   readonly source: BackupSource;
   readonly encryptionKeyFile: string | undefined;
-  readonly follower: Pick<Follower, "error">;
-  readonly renewal: Pick<Renewal, "staged" | "copies" | "demandRoomFor" | "isManaged">;
+  readonly configurator: Pick<Configurator, "error">;
+  readonly reinitializer: Pick<Reinitializer, "staged" | "copies" | "requireSpaceFor" | "isManaged">;
   readonly data: () => Promise<DataFiles>;
   readonly report: () => Promise<EngineReport | null>;
 }
@@ -49,9 +49,9 @@ interface Parts {
  * fail without changing anything. The restore is then recorded in the registry, and completes even across agent or host
  * restarts.
  */
-export async function restoreFor(task: HostTask, parts: Parts): Promise<object> {
-  const { job, params, signal, tell } = task;
-  const { registry, clock, uuid, renewal, report } = parts;
+export async function runRestoreTask(task: HostTask, parts: Parts): Promise<object> {
+  const { job, params, signal, appendLog } = task;
+  const { registry, clock, uuid, reinitializer, report } = parts;
   const { backup: id } = params as unknown as RestoreParams;
   const what = `restore ${id}`;
   // A previous run of this agent may have submitted the restore already.
@@ -64,20 +64,20 @@ export async function restoreFor(task: HostTask, parts: Parts): Promise<object> 
     });
   const restore = () => registry.state.masters.get(replicaset)?.restore;
   if (restore()?.job !== job) {
-    await prepare(task, { ...parts, replicaset }).catch(async (error: unknown) => {
-      await renewal.staged.remove().catch(() => {});
+    await stageBackup(task, { ...parts, replicaset }).catch(async (error: unknown) => {
+      await reinitializer.staged.remove().catch(() => {});
       signal.throwIfAborted();
       if (error instanceof AppError) throw error;
       const reason = error instanceof Error ? error.message : String(error);
       throw new AppError("change_refused", { what, reason });
     });
-    tell("The backup is whole and can be opened. It takes the place of the data now.");
+    appendLog("The backup is whole and can be opened. It takes the place of the data now.");
     const { result } = await registry.submit(
       { type: "master.restore", replicaset, node: uuid, job },
       { by: "agent", timeoutMs: SUBMIT_MS, signal },
     );
     if (!result.ok) {
-      await renewal.staged.remove();
+      await reinitializer.staged.remove();
       throw AppError.of(result.refusal);
     }
   }
@@ -89,22 +89,22 @@ export async function restoreFor(task: HostTask, parts: Parts): Promise<object> 
     // After an early failover, another replica serves the restored data.
     const { writer } = registry.state.masters.get(replicaset) ?? {};
     if (writer !== undefined && writer.node !== uuid && writer.term > now.index) break;
-    await clock.sleep(LOOK_EVERY_MS, signal);
+    await clock.sleep(POLL_INTERVAL_MS, signal);
   }
-  const copy = renewal.copies.findLast(({ reason }) => reason === RESTORED) ?? null;
-  if (copy !== null) tell(`The data that it had is kept in ${copy.path}.`);
+  const copy = reinitializer.copies.findLast(({ reason }) => reason === RESTORE_REASON) ?? null;
+  if (copy !== null) appendLog(`The data that it had is kept in ${copy.path}.`);
   return { backup: id, copy: copy?.path ?? null };
 }
 
 /** Downloads, verifies and stages a backup. Rejects, leaving the data unchanged, if it cannot be restored here. */
-async function prepare(
-  { job, params, signal, tell }: HostTask,
+async function stageBackup(
+  { job, params, signal, appendLog }: HostTask,
   {
     uuid,
     kind,
     registry,
     source,
-    renewal,
+    reinitializer,
     data,
     report,
     encryptionKeyFile,
@@ -112,49 +112,53 @@ async function prepare(
   }: Parts & { readonly replicaset: string },
 ): Promise<void> {
   const { backup: id } = params as unknown as RestoreParams;
-  if (!renewal.isManaged)
+  if (!reinitializer.isManaged)
     throw new Error(
       "muster does not run this database, and cannot change its files: name another one of the set",
     );
-  const backup = await aboutOf(source, id, signal);
+  const backup = await readManifest(source, id, signal);
   const cfg = appliedConfiguration(registry.state)?.nodes.find((node) => node.uuid === uuid)?.cfg ?? {};
-  const unfit = unfitFor(backup, { engine: kind, version: (await report())?.version ?? null, cfg });
-  if (unfit !== null) throw new Error(unfit);
-  const { dump, bound = dump?.obstacle ?? null } = await data();
-  if (bound !== null) throw new Error(bound);
+  const incompatibility = whyNotRestorable(backup, {
+    engine: kind,
+    version: (await report())?.version ?? null,
+    cfg,
+  });
+  if (incompatibility !== null) throw new Error(incompatibility);
+  const { dump, whyNotReplaceable = dump?.obstacle ?? null } = await data();
+  if (whyNotReplaceable !== null) throw new Error(whyNotReplaceable);
   const keys = backup.version === ENCRYPTED_VERSION ? await readKeys(encryptionKeyFile) : null;
   // Free the space used by an earlier attempt first.
-  await renewal.staged.remove();
-  await renewal.demandRoomFor(backup.bytes * (keys === null ? 1 : 2));
-  const folder = await renewal.staged.begin();
-  tell(`The files of ${id} are brought here.`);
-  await fetchBackup(source, backup, folder, signal);
+  await reinitializer.staged.remove();
+  await reinitializer.requireSpaceFor(backup.bytes * (keys === null ? 1 : 2));
+  const directory = await reinitializer.staged.begin();
+  appendLog(`The files of ${id} are brought here.`);
+  await fetchBackup(source, backup, directory, signal);
   const files =
-    keys === null ? backup.files.map(({ name }) => name) : await decrypt(backup, { keys, folder }, signal);
+    keys === null ? backup.files.map(({ name }) => name) : await decrypt(backup, { keys, directory }, signal);
   const { memoryBytes } = backup;
-  const scratch = join(folder, "..", OPENING);
-  await openDump({ engine: kind, folder, files, memoryBytes }, { scratch, signal });
-  const loaded = { folder, files, memoryBytes: memoryFor(memoryBytes), signal };
-  await DRIVERS[kind].rename(loaded, { uuid, replicaset });
+  const scratch = join(directory, "..", VERIFY_DIRECTORY);
+  await verifyDump({ engine: kind, directory, files, memoryBytes }, { scratch, signal });
+  const loaded = { directory, files, memoryBytes: memoryToLoad(memoryBytes), signal };
+  await DRIVERS[kind].rewriteIdentity(loaded, { uuid, replicaset });
   const [file = ""] = files;
-  const staged = new WorkloadPath(folder);
+  const staged = new WorkloadPath(directory);
   if (dump !== undefined && file !== dump.name) await staged.below(file).moveTo(staged.below(dump.name));
-  await renewal.staged.finish(job);
+  await reinitializer.staged.finish(job);
   const settings = settingsOf(registry.state, uuid, kind);
-  if (settings !== null) for (const line of settingDifferences(backup.settings, settings)) tell(line);
+  if (settings !== null) for (const line of settingDifferences(backup.settings, settings)) appendLog(line);
 }
 
 /** Reads a backup's manifest. Rejects if it is missing or was written by a newer version. */
-async function aboutOf(source: BackupSource, id: string, signal: AbortSignal): Promise<DatabaseBackup> {
-  const pieces: Uint8Array[] = [];
-  for (let at = 0; at < ABOUT_BYTES_MAX;) {
-    const piece = await source.piece(id, ABOUT, at, signal);
-    if (piece.length === 0) break;
-    pieces.push(piece);
-    at += piece.length;
+async function readManifest(source: BackupSource, id: string, signal: AbortSignal): Promise<DatabaseBackup> {
+  const chunks: Uint8Array[] = [];
+  for (let at = 0; at < MANIFEST_BYTES_MAX;) {
+    const chunk = await source.readChunk(id, MANIFEST_FILE, at, signal);
+    if (chunk.length === 0) break;
+    chunks.push(chunk);
+    at += chunk.length;
   }
   try {
-    return Value.Parse(DatabaseBackup, JSON.parse(Buffer.concat(pieces).toString("utf8")));
+    return Value.Parse(DatabaseBackup, JSON.parse(Buffer.concat(chunks).toString("utf8")));
   } catch (error) {
     throw new Error(`${id} is no backup that this version can read`, { cause: error });
   }

@@ -1,21 +1,21 @@
 import { join } from "node:path";
 
-import { writeWhole } from "#agent/files/whole-file.ts";
+import { writeFileAtomic } from "#agent/files/whole-file.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { EngineUnreachable } from "#agent/databases/engines/engine.ts";
-import type { OpenLogins } from "#shared/registry/queries/logins.ts";
+import type { DecryptLogins } from "#shared/registry/queries/logins.ts";
 import { shardingOf, type Sharding } from "#shared/databases/sharding.ts";
-import { Rounds } from "#agent/supervision/rounds.ts";
+import { Loop } from "#agent/supervision/rounds.ts";
 
 /** Unchanged sharding is reapplied this often, because the database may have restarted or loaded vshard. */
-const LOOK_EVERY_MS = 10_000;
+const REAPPLY_INTERVAL_MS = 10_000;
 const RETRY_MS = 1000;
 
 interface Deps {
   readonly registry: Pick<Registry, "state">;
-  readonly openLogins: OpenLogins;
+  readonly openLogins: DecryptLogins;
   readonly clock: Clock;
   readonly log: Log;
   /** Applies the sharding configuration. Returns whether the database has vshard. */
@@ -29,7 +29,7 @@ export class Sharder implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #uuid: string;
   readonly #file: string;
-  readonly #rounds: Rounds;
+  readonly #loop: Loop;
   #published = "";
   /** Why the newest sharding configuration is not applied. */
   error: string | null = null;
@@ -38,43 +38,43 @@ export class Sharder implements AsyncDisposable {
     this.#deps = deps;
     this.#uuid = uuid;
     this.#file = join(workDir, "sharding.json");
-    this.#rounds = new Rounds(deps, () => this.#round());
+    this.#loop = new Loop(deps, () => this.#reconcile());
   }
 
   start(): void {
-    this.#rounds.start();
+    this.#loop.start();
   }
 
   /** Triggers a reconcile after a registry or database change. */
   wake(): void {
-    this.#rounds.wake();
+    this.#loop.wake();
   }
 
   [Symbol.asyncDispose](): Promise<void> {
-    return this.#rounds[Symbol.asyncDispose]();
+    return this.#loop[Symbol.asyncDispose]();
   }
 
-  async #round(): Promise<number> {
+  async #reconcile(): Promise<number> {
     const { registry, shard, log, openLogins } = this.#deps;
     const before = this.error;
     this.error = null;
     try {
       const sharding = shardingOf(registry.state, this.#uuid, openLogins);
-      if (sharding === null) return LOOK_EVERY_MS;
+      if (sharding === null) return REAPPLY_INTERVAL_MS;
       if (!(await shard(sharding))) await this.#publish(`${JSON.stringify(sharding, null, 2)}\n`);
-      return LOOK_EVERY_MS;
+      return REAPPLY_INTERVAL_MS;
     } catch (error) {
       if (error instanceof EngineUnreachable) return RETRY_MS;
       this.error = error instanceof Error ? error.message : String(error);
       if (this.error !== before) log.warn({ err: error }, "failed to apply the sharding configuration");
-      return LOOK_EVERY_MS;
+      return REAPPLY_INTERVAL_MS;
     }
   }
 
   /** Writes sharding.json with owner-only permissions, because it contains logins. */
   async #publish(text: string): Promise<void> {
     if (text === this.#published) return;
-    await writeWhole(this.#file, text, 0o600);
+    await writeFileAtomic(this.#file, text, 0o600);
     this.#published = text;
   }
 }

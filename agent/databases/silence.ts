@@ -1,7 +1,7 @@
-import type { Mastership } from "#shared/databases/assignment.ts";
+import type { PrimaryRole } from "#shared/databases/assignment.ts";
 
 /** How long an idle primary may be unresponsive before failover. */
-const SILENT_MS = 1000;
+const IDLE_TIMEOUT_MS = 1000;
 /** How long a promotion may take before another node is chosen. */
 export const PROMOTION_MS_MAX = 10_000;
 
@@ -10,13 +10,13 @@ interface Deps {
   /** Whether the primary's process has definitely exited. */
   readonly hasEnded: () => Promise<boolean>;
   /** Whether the process has used CPU since the last call or is waiting for the disk. */
-  readonly works: () => Promise<boolean>;
+  readonly isActive: () => Promise<boolean>;
   /** How long a busy primary may stay unresponsive. */
-  readonly patienceMs: number;
+  readonly busyTimeoutMs: number;
 }
 
 /** Classifies an unresponsive primary as exited, busy or hung. */
-export class Silence {
+export class UnresponsivenessTracker {
   readonly #deps: Deps;
   #sinceMs: number | null = null;
   /** Whether the primary is busy, so that failover is deferred. */
@@ -26,11 +26,11 @@ export class Silence {
     this.#deps = deps;
   }
 
-  get lastsS(): number {
+  get durationS(): number {
     return this.#sinceMs === null ? 0 : Math.ceil((this.#deps.uptimeMs() - this.#sinceMs) / 1000);
   }
 
-  over(): void {
+  reset(): void {
     this.#sinceMs = null;
     this.isBusy = false;
   }
@@ -41,19 +41,19 @@ export class Silence {
    *
    * @param fromMs When the request that timed out was sent.
    */
-  async judge(
-    { hasOthers, hasBegun }: Pick<Extract<Mastership, { type: "holds" }>, "hasOthers" | "hasBegun">,
+  async classify(
+    { hasOthers, hasBegun }: Pick<Extract<PrimaryRole, { type: "holds" }>, "hasOthers" | "hasBegun">,
     { fromMs, takesWrites }: { readonly fromMs: number; readonly takesWrites: boolean },
   ): Promise<"ended" | "busy" | "hangs" | "unclear"> {
-    const { uptimeMs, hasEnded, works, patienceMs } = this.#deps;
+    const { uptimeMs, hasEnded, isActive, busyTimeoutMs } = this.#deps;
     const isFirst = this.#sinceMs === null;
     this.#sinceMs ??= fromMs;
-    const silentMs = uptimeMs() - this.#sinceMs;
+    const unresponsiveMs = uptimeMs() - this.#sinceMs;
     if (takesWrites && hasOthers && (await hasEnded())) return "ended";
-    this.isBusy = takesWrites && silentMs < patienceMs && (await works());
+    this.isBusy = takesWrites && unresponsiveMs < busyTimeoutMs && (await isActive());
     if (this.isBusy) return "busy";
-    if (isFirst || silentMs < SILENT_MS || !hasOthers) return "unclear";
-    if (!takesWrites && (!hasBegun || silentMs < PROMOTION_MS_MAX)) return "unclear";
+    if (isFirst || unresponsiveMs < IDLE_TIMEOUT_MS || !hasOthers) return "unclear";
+    if (!takesWrites && (!hasBegun || unresponsiveMs < PROMOTION_MS_MAX)) return "unclear";
     return "hangs";
   }
 }

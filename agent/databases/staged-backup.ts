@@ -6,12 +6,12 @@ import type { DataFiles } from "#agent/databases/engines/data-files.ts";
 import { Generation } from "#shared/model/engines.ts";
 
 /** Inside the data directory, so that files of any size can be moved by renaming. */
-const FOLDER = "muster-restore";
+const DIRECTORY = "muster-restore";
 const FILES = "files";
 /** Records the restore's progress. Written only once all files are staged. */
-const ABOUT = "about.json";
+const METADATA_FILE = "about.json";
 
-const About = Type.Object({
+const Metadata = Type.Object({
   version: Type.Literal(1),
   /** The job that requested the restore. */
   job: Type.Integer(),
@@ -20,7 +20,7 @@ const About = Type.Object({
   /** The previous data has been moved aside. */
   isClear: Type.Optional(Type.Literal(true)),
 });
-type About = Readonly<Static<typeof About>>;
+type Metadata = Readonly<Static<typeof Metadata>>;
 
 /** Backup files staged to replace a database's data. Progress is persisted, so an interrupted restore can resume. */
 export class StagedBackup {
@@ -35,34 +35,34 @@ export class StagedBackup {
   /** Creates and returns an empty staging directory. */
   async begin(): Promise<string> {
     this.isInUse = true;
-    const folder = await this.#folder();
-    await folder.makePrivate();
-    return folder.below(FILES).makePrivate();
+    const directory = await this.#directory();
+    await directory.makePrivate();
+    return directory.below(FILES).makePrivate();
   }
 
   /** Marks staging as complete. The files must have the names that the database expects. */
   async finish(job: number): Promise<void> {
-    const folder = await this.#folder();
-    await folder.below(FILES).syncFiles();
-    await this.#note({ version: 1, job });
-    await (await this.#data()).folder.syncDirectory();
+    const directory = await this.#directory();
+    await directory.below(FILES).syncFiles();
+    await this.#writeMetadata({ version: 1, job });
+    await (await this.#data()).directory.syncDirectory();
   }
 
   /** Returns null if no backup is completely staged. */
-  async about(): Promise<About | null> {
+  async readMetadata(): Promise<Metadata | null> {
     try {
-      const folder = await this.#folder();
+      const directory = await this.#directory();
       // Check the owner, because the database could create a directory of this name too.
-      if ((await folder.stat())?.uid !== process.getuid?.()) return null;
-      return Value.Parse(About, JSON.parse(await folder.below(ABOUT).readText()));
+      if ((await directory.stat())?.uid !== process.getuid?.()) return null;
+      return Value.Parse(Metadata, JSON.parse(await directory.below(METADATA_FILE).readText()));
     } catch {
       return null;
     }
   }
 
   /** Commits to replacing the database's data with the staged files. */
-  async order(about: About, generation: Generation): Promise<void> {
-    await this.#note({ ...about, generation });
+  async commit(metadata: Metadata, generation: Generation): Promise<void> {
+    await this.#writeMetadata({ ...metadata, generation });
   }
 
   /**
@@ -70,29 +70,29 @@ export class StagedBackup {
    *
    * @param clear Moves the old data aside. Not called again once it has succeeded.
    */
-  async moveIn(about: About, clear: () => Promise<void>): Promise<void> {
-    if (about.isClear !== true) {
+  async moveIn(metadata: Metadata, clear: () => Promise<void>): Promise<void> {
+    if (metadata.isClear !== true) {
       await clear();
-      await this.#note({ ...about, isClear: true });
+      await this.#writeMetadata({ ...metadata, isClear: true });
     }
-    const { folder } = await this.#data();
-    const from = (await this.#folder()).below(FILES);
-    for (const name of await from.list()) await from.below(name).moveTo(folder.below(name));
-    await folder.syncDirectory();
+    const { directory } = await this.#data();
+    const from = (await this.#directory()).below(FILES);
+    for (const name of await from.list()) await from.below(name).moveTo(directory.below(name));
+    await directory.syncDirectory();
   }
 
   async remove(): Promise<void> {
-    const folder = await this.#folder();
-    await folder.below(ABOUT).remove();
-    await folder.remove();
+    const directory = await this.#directory();
+    await directory.below(METADATA_FILE).remove();
+    await directory.remove();
     this.isInUse = false;
   }
 
-  async #note(about: About): Promise<void> {
-    await (await this.#folder()).below(ABOUT).write(`${JSON.stringify(about)}\n`);
+  async #writeMetadata(metadata: Metadata): Promise<void> {
+    await (await this.#directory()).below(METADATA_FILE).write(`${JSON.stringify(metadata)}\n`);
   }
 
-  async #folder(): Promise<WorkloadPath> {
-    return (await this.#data()).folder.below(FOLDER);
+  async #directory(): Promise<WorkloadPath> {
+    return (await this.#data()).directory.below(DIRECTORY);
   }
 }

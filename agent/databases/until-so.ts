@@ -2,20 +2,20 @@ import type { Registry } from "#agent/ports/registry.ts";
 import type { Topic } from "#shared/registry/tables.ts";
 
 /** Resolves once `condition` holds in the local registry. On abort, rejects with the signal's reason. */
-export async function untilSo(
+export async function waitForRegistry(
   registry: Pick<Registry, "watch">,
   { topics, signal }: { readonly topics: readonly Topic[]; readonly signal: AbortSignal },
-  isSo: () => boolean,
+  condition: () => boolean,
 ): Promise<void> {
   const { promise, resolve, reject } = Promise.withResolvers<void>();
-  const look = (): void => {
-    if (isSo()) resolve();
+  const check = (): void => {
+    if (condition()) resolve();
   };
   const stop = (): void => reject(signal.reason);
-  using _ = registry.watch(topics, look);
+  using _ = registry.watch(topics, check);
   signal.addEventListener("abort", stop, { once: true });
   if (signal.aborted) stop();
-  look();
+  check();
   try {
     await promise;
   } finally {

@@ -3,17 +3,17 @@ import { Value } from "typebox/value";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { HostTask } from "#agent/ports/jobs.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { hasAll } from "#shared/databases/heirs.ts";
-import { CopyUpgrade } from "#shared/databases/upgrading.ts";
+import { hasCaughtUp } from "#shared/databases/heirs.ts";
+import { ReplicaUpgradeParams } from "#shared/databases/upgrading.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import type { EngineReport } from "#shared/model/engines.ts";
 import { appliedSetOf } from "#shared/registry/queries/configuration.ts";
-import type { Neighbours } from "./neighbours.ts";
-import type { Renewal } from "./renewal.ts";
-import { handOver } from "./switching.ts";
+import type { PeerDatabases } from "./neighbours.ts";
+import type { Reinitializer } from "./renewal.ts";
+import { switchOver } from "./switching.ts";
 
-const LOOK_EVERY_MS = 300;
+const POLL_INTERVAL_MS = 300;
 /** Tolerance for the age of a database's report when checking its uptime. */
 const STALE_MS = 3000;
 
@@ -22,18 +22,18 @@ interface Parts {
   readonly clock: Clock;
   readonly kind: EngineKind;
   readonly report: () => Promise<EngineReport | null>;
-  readonly renewal: Pick<Renewal, "restart" | "isManaged">;
-  readonly neighbours: Pick<Neighbours, "reportOf">;
+  readonly reinitializer: Pick<Reinitializer, "restart" | "isManaged">;
+  readonly neighbours: Pick<PeerDatabases, "reportOf">;
   /** Returns the engine version that a restart would run, or null if unknown. */
   readonly installed: () => Promise<string | null>;
 }
 
-export function upgradeFor(task: HostTask, parts: Parts): Promise<unknown> {
-  return upgradeCopy(Value.Parse(CopyUpgrade, task.params), task, parts);
+export function runUpgradeTask(task: HostTask, parts: Parts): Promise<unknown> {
+  return upgradeReplica(Value.Parse(ReplicaUpgradeParams, task.params), task, parts);
 }
 
 /** Upgrades stored data to the running engine version, if this database is the primary. */
-export async function completeFor({
+export async function runCompleteUpgradeTask({
   report,
   completeUpgrade,
 }: Pick<Parts, "report"> & { readonly completeUpgrade: (() => Promise<void>) | null }): Promise<null> {
@@ -42,12 +42,12 @@ export async function completeFor({
 }
 
 /** Restarts a database with the installed engine version, unless it already runs it. Resolves once it is in sync. */
-async function upgradeCopy(
-  { replicaset, node, restart, to, warning }: CopyUpgrade,
-  { signal, tell }: Pick<HostTask, "signal" | "tell">,
+async function upgradeReplica(
+  { replicaset, node, restart, to, warning }: ReplicaUpgradeParams,
+  { signal, appendLog }: Pick<HostTask, "signal" | "appendLog">,
   parts: Parts,
 ): Promise<{ readonly restarted: boolean; readonly version: string | null }> {
-  const { registry, clock, report, renewal, installed } = parts;
+  const { registry, clock, report, reinitializer, installed } = parts;
   const host = registry.state.nodes.get(node)?.hostname ?? node;
   const before = await report();
   const version = await installed();
@@ -55,23 +55,23 @@ async function upgradeCopy(
   if (isNewest && !restart) return { restarted: false, version: before.version };
   const refused = (reason: string): AppError =>
     new AppError("change_refused", { what: `upgrade the copy on ${host}`, reason });
-  if (!renewal.isManaged) throw refused("muster does not run it: restart it yourself");
-  if (warning !== undefined) tell(warning);
+  if (!reinitializer.isManaged) throw refused("muster does not run it: restart it yourself");
+  if (warning !== undefined) appendLog(warning);
   if (before?.takesWrites === true && to.length > 0) {
-    const next = await handOver({ replicaset, node, to: [...to] }, signal, parts);
-    tell(`${next.host} takes the writes now.`);
+    const next = await switchOver({ replicaset, node, to: [...to] }, signal, parts);
+    appendLog(`${next.host} takes the writes now.`);
   }
   const fromMs = clock.monotonicMs();
-  await renewal.restart();
+  await reinitializer.restart();
   for (;;) {
-    await clock.sleep(LOOK_EVERY_MS, signal);
+    await clock.sleep(POLL_INTERVAL_MS, signal);
     const now = await report();
     const isNew = now !== null && now.uptimeS * 1000 <= clock.monotonicMs() - fromMs + STALE_MS;
-    if (!isNew || !(await isBack(node, now, parts))) continue;
+    if (!isNew || !(await hasRejoined(node, now, parts))) continue;
     if (version !== null && now.version !== version)
       throw refused(`it runs ${now.version} after its restart, and not ${version}`);
     const former = before?.version ?? now.version;
-    tell(
+    appendLog(
       former === now.version
         ? `${host} has restarted with ${now.version}.`
         : `${host} runs ${now.version} now, and ran ${former} before.`,
@@ -81,7 +81,7 @@ async function upgradeCopy(
 }
 
 /** Whether a restarted node has caught up, so that the next one can be restarted. */
-async function isBack(
+async function hasRejoined(
   node: string,
   report: EngineReport,
   { registry, kind, neighbours }: Parts,
@@ -92,6 +92,6 @@ async function isBack(
   if (set === undefined) return true;
   const writer = registry.state.masters.get(set.uuid)?.node ?? null;
   if (writer === node) return report.takesWrites;
-  const master = writer === null ? null : await neighbours.reportOf(writer);
-  return master !== null && hasAll(kind, report, master);
+  const primary = writer === null ? null : await neighbours.reportOf(writer);
+  return primary !== null && hasCaughtUp(kind, report, primary);
 }

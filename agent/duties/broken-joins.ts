@@ -1,12 +1,12 @@
-import type { ClusterView, Duty } from "#agent/ports/duties.ts";
+import type { ClusterView, Controller } from "#agent/ports/duties.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { hasPlace } from "#shared/registry/queries/members.ts";
+import { ownsMemberSlot } from "#shared/registry/queries/members.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
 /** Default limit on how long a member may stay `joining`. */
-const JOINING_MS = 600_000;
+const JOIN_TIMEOUT_MS = 600_000;
 
 interface Deps {
   readonly registry: Pick<Registry, "submit">;
@@ -14,7 +14,7 @@ interface Deps {
 }
 
 /** A member's record, and the monotonic time, when this leader first saw it joining. */
-interface Seen {
+interface ObservedJoin {
   readonly record: Member;
   readonly sinceMs: number;
 }
@@ -26,17 +26,17 @@ interface Seen {
  * The timeout uses this leader's monotonic clock. `addedAt` is some leader's wall-clock time: clock skew could make
  * every join look stalled, or none for hours.
  */
-export class BrokenJoins implements Duty {
+export class StalledJoinController implements Controller {
   readonly #deps: Deps;
   readonly #self: MemberId;
   readonly #joiningMs: number;
-  readonly #seen = new Map<MemberId, Seen>();
-  #ending = false;
+  readonly #seen = new Map<MemberId, ObservedJoin>();
+  #isAborting = false;
 
   constructor(deps: Deps, options: { readonly self: MemberId; readonly joiningMs?: number | undefined }) {
     this.#deps = deps;
     this.#self = options.self;
-    this.#joiningMs = options.joiningMs ?? JOINING_MS;
+    this.#joiningMs = options.joiningMs ?? JOIN_TIMEOUT_MS;
   }
 
   /** Aborts one stalled join at a time. Later runs handle the rest. */
@@ -48,7 +48,7 @@ export class BrokenJoins implements Duty {
       if (status !== "joining" || peer === this.#self || failedAt !== null) continue;
       const seen = this.#seen.get(peer) ?? { record, sinceMs: nowMs };
       this.#seen.set(peer, seen);
-      if (nowMs - seen.sinceMs >= this.#joiningMs && !this.#ending) this.#end(record);
+      if (nowMs - seen.sinceMs >= this.#joiningMs && !this.#isAborting) this.#abortJoin(record);
     }
   }
 
@@ -56,11 +56,11 @@ export class BrokenJoins implements Duty {
     this.#seen.clear();
   }
 
-  #end(record: Member): void {
+  #abortJoin(record: Member): void {
     const { log, registry } = this.#deps;
     const { peer } = record;
-    const keeps = hasPlace(record);
-    this.#ending = true;
+    const keeps = ownsMemberSlot(record);
+    this.#isAborting = true;
     log.info({ peer, keeps }, "aborting a stalled join");
     void registry
       .submit(keeps ? { type: "member.set_failed", peer, failed: true } : { type: "member.remove", peer }, {
@@ -68,7 +68,7 @@ export class BrokenJoins implements Duty {
       })
       .catch((error: unknown) => log.warn({ peer, err: error }, "failed to abort a stalled join"))
       .finally(() => {
-        this.#ending = false;
+        this.#isAborting = false;
       });
   }
 }

@@ -1,13 +1,13 @@
 import type { Clock } from "#agent/ports/clock.ts";
-import type { Duty, DutyView } from "#agent/ports/duties.ts";
+import type { Controller, ControllerView } from "#agent/ports/duties.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { databaseWish, type DatabaseOrder } from "#shared/databases/founding-orders.ts";
+import { databaseJobSpec, type DatabaseOrder } from "#shared/databases/founding-orders.ts";
 import { scaleSteps } from "#shared/databases/founding.ts";
-import { lostCopies } from "#shared/databases/lost-copies.ts";
+import { findLostReplicas } from "#shared/databases/lost-copies.ts";
 import { lockOf } from "#shared/databases/orders.ts";
-import { placesOf } from "#shared/databases/seats.ts";
+import { nodeLocationsOf } from "#shared/databases/seats.ts";
 import { jobCommand } from "#shared/jobs/wish.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 
@@ -22,28 +22,32 @@ interface Deps {
 }
 
 /** Submits jobs that replace replicas on lost hosts, as selected by shared/databases/lost-copies.ts. */
-export class Copies implements Duty {
+export class ReplicaReplacementController implements Controller {
   readonly #deps: Deps;
   /** Earliest time of the next attempt, by replica set. */
-  readonly #waits = new Map<string, number>();
+  readonly #retryAtMs = new Map<string, number>();
 
   constructor(deps: Deps) {
     this.#deps = deps;
   }
 
-  run({ state, nowMs }: Pick<DutyView, "state" | "nowMs">): void {
+  run({ state, nowMs }: Pick<ControllerView, "state" | "nowMs">): void {
     const { membership, clock, log } = this.#deps;
-    for (const { set, lost } of lostCopies(state, clock.now())) {
+    for (const { set, lost } of findLostReplicas(state, clock.now())) {
       const { uuid: replicaset, name = replicaset, copies: count = set.nodes.length } = set;
-      const isAtWork = liveJobs(state).some(({ locks }) =>
+      const isLocked = liveJobs(state).some(({ locks }) =>
         locks.some(({ object }) => object === lockOf(replicaset).object),
       );
-      if (isAtWork || nowMs < (this.#waits.get(replicaset) ?? 0)) continue;
-      const isFirst = !this.#waits.has(replicaset);
-      this.#waits.set(replicaset, nowMs + RETRY_MS);
+      if (isLocked || nowMs < (this.#retryAtMs.get(replicaset) ?? 0)) continue;
+      const isFirst = !this.#retryAtMs.has(replicaset);
+      this.#retryAtMs.set(replicaset, nowMs + RETRY_MS);
       const uuids = Array.from({ length: count }, () => crypto.randomUUID());
-      const scene = { registry: state, membership };
-      const [first] = scaleSteps(scene, { set, places: placesOf(state) }, { count, uuids, lost }).steps;
+      const clusterView = { registry: state, membership };
+      const [first] = scaleSteps(
+        clusterView,
+        { set, places: nodeLocationsOf(state) },
+        { count, uuids, lost },
+      ).steps;
       if (first?.do === "fail") {
         if (isFirst)
           log.warn(
@@ -54,19 +58,19 @@ export class Copies implements Duty {
       }
       log.warn({ database: name, lost: lost.length }, "recreating lost replicas on other hosts");
       const order: DatabaseOrder = { what: "scale_database", replicaset, count, uuids, lost: [...lost] };
-      void this.#submit(databaseWish(order, name));
+      void this.#submit(databaseJobSpec(order, name));
     }
   }
 
   reset(): void {
-    this.#waits.clear();
+    this.#retryAtMs.clear();
   }
 
   /** Never rejects. A later run retries if the commit fails. */
-  async #submit(wish: ReturnType<typeof databaseWish>): Promise<void> {
+  async #submit(spec: ReturnType<typeof databaseJobSpec>): Promise<void> {
     const { registry, log } = this.#deps;
     try {
-      await registry.submit(jobCommand(wish, { name: "agent" }), { by: "agent" });
+      await registry.submit(jobCommand(spec, { name: "agent" }), { by: "agent" });
     } catch (error) {
       log.warn({ err: error }, "failed to submit the replica replacement job");
     }

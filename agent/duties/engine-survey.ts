@@ -3,49 +3,49 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import type { EngineReport, EngineStatus } from "#shared/model/engines.ts";
 
 /** Default minimum interval between queries to one host. */
-const ASK_EVERY_MS = 1000;
-const HOSTS_ASKED_MAX = 32;
+const POLL_INTERVAL_MS = 1000;
+const CONCURRENT_QUERIES_MAX = 32;
 
-interface Asked {
+interface HostQuery {
   /** Start time of the latest query. */
   sinceMs: number;
-  isUnderWay: boolean;
+  isInFlight: boolean;
   /** Start time of the latest finished query, whether or not it got a response. */
   endedSinceMs: number;
-  answer: { readonly sinceMs: number; readonly engines: ReadonlyMap<string, EngineStatus> } | null;
+  response: { readonly sinceMs: number; readonly engines: ReadonlyMap<string, EngineStatus> } | null;
 }
 
 /** Queries hosts for the status of their databases on request, and caches the responses. */
-export class EngineSurvey {
+export class EngineStatusPoller {
   readonly #reports: EngineReports;
-  #hosts = new Map<MemberId, Asked>();
-  #underWay = 0;
+  #hosts = new Map<MemberId, HostQuery>();
+  #inFlight = 0;
 
   constructor(reports: EngineReports) {
     this.#reports = reports;
   }
 
   /** Queries a host in the background, unless it was just queried or too many queries are in flight. */
-  ask(peer: MemberId, nowMs: number, everyMs = ASK_EVERY_MS, answered: () => void = () => {}): void {
+  poll(peer: MemberId, nowMs: number, everyMs = POLL_INTERVAL_MS, onResponse: () => void = () => {}): void {
     const known = this.#hosts.get(peer);
-    if (known !== undefined && (known.isUnderWay || nowMs - known.sinceMs < everyMs)) return;
-    if (this.#underWay >= HOSTS_ASKED_MAX) return;
-    const asked: Asked = {
+    if (known !== undefined && (known.isInFlight || nowMs - known.sinceMs < everyMs)) return;
+    if (this.#inFlight >= CONCURRENT_QUERIES_MAX) return;
+    const query: HostQuery = {
       sinceMs: nowMs,
-      isUnderWay: true,
+      isInFlight: true,
       endedSinceMs: known?.endedSinceMs ?? -Infinity,
-      answer: known?.answer ?? null,
+      response: known?.response ?? null,
     };
-    this.#hosts.set(peer, asked);
-    this.#underWay += 1;
-    void this.#ask(peer, asked, answered);
+    this.#hosts.set(peer, query);
+    this.#inFlight += 1;
+    void this.#query(peer, query, onResponse);
   }
 
   /** Returns a database's report from a query started at or after `afterMs`, or null if there is none. */
   reportOf(peer: MemberId, node: string, afterMs: number): EngineReport | null {
-    const answer = this.#hosts.get(peer)?.answer ?? null;
-    if (answer === null || answer.sinceMs < afterMs) return null;
-    return answer.engines.get(node)?.report ?? null;
+    const response = this.#hosts.get(peer)?.response ?? null;
+    if (response === null || response.sinceMs < afterMs) return null;
+    return response.engines.get(node)?.report ?? null;
   }
 
   /** Returns true until a query started at or after `afterMs` has finished. */
@@ -54,20 +54,20 @@ export class EngineSurvey {
   }
 
   /** Never rejects. */
-  async #ask(peer: MemberId, asked: Asked, answered: () => void): Promise<void> {
+  async #query(peer: MemberId, query: HostQuery, onResponse: () => void): Promise<void> {
     try {
       const engines = await this.#reports.of(peer);
-      asked.answer = {
-        sinceMs: asked.sinceMs,
+      query.response = {
+        sinceMs: query.sinceMs,
         engines: new Map(engines.map((engine) => [engine.uuid, engine])),
       };
-      answered();
+      onResponse();
     } catch {
       // An unresponsive host proves nothing about its databases. It is queried again later.
     } finally {
-      asked.isUnderWay = false;
-      asked.endedSinceMs = asked.sinceMs;
-      this.#underWay -= 1;
+      query.isInFlight = false;
+      query.endedSinceMs = query.sinceMs;
+      this.#inFlight -= 1;
     }
   }
 

@@ -1,14 +1,14 @@
-import type { ClusterView, Duty } from "#agent/ports/duties.ts";
+import type { ClusterView, Controller } from "#agent/ports/duties.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { SETTINGS_DEFAULT } from "#shared/registry/records/cluster.ts";
 import type { Member } from "#shared/registry/records/member.ts";
-import { mayJudge } from "./may-judge.ts";
+import { canDetectFailures } from "./may-judge.ts";
 
 /** How long a failed member must be alive before its mark is cleared, so a flapping one stays failed. */
-const BACK_MS = 5000;
+const RECOVERY_MS = 5000;
 /** Cap on the elapsed time counted per run. A longer gap means that the leader itself stalled. */
 const STEP_MS_MAX = 1000;
 /** Limit on concurrent commits of `failed` marks, since a whole site can go down at once. */
@@ -27,7 +27,7 @@ interface Deps {
  * Time counts only while this leader is healthy and has quorum, and a new leader starts from zero. A stalled or
  * partitioned leader therefore never blames other members.
  */
-export class FailedMembers implements Duty {
+export class FailedMemberController implements Controller {
   readonly #deps: Deps;
   readonly #absentMs = new Map<MemberId, number>();
   readonly #backMs = new Map<MemberId, number>();
@@ -39,20 +39,25 @@ export class FailedMembers implements Duty {
   }
 
   run({ state, nowMs, alive }: ClusterView): void {
-    const passed = this.#lastRunMs === null ? 0 : Math.min(nowMs - this.#lastRunMs, STEP_MS_MAX);
+    const elapsedMs = this.#lastRunMs === null ? 0 : Math.min(nowMs - this.#lastRunMs, STEP_MS_MAX);
     this.#lastRunMs = nowMs;
-    if (!mayJudge(this.#deps)) return;
+    if (!canDetectFailures(this.#deps)) return;
     const { failedAfterMs } = state.cluster?.settings ?? SETTINGS_DEFAULT;
     for (const counts of [this.#absentMs, this.#backMs]) {
       for (const peer of counts.keys()) if (!state.members.has(peer)) counts.delete(peer);
     }
     for (const member of state.members.values()) {
       if (member.status !== "active") continue;
-      const here = alive.has(member.peer);
-      const absent = count(this.#absentMs, member.peer, !here, passed);
-      const back = count(this.#backMs, member.peer, here && member.failedAt !== null, passed);
+      const isAlive = alive.has(member.peer);
+      const absent = accumulateDuration(this.#absentMs, member.peer, !isAlive, elapsedMs);
+      const back = accumulateDuration(
+        this.#backMs,
+        member.peer,
+        isAlive && member.failedAt !== null,
+        elapsedMs,
+      );
       if (member.failedAt === null && absent >= failedAfterMs) this.#mark(member, true);
-      if (member.failedAt !== null && back >= BACK_MS) this.#mark(member, false);
+      if (member.failedAt !== null && back >= RECOVERY_MS) this.#mark(member, false);
     }
   }
 
@@ -80,13 +85,18 @@ export class FailedMembers implements Duty {
 }
 
 /** Returns how long the condition has held for the peer without interruption, adding `elapsedMs`. */
-function count(counts: Map<MemberId, number>, peer: MemberId, holds: boolean, passed: number): number {
+function accumulateDuration(
+  counts: Map<MemberId, number>,
+  peer: MemberId,
+  holds: boolean,
+  elapsedMs: number,
+): number {
   if (!holds) {
     counts.delete(peer);
     return 0;
   }
   const before = counts.get(peer);
-  const held = before === undefined ? 0 : before + passed;
+  const held = before === undefined ? 0 : before + elapsedMs;
   counts.set(peer, held);
   return before === undefined ? 0 : held;
 }

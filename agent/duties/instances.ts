@@ -1,16 +1,16 @@
-import type { Duty, DutyView } from "#agent/ports/duties.ts";
+import type { Controller, ControllerView } from "#agent/ports/duties.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { allocate } from "#shared/instances/allocation.ts";
-import { nextStep } from "#shared/instances/failover.ts";
+import { nextFailoverStep } from "#shared/instances/failover.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { INSTANCE_LEASE_MS } from "#shared/lib/limits.ts";
 import type { CommandOf } from "#shared/registry/commands.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import { mayJudge } from "./may-judge.ts";
-import { Placing } from "./placing.ts";
-import { WatchedSet } from "./watched-set.ts";
+import { canDetectFailures } from "./may-judge.ts";
+import { PlacementLock } from "./placing.ts";
+import { FailoverTracker } from "./watched-set.ts";
 
 /** Limit on concurrent instance reassignments, since a whole site can go down at once. */
 const CHANGES_MAX = 64;
@@ -25,7 +25,7 @@ interface Deps {
   readonly registry: Pick<Registry, "submit" | "status">;
   readonly membership: Pick<Membership, "self" | "view">;
   readonly log: Log;
-  readonly placing?: Placing;
+  readonly placing?: PlacementLock;
 }
 
 /**
@@ -33,86 +33,83 @@ interface Deps {
  * instance is reassigned only after its former host confirms that it stopped, or its lease expires by this leader's
  * clock.
  */
-export class InstanceHosts implements Duty {
+export class InstanceFailoverController implements Controller {
   readonly #deps: Deps;
-  readonly #placing: Placing;
+  readonly #placing: PlacementLock;
   /** Instances with no host or a lost host. */
-  readonly #watched = new Map<string, WatchedSet>();
+  readonly #watched = new Map<string, FailoverTracker>();
   /** Instances for which the lack of a suitable host has been logged. */
-  readonly #told = new Set<string>();
+  readonly #warned = new Set<string>();
   /** Instances whose migration is being aborted. */
-  readonly #ending = new Set<string>();
+  readonly #aborting = new Set<string>();
   #changes = 0;
 
   constructor(deps: Deps) {
     this.#deps = deps;
-    this.#placing = deps.placing ?? new Placing();
+    this.#placing = deps.placing ?? new PlacementLock();
   }
 
-  run(view: DutyView): void {
+  run(view: ControllerView): void {
     const { state, alive, nowMs } = view;
     for (const uuid of this.#watched.keys()) if (!state.instances.has(uuid)) this.#watched.delete(uuid);
-    const judges = mayJudge(this.#deps);
-    const homeless: Instance[] = [];
+    const trustsLiveness = canDetectFailures(this.#deps);
+    const unplaced: Instance[] = [];
     for (const instance of state.instances.values()) {
       const { uuid, host, term } = instance;
-      this.#breakOff(instance, view);
+      this.#abortStalledMigration(instance, view);
       if (host !== null && alive.has(host) && state.members.has(host)) {
-        if (this.#watched.delete(uuid)) this.#told.delete(uuid);
+        if (this.#watched.delete(uuid)) this.#warned.delete(uuid);
         continue;
       }
-      const watched = this.#watched.get(uuid) ?? new WatchedSet(term, nowMs);
+      const watched = this.#watched.get(uuid) ?? new FailoverTracker(term, nowMs);
       this.#watched.set(uuid, watched);
-      watched.see(term, nowMs);
-      if (
-        watched.isChanging ||
-        nowMs < watched.waitsUntilMs ||
-        this.#changes + homeless.length >= CHANGES_MAX
-      )
+      watched.observe(term, nowMs);
+      if (watched.isChanging || nowMs < watched.retryAtMs || this.#changes + unplaced.length >= CHANGES_MAX)
         continue;
-      const step = nextStep(instance, {
+      const step = nextFailoverStep(instance, {
         registry: state,
         isMember: (peer) => state.members.has(peer),
         // A host counts as lost only once its lease has expired. A restarting agent returns sooner.
-        isLost: (peer) => judges && !alive.has(peer) && view.askedMs(peer) + INSTANCE_RELEASE_MS_MAX <= nowMs,
-        isFree: freeFromMs(instance, watched, view) <= nowMs,
+        isLost: (peer) =>
+          trustsLiveness && !alive.has(peer) && view.lastBarrierMs(peer) + INSTANCE_RELEASE_MS_MAX <= nowMs,
+        hasLeaseExpired: freeFromMs(instance, watched, view) <= nowMs,
       });
-      if (step !== null) homeless.push(instance);
+      if (step !== null) unplaced.push(instance);
     }
-    if (homeless.length > 0 && this.#placing.isFree(this)) this.#place(homeless, view);
+    if (unplaced.length > 0 && this.#placing.isFree(this)) this.#place(unplaced, view);
   }
 
   reset(): void {
     this.#watched.clear();
-    this.#told.clear();
+    this.#warned.clear();
   }
 
   /** Aborts a migration if one side is unresponsive, so the other does not hang. Aborting is always safe. */
-  #breakOff({ uuid, host, migration }: Instance, { alive }: DutyView): void {
+  #abortStalledMigration({ uuid, host, migration }: Instance, { alive }: ControllerView): void {
     if (migration === undefined || (alive.has(host ?? "") && alive.has(migration.to))) return;
-    if (this.#ending.has(uuid) || !mayJudge(this.#deps)) return;
-    this.#ending.add(uuid);
+    if (this.#aborting.has(uuid) || !canDetectFailures(this.#deps)) return;
+    this.#aborting.add(uuid);
     void this.#deps.registry
       .submit({ type: "instance.stays", uuid, migration: migration.index }, { by: "agent" })
       .catch(() => undefined) // The next run retries.
-      .finally(() => this.#ending.delete(uuid));
+      .finally(() => this.#aborting.delete(uuid));
   }
 
-  #place(homeless: readonly Instance[], view: DutyView): void {
+  #place(unplaced: readonly Instance[], view: ControllerView): void {
     const { membership, log } = this.#deps;
     const { state, nowMs, alive } = view;
-    const found = allocate({ registry: state, membership }, homeless, { ignorePolicy: true });
-    for (const [i, { uuid, name, host, next, source, term }] of homeless.entries()) {
+    const found = allocate({ registry: state, membership }, unplaced, { ignorePolicy: true });
+    for (const [i, { uuid, name, host, next, source, term }] of unplaced.entries()) {
       const place = found[i];
-      const watched = this.#watched.get(uuid) as WatchedSet;
+      const watched = this.#watched.get(uuid) as FailoverTracker;
       // Prefer the host that still has the disks, then an already chosen target.
       const known = source ?? (next !== null && alive.has(next) ? next : null);
       const chosen: MemberId | null = known ?? place?.host?.peer ?? null;
       if (chosen === null || !alive.has(chosen)) {
-        watched.waitsUntilMs = nowMs + RETRY_MS;
+        watched.retryAtMs = nowMs + RETRY_MS;
         const reasons = place?.host === null ? place.reasons : [];
-        if (!this.#told.has(uuid)) log.warn({ name, reasons }, "no host can take an instance");
-        this.#told.add(uuid);
+        if (!this.#warned.has(uuid)) log.warn({ name, reasons }, "no host can take an instance");
+        this.#warned.add(uuid);
         continue;
       }
       const command: HostCommand =
@@ -123,18 +120,18 @@ export class InstanceHosts implements Duty {
     }
   }
 
-  #change(command: HostCommand, watched: WatchedSet, { nowMs, term, runAgain }: DutyView): void {
+  #change(command: HostCommand, watched: FailoverTracker, { nowMs, term, runAgain }: ControllerView): void {
     watched.isChanging = true;
-    watched.waitsUntilMs = nowMs + RETRY_MS;
+    watched.retryAtMs = nowMs + RETRY_MS;
     this.#changes += 1;
-    this.#placing.begin(this);
+    this.#placing.acquire(this);
     void this.#commit(command, (index) => {
-      watched.waitsUntilMs = 0;
-      if (command.type === "instance.release") watched.released(index, term);
+      watched.retryAtMs = 0;
+      if (command.type === "instance.release") watched.recordRelease(index, term);
     }).finally(() => {
       watched.isChanging = false;
       this.#changes -= 1;
-      this.#placing.end();
+      this.#placing.release();
       runAgain(0);
     });
   }
@@ -159,7 +156,7 @@ export class InstanceHosts implements Duty {
 }
 
 /** Returns the time from which an unassigned instance cannot be running on any host. */
-function freeFromMs({ host, former }: Instance, watched: WatchedSet, view: DutyView): number {
+function freeFromMs({ host, former }: Instance, watched: FailoverTracker, view: ControllerView): number {
   if (host !== null || former === null) return Infinity;
   return watched.freeFromMs(view, { host: former, leaseMs: INSTANCE_RELEASE_MS_MAX });
 }

@@ -1,11 +1,11 @@
-import type { ClusterView, Duty } from "#agent/ports/duties.ts";
+import type { ClusterView, Controller } from "#agent/ports/duties.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { busyTimeoutMs, overdueOutcome } from "#shared/databases/overdue.ts";
-import { SWITCH } from "#shared/databases/switching.ts";
+import { SWITCHOVER_TASK } from "#shared/databases/switching.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { CommandOf } from "#shared/registry/commands.ts";
-import { awaitedStep, liveJobs, nextMove } from "#shared/registry/queries/jobs.ts";
+import { awaitedStep, liveJobs, nextJobTransition } from "#shared/registry/queries/jobs.ts";
 import type { Job, JobStep } from "#shared/registry/records/job.ts";
 
 interface Deps {
@@ -16,29 +16,29 @@ interface Deps {
 type Expiry = CommandOf<"job.expire"> | CommandOf<"job.report">;
 
 /** A waiting job step as first observed by this leader. Times are monotonic. */
-interface Seen {
+interface ObservedStep {
   readonly turn: number;
   readonly sinceMs: number;
   /** Last time that all hosts the step waits for were alive. */
-  heardMs: number;
+  lastAliveMs: number;
 }
 
 /**
  * Tasks that are pointless once their host is lost, because the cluster then does the same automatically. All other
  * tasks wait for the host to reboot.
  */
-const PRESSING: readonly string[] = [SWITCH];
+const FAIL_FAST_TASKS: readonly string[] = [SWITCHOVER_TASK];
 /** How long a fail-fast task waits for a restarting agent. */
-const LOST_MS = 3000;
+const FAIL_FAST_GRACE_MS = 3000;
 
 /**
  * Advances jobs whose condition is met and expires overdue steps. All other job transitions happen within the log
  * entries that cause them, so a leader crash leaves nothing half done. Timeouts count only time observed by this
  * leader.
  */
-export class Jobs implements Duty {
+export class JobController implements Controller {
   readonly #deps: Deps;
-  readonly #seen = new Map<number, Seen>();
+  readonly #seen = new Map<number, ObservedStep>();
   #isChanging = false;
 
   constructor(deps: Deps) {
@@ -56,20 +56,21 @@ export class Jobs implements Duty {
       if (timeoutMs === null) continue;
       const known = this.#seen.get(id);
       if (known?.turn !== turn) {
-        this.#seen.set(id, { turn, sinceMs: nowMs, heardMs: nowMs });
+        this.#seen.set(id, { turn, sinceMs: nowMs, lastAliveMs: nowMs });
         continue;
       }
       const step = awaitedStep(job);
-      if (areHostsAlive(step, alive)) known.heardMs = nowMs;
+      if (areHostsAlive(step, alive)) known.lastAliveMs = nowMs;
       const limitMs = step?.do === "hosts" ? busyTimeoutMs(step) : timeoutMs;
-      const silenceMs = step?.do === "hosts" && PRESSING.includes(step.work) ? LOST_MS : timeoutMs;
-      if (nowMs - known.sinceMs >= limitMs || nowMs - known.heardMs >= silenceMs)
+      const silenceMs =
+        step?.do === "hosts" && FAIL_FAST_TASKS.includes(step.work) ? FAIL_FAST_GRACE_MS : timeoutMs;
+      if (nowMs - known.sinceMs >= limitMs || nowMs - known.lastAliveMs >= silenceMs)
         late ??= { command: expiryOf(state, job), isExpected: endsByTime(step) };
     }
     if (this.#isChanging) return;
     if (late?.isExpected === false) this.#deps.log.warn({ job: late.command.id }, "job step timed out");
     if (late !== null) this.#submit(late.command);
-    else if (nextMove(state) !== null) this.#submit({ type: "job.advance" });
+    else if (nextJobTransition(state) !== null) this.#submit({ type: "job.advance" });
   }
 
   reset(): void {

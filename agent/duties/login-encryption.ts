@@ -1,10 +1,10 @@
-import type { ClusterView, Duty } from "#agent/ports/duties.ts";
+import type { ClusterView, Controller } from "#agent/ports/duties.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { LoginKeys } from "#agent/ports/logins.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { CommandOf } from "#shared/registry/commands.ts";
-import { SEALED_NODES_MAX } from "#shared/registry/limits.ts";
-import { isKnownOutside, loginKeyOf, LOGINS_LEVEL } from "#shared/registry/queries/logins.ts";
+import { ENCRYPT_BATCH_NODES_MAX } from "#shared/registry/limits.ts";
+import { isKeyExposed, loginKeyOf, LOGINS_LEVEL } from "#shared/registry/queries/logins.ts";
 import type { LoginKey } from "#shared/registry/records/login-key.ts";
 import type { RegisteredNode } from "#shared/registry/records/node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -13,10 +13,10 @@ import { versionOf } from "#shared/registry/versions.ts";
 /** Limit on the characters of encrypted logins in one command. */
 const COMMAND_CHARS_MAX = 128 * 1024;
 /** Delay after the first failure. Doubles up to `BACKOFF_MS_MAX`. */
-const FIRST_PAUSE_MS = 500;
-const LONGEST_PAUSE_MS = 30_000;
+const BACKOFF_INITIAL_MS = 500;
+const BACKOFF_MS_MAX = 30_000;
 /** Host removals within this interval share one key rotation, since each rotation rewrites all logins. */
-const RENEWAL_MS = 60_000;
+const ROTATION_INTERVAL_MS = 60_000;
 
 interface Deps {
   readonly registry: Pick<Registry, "submit" | "status">;
@@ -24,7 +24,7 @@ interface Deps {
   readonly log: Log;
 }
 
-type SealCommand = CommandOf<"logins.seal">;
+type EncryptCommand = CommandOf<"logins.seal">;
 
 /**
  * Creates the cluster's login encryption key, and rotates it when a removed host may hold it or it is lost. Encrypts
@@ -33,14 +33,14 @@ type SealCommand = CommandOf<"logins.seal">;
  * A key is activated once every live voter has it on disk and those voters form a quorum. Any member that can commit an
  * encrypted login or recover the cluster therefore has the key or can fetch it.
  */
-export class LoginEncryption implements Duty {
+export class LoginEncryption implements Controller {
   readonly #deps: Deps;
   #isBusy = false;
   #failures = 0;
   #notBeforeMs = 0;
-  #renewAtMs = 0;
+  #rotateAtMs = 0;
   /** Fingerprint of the state in which nothing was left to encrypt. */
-  #done = "";
+  #completedFingerprint = "";
 
   constructor(deps: Deps) {
     this.#deps = deps;
@@ -52,25 +52,25 @@ export class LoginEncryption implements Duty {
     const { keys } = this.#deps;
     const key = loginKeyOf(state);
     if (key === null || keys.isLost(key.id)) {
-      this.#begin(nowMs, () => this.#introduce(key, new Set(alive), state.index));
+      this.#begin(nowMs, () => this.#activateNewKey(key, new Set(alive), state.index));
       return;
     }
     if (!keys.held.has(key.id)) return;
-    const command = this.#nextToSeal(state, key);
+    const command = this.#nextEncryptCommand(state, key);
     if (command !== null) this.#begin(nowMs, () => this.#submit(command));
-    else if (nowMs >= this.#renewAtMs && isKnownOutside(state, key)) {
+    else if (nowMs >= this.#rotateAtMs && isKeyExposed(state, key)) {
       this.#begin(nowMs, async () => {
-        await this.#introduce(key, new Set(alive), state.index);
-        this.#renewAtMs = nowMs + RENEWAL_MS;
+        await this.#activateNewKey(key, new Set(alive), state.index);
+        this.#rotateAtMs = nowMs + ROTATION_INTERVAL_MS;
       });
     }
   }
 
   reset(): void {
-    this.#done = "";
+    this.#completedFingerprint = "";
     this.#failures = 0;
     this.#notBeforeMs = 0;
-    this.#renewAtMs = 0;
+    this.#rotateAtMs = 0;
   }
 
   #begin(nowMs: number, work: () => Promise<void>): void {
@@ -85,7 +85,7 @@ export class LoginEncryption implements Duty {
       await work();
       this.#failures = 0;
     } catch (error) {
-      const pauseMs = Math.min(FIRST_PAUSE_MS * 2 ** this.#failures, LONGEST_PAUSE_MS);
+      const pauseMs = Math.min(BACKOFF_INITIAL_MS * 2 ** this.#failures, BACKOFF_MS_MAX);
       this.#failures += 1;
       this.#notBeforeMs = nowMs + pauseMs;
       this.#deps.log.warn({ err: error, pauseMs }, "failed to encrypt node logins");
@@ -93,9 +93,9 @@ export class LoginEncryption implements Duty {
   }
 
   /** @param asOf Log index at which the hosts in `alive` were members. */
-  async #introduce(former: LoginKey | null, alive: ReadonlySet<string>, asOf: number): Promise<void> {
+  async #activateNewKey(former: LoginKey | null, alive: ReadonlySet<string>, asOf: number): Promise<void> {
     const { registry, keys, log } = this.#deps;
-    const { id, holders } = await keys.spread(alive);
+    const { id, holders } = await keys.distribute(alive);
     const { voters, outgoing } = registry.status().config;
     for (const deciding of [voters, outgoing]) {
       const missing = deciding.filter((peer) => !holders.has(peer));
@@ -111,36 +111,36 @@ export class LoginEncryption implements Duty {
     await this.#submit({ type: "login_key.use", id, instead_of: former?.id ?? null, as_of: asOf });
   }
 
-  async #submit(command: SealCommand | CommandOf<"login_key.use">): Promise<void> {
+  async #submit(command: EncryptCommand | CommandOf<"login_key.use">): Promise<void> {
     await this.#deps.registry.submit(command, { by: "agent" });
   }
 
   /** Returns the next batch to encrypt: staged nodes, then frozen versions. Null if all already use `key`. */
-  #nextToSeal(state: Readonly<RegistryState>, key: LoginKey): SealCommand | null {
+  #nextEncryptCommand(state: Readonly<RegistryState>, key: LoginKey): EncryptCommand | null {
     const { nodes, configVersions } = state.topicVersions;
-    const seen = [key.id, nodes, configVersions, this.#deps.keys.held.size].join(" ");
-    if (seen === this.#done) return null;
-    const staged = this.#sealed(state.nodes.values(), key, (uuid) => versionOf(state, "nodes", uuid));
+    const fingerprint = [key.id, nodes, configVersions, this.#deps.keys.held.size].join(" ");
+    if (fingerprint === this.#completedFingerprint) return null;
+    const staged = this.#encryptBatch(state.nodes.values(), key, (uuid) => versionOf(state, "nodes", uuid));
     if (staged.length > 0) return { type: "logins.seal", nodes: staged };
     for (const { version, nodes: frozen } of state.configVersions.values()) {
-      const found = this.#sealed(frozen, key, null);
+      const found = this.#encryptBatch(frozen, key, null);
       if (found.length > 0) return { type: "logins.seal", version, nodes: found };
     }
-    this.#done = seen;
+    this.#completedFingerprint = fingerprint;
     return null;
   }
 
   /** Encrypts the logins of as many nodes as fit in one command. */
-  #sealed(
+  #encryptBatch(
     nodes: Iterable<RegisteredNode>,
     { id }: LoginKey,
     asOf: ((uuid: string) => number) | null,
-  ): SealCommand["nodes"] {
-    const found: SealCommand["nodes"] = [];
+  ): EncryptCommand["nodes"] {
+    const found: EncryptCommand["nodes"] = [];
     let chars = 0;
     for (const node of nodes) {
-      if (found.length >= SEALED_NODES_MAX || chars > COMMAND_CHARS_MAX) break;
-      const { user, replUser } = this.#deps.keys.reseal(node, id);
+      if (found.length >= ENCRYPT_BATCH_NODES_MAX || chars > COMMAND_CHARS_MAX) break;
+      const { user, replUser } = this.#deps.keys.reencrypt(node, id);
       if (user === undefined && replUser === undefined) continue;
       chars += (user?.sealed.length ?? 0) + (replUser?.sealed.length ?? 0);
       found.push({

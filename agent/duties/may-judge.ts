@@ -15,7 +15,7 @@ interface Deps {
  * Returns whether this leader's liveness view is reliable. A stalled or partitioned leader mistakes live hosts for
  * dead.
  */
-export function mayJudge({ membership, registry }: Deps): boolean {
+export function canDetectFailures({ membership, registry }: Deps): boolean {
   const { score, loopDelayMs } = membership.self();
   return score <= SCORE_MAX && loopDelayMs <= LOOP_DELAY_MS_MAX && registry.status().quorum;
 }

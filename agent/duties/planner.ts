@@ -1,7 +1,7 @@
 import { randomInt } from "node:crypto";
 
 import type { Clock } from "#agent/ports/clock.ts";
-import type { Duty, DutyView } from "#agent/ports/duties.ts";
+import type { Controller, ControllerView } from "#agent/ports/duties.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
@@ -13,70 +13,70 @@ import type { CommandOf } from "#shared/registry/commands.ts";
 import type { Expectation } from "#shared/registry/envelope.ts";
 import { awaitedStep, liveJobs } from "#shared/registry/queries/jobs.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { Placing } from "./placing.ts";
+import { PlacementLock } from "./placing.ts";
 
 /** First rules level that can plan several orders in one log entry. */
-const TOGETHER_SINCE = 3;
+const BATCH_PLANNING_LEVEL = 3;
 /**
  * After this many conflicts with concurrent changes, plans are submitted without preconditions. Their commands are
  * still validated individually.
  */
-const OVERTAKEN_MAX = 8;
+const CONFLICTS_MAX = 8;
 
 interface Deps {
   readonly registry: Pick<Registry, "submit" | "state" | "onChange">;
   readonly membership: Pick<Membership, "view">;
   readonly clock: Pick<Clock, "now">;
   readonly log: Log;
-  readonly placing?: Placing;
+  readonly placing?: PlacementLock;
 }
 
 /**
  * Expands a job's order into concrete steps when the job reaches it. One log entry replaces orders with their plans, so
  * planning is atomic and never repeated after a leader change.
  */
-export class Planner implements Duty {
+export class Planner implements Controller {
   readonly #deps: Deps;
-  readonly #placing: Placing;
+  readonly #placing: PlacementLock;
   #isChanging = false;
-  #overtaken = 0;
+  #conflicts = 0;
   /** Null while this agent is not the leader. */
-  #runAgain: DutyView["runAgain"] | null = null;
+  #runAgain: ControllerView["runAgain"] | null = null;
 
   constructor(deps: Deps) {
     this.#deps = deps;
-    this.#placing = deps.placing ?? new Placing();
+    this.#placing = deps.placing ?? new PlacementLock();
     deps.registry.onChange((changes) => {
-      const isNews = changes.some(({ topic }) => topic === "jobs" || topic === "elasticClusters");
-      if (isNews && this.#runAgain !== null && hasOrders(deps.registry.state)) this.#runAgain(0);
+      const isRelevant = changes.some(({ topic }) => topic === "jobs" || topic === "elasticClusters");
+      if (isRelevant && this.#runAgain !== null && hasOrders(deps.registry.state)) this.#runAgain(0);
     });
   }
 
-  run({ state, runAgain }: Pick<DutyView, "state" | "runAgain">): void {
+  run({ state, runAgain }: Pick<ControllerView, "state" | "runAgain">): void {
     this.#runAgain = runAgain;
     if (this.#isChanging || !this.#placing.isFree(this) || !hasOrders(state)) return;
     const { membership, clock } = this.#deps;
-    const scene = { registry: state, membership };
-    const found = plansFor({ scene, at: clock.now(), random: new Prng(randomInt(2 ** 32)) });
+    const clusterView = { registry: state, membership };
+    const found = plansFor({ clusterView, at: clock.now(), random: new Prng(randomInt(2 ** 32)) });
     if (found === null) return;
-    const expect = this.#overtaken < OVERTAKEN_MAX ? found.expect : [];
+    const expect = this.#conflicts < CONFLICTS_MAX ? found.expect : [];
     this.#isChanging = true;
-    this.#placing.begin(this);
-    void this.#plan({ plans: found.plans, expect }, state.level >= TOGETHER_SINCE).finally(() => {
+    this.#placing.acquire(this);
+    void this.#plan({ plans: found.plans, expect }, state.level >= BATCH_PLANNING_LEVEL).finally(() => {
       this.#isChanging = false;
-      this.#placing.end();
+      this.#placing.release();
       this.#runAgain?.(0);
     });
   }
 
   reset(): void {
     this.#runAgain = null;
-    this.#overtaken = 0;
+    this.#conflicts = 0;
   }
 
-  async #plan(all: Plans, isTogether: boolean): Promise<void> {
-    const refusal = isTogether ? await this.#submit({ type: "job.plans", ...all }) : null;
-    if (isTogether && (refusal === null || refusal.kind === "precondition_failed")) return;
+  async #plan(all: Plans, isBatched: boolean): Promise<void> {
+    const refusal = isBatched ? await this.#submit({ type: "job.plans", ...all }) : null;
+    if (isBatched && (refusal === null || refusal.kind === "precondition_failed")) return;
     // Submit plans one at a time, as older agents require. This also isolates the invalid plan of a batch.
     const [plan] = all.plans;
     if (plan === undefined) return;
@@ -98,7 +98,7 @@ export class Planner implements Duty {
         by: "agent",
         ...(expect === undefined ? {} : { expect }),
       });
-      this.#overtaken = result.ok ? 0 : this.#overtaken + 1;
+      this.#conflicts = result.ok ? 0 : this.#conflicts + 1;
       return result.ok ? null : result.refusal;
     } catch (error) {
       if (isKind(error, "too_large") || isKind(error, "bad_request")) return error.toRefusal();

@@ -1,9 +1,9 @@
 import type { Clock } from "#agent/ports/clock.ts";
-import type { ClusterView, Duty } from "#agent/ports/duties.ts";
+import type { ClusterView, Controller } from "#agent/ports/duties.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { LEVEL_KNOWN } from "#shared/registry/level.ts";
-import { heldBackBy } from "#shared/registry/queries/level.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/level.ts";
+import { membersBlockingLevel } from "#shared/registry/queries/level.ts";
 
 interface Deps {
   readonly registry: Pick<Registry, "submit">;
@@ -12,7 +12,7 @@ interface Deps {
 }
 
 /** Raises the registry's rules level once every member's version supports the next one. */
-export class RegistryLevel implements Duty {
+export class RulesLevelController implements Controller {
   readonly #deps: Deps;
   #raising = false;
 
@@ -23,8 +23,8 @@ export class RegistryLevel implements Duty {
   run({ state }: ClusterView): void {
     const { clock, log, registry } = this.#deps;
     const to = state.level + 1;
-    if (to > LEVEL_KNOWN || this.#raising || state.cluster === null) return;
-    if (heldBackBy(state, to, clock.now()).length > 0) return;
+    if (to > SUPPORTED_LEVEL || this.#raising || state.cluster === null) return;
+    if (membersBlockingLevel(state, to, clock.now()).length > 0) return;
     this.#raising = true;
     log.info({ level: to }, "raising the rules level: all members support it");
     void registry

@@ -1,10 +1,10 @@
-import type { ClusterView, Duty } from "#agent/ports/duties.ts";
+import type { ClusterView, Controller } from "#agent/ports/duties.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { CommandOf } from "#shared/registry/commands.ts";
 import { awaitedStep, liveJobs } from "#shared/registry/queries/jobs.ts";
-import { mayJudge } from "./may-judge.ts";
+import { canDetectFailures } from "./may-judge.ts";
 
 interface Deps {
   readonly registry: Pick<Registry, "submit" | "status">;
@@ -13,7 +13,7 @@ interface Deps {
 }
 
 /** Reassigns job tasks that can run on any host when their host becomes unresponsive. */
-export class Substitutes implements Duty {
+export class TaskReassignmentController implements Controller {
   readonly #deps: Deps;
   #isChanging = false;
 
@@ -29,7 +29,7 @@ export class Substitutes implements Duty {
       const step = awaitedStep(job);
       if (job.status !== "running" || step?.do !== "hosts" || step.lenient !== true) continue;
       const lost = step.tasks.filter(({ peer, outcome }) => outcome === null && !alive.has(peer));
-      if (lost.length === 0 || !mayJudge(this.#deps)) continue;
+      if (lost.length === 0 || !canDetectFailures(this.#deps)) continue;
       const from = lost.map(({ peer }) => peer);
       void this.#move({ type: "job.move", id: job.id, turn: job.turn, from, to: leader });
       return;

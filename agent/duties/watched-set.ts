@@ -1,29 +1,29 @@
-import type { DutyView } from "#agent/ports/duties.ts";
+import type { ControllerView } from "#agent/ports/duties.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
 /** Delay between elections when primaries keep failing. Doubles up to `BACKOFF_MS_MAX`. */
-const FIRST_WAIT_MS = 1000;
-const LONGEST_WAIT_MS = 30_000;
+const BACKOFF_INITIAL_MS = 1000;
+const BACKOFF_MS_MAX = 30_000;
 /** A primary that lasts this long resets the election backoff. */
-const LASTING_MS = 60_000;
+const STABLE_AFTER_MS = 60_000;
 
 /**
  * This leader's observations of a replica set's primary or an instance's host, used to bound the lease that it may hold
- * (see `LeaseOffice`). Times are monotonic.
+ * (see `LeaseManager`). Times are monotonic.
  */
-export class WatchedSet {
+export class FailoverTracker {
   /** When the primary record last changed. */
   sinceMs: number;
   /** When the primary was named or last known to accept writes. */
   provenMs: number;
   isChanging = false;
   /** When to retry a failed commit. */
-  waitsUntilMs = 0;
-  choosesFromMs = 0;
+  retryAtMs = 0;
+  nextElectionAtMs = 0;
   #mark: number;
   /** Number of consecutive elections at short intervals, and the time of the last one. */
-  #chosen = 0;
-  #chosenMs = -Infinity;
+  #rapidElections = 0;
+  #lastElectionMs = -Infinity;
   /** This leader's last release of the role: the resulting mark, the Raft term and the lease expiry. */
   #release: { readonly mark: number; readonly term: number; endsMs: number | null } | null = null;
 
@@ -37,7 +37,7 @@ export class WatchedSet {
    * @param mark The primary's term. Without a primary, the negated configuration version, because the set may have had
    *   one between two versions.
    */
-  see(mark: number, nowMs: number): void {
+  observe(mark: number, nowMs: number): void {
     if (this.#mark === mark) return;
     this.#mark = mark;
     this.sinceMs = nowMs;
@@ -45,7 +45,7 @@ export class WatchedSet {
   }
 
   /** Records a committed release that this agent submitted as leader in `term`. */
-  released(mark: number, term: number): void {
+  recordRelease(mark: number, term: number): void {
     this.#release = { mark, term, endsMs: null };
   }
 
@@ -55,7 +55,7 @@ export class WatchedSet {
    * @param host The possible lease holder, or null if unknown.
    */
   freeFromMs(
-    view: Pick<DutyView, "term" | "askedMs">,
+    view: Pick<ControllerView, "term" | "lastBarrierMs">,
     { host, leaseMs }: { readonly host: MemberId | null; readonly leaseMs: number },
   ): number {
     const provenMs = host === null ? null : this.#leaseEndsMs(view, host, leaseMs);
@@ -63,12 +63,12 @@ export class WatchedSet {
   }
 
   /** Records an election and delays the next one, unless this is the first after a stable period. */
-  chose(nowMs: number): void {
-    const isLate = nowMs - this.#chosenMs >= LASTING_MS;
-    this.#chosen = isLate ? 0 : this.#chosen + 1;
-    this.#chosenMs = nowMs;
-    const waitMs = Math.min(FIRST_WAIT_MS * 2 ** (this.#chosen - 1), LONGEST_WAIT_MS);
-    this.choosesFromMs = nowMs + (this.#chosen === 0 ? 0 : waitMs);
+  recordElection(nowMs: number): void {
+    const isLate = nowMs - this.#lastElectionMs >= STABLE_AFTER_MS;
+    this.#rapidElections = isLate ? 0 : this.#rapidElections + 1;
+    this.#lastElectionMs = nowMs;
+    const waitMs = Math.min(BACKOFF_INITIAL_MS * 2 ** (this.#rapidElections - 1), BACKOFF_MS_MAX);
+    this.nextElectionAtMs = nowMs + (this.#rapidElections === 0 ? 0 : waitMs);
   }
 
   /**
@@ -77,13 +77,13 @@ export class WatchedSet {
    * request, except those served before its election.
    */
   #leaseEndsMs(
-    { term, askedMs }: Pick<DutyView, "term" | "askedMs">,
+    { term, lastBarrierMs }: Pick<ControllerView, "term" | "lastBarrierMs">,
     host: MemberId,
     leaseMs: number,
   ): number | null {
     const release = this.#release;
     if (release === null || release.mark !== this.#mark) return null;
-    if (release.endsMs === null && release.term === term) release.endsMs = askedMs(host) + leaseMs;
+    if (release.endsMs === null && release.term === term) release.endsMs = lastBarrierMs(host) + leaseMs;
     return release.endsMs;
   }
 }

@@ -2,7 +2,7 @@ import { createHash } from "node:crypto";
 import { mkdtemp, readFile, realpath, rmdir, stat } from "node:fs/promises";
 import { basename, dirname, join, resolve } from "node:path";
 
-import { writeWhole } from "./whole-file.ts";
+import { writeFileAtomic } from "./whole-file.ts";
 
 /**
  * A directory for backups or exports, which may be on a share. While the share is not mounted, writes would land on the local disk. A mount is
@@ -13,29 +13,29 @@ export class BackupDirectory {
   readonly #dataDir: string;
   readonly #fstab: string;
   /** File in the data directory that records the mount point on which the backup directory was last seen. */
-  readonly #record: string;
+  readonly #mountRecordFile: string;
 
   constructor(options: { readonly path: string; readonly dataDir: string; readonly fstab?: string }) {
     this.#path = resolve(options.path);
     this.#dataDir = options.dataDir;
     this.#fstab = options.fstab ?? "/etc/fstab";
     const key = createHash("sha256").update(this.#path).digest("hex").slice(0, 12);
-    this.#record = join(options.dataDir, `mount-${key}`);
+    this.#mountRecordFile = join(options.dataDir, `mount-${key}`);
   }
 
   /** Describes the expected mount that is missing; null if there is none. Writes nothing. */
   async missingMount(): Promise<string | null> {
-    const { real } = await located(this.#path);
+    const { real } = await resolvePath(this.#path);
     const expected = mountPointsIn(await textOf(this.#fstab)).map((point) => ({
       point,
       remedy: `remove it from ${this.#fstab}`,
     }));
-    const recorded = await textOf(this.#record);
-    if (recorded !== "") expected.push({ point: recorded, remedy: `delete ${this.#record}` });
+    const recorded = await textOf(this.#mountRecordFile);
+    if (recorded !== "") expected.push({ point: recorded, remedy: `delete ${this.#mountRecordFile}` });
     for (const { point, remedy } of expected) {
       const isAbove = contains(point, real) || contains(point, this.#path);
       if (!isAbove || (await this.#holdsData(point))) continue;
-      if ((await mountPointOf(point)) !== (await located(point)).real)
+      if ((await mountPointOf(point)) !== (await resolvePath(point)).real)
         return `${point} is not mounted, so ${this.#path} is on the wrong disk: mount it, or ${remedy} if it is gone for good`;
     }
     return null;
@@ -46,17 +46,17 @@ export class BackupDirectory {
     const missing = await this.missingMount();
     if (missing !== null) throw new Error(missing);
     const point = await mountPointOf(this.#path);
-    if (!(await this.#holdsData(point)) && point !== (await textOf(this.#record)))
-      await writeWhole(this.#record, point, 0o600);
+    if (!(await this.#holdsData(point)) && point !== (await textOf(this.#mountRecordFile)))
+      await writeFileAtomic(this.#mountRecordFile, point, 0o600);
   }
 
   /** Returns the backup directory if it exists, otherwise its nearest existing ancestor. */
   async nearestExisting(): Promise<string> {
-    return (await located(this.#path)).existing;
+    return (await resolvePath(this.#path)).existing;
   }
 
   /** Returns why this process cannot write to the backup directory, or null if it can. Never rejects. */
-  async fault(): Promise<string | null> {
+  async checkWritable(): Promise<string | null> {
     try {
       const missing = await this.missingMount();
       if (missing === null) await rmdir(await mkdtemp(join(await this.nearestExisting(), ".muster-probe-")));
@@ -71,7 +71,7 @@ export class BackupDirectory {
    * share, and the operator may move the data to another disk.
    */
   async #holdsData(point: string): Promise<boolean> {
-    return contains(point, (await located(this.#dataDir)).real);
+    return contains(point, (await resolvePath(this.#dataDir)).real);
   }
 }
 
@@ -88,20 +88,20 @@ function mountPointsIn(fstab: string): readonly string[] {
  * Finds a path's mount point by device number, which ignores the bind mounts that systemd makes for `ReadWritePaths`.
  */
 async function mountPointOf(path: string): Promise<string> {
-  let { existing: point } = await located(path);
+  let { existing: point } = await resolvePath(path);
   const { dev } = await stat(point);
   while (point !== "/" && (await stat(dirname(point))).dev === dev) point = dirname(point);
   return point;
 }
 
 /** Resolves a path's symbolic links, and also returns its longest existing prefix. */
-async function located(path: string): Promise<{ readonly real: string; readonly existing: string }> {
+async function resolvePath(path: string): Promise<{ readonly real: string; readonly existing: string }> {
   try {
     const real = await realpath(path);
     return { real, existing: real };
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code !== "ENOENT") throw error;
-    const { real, existing } = await located(dirname(path));
+    const { real, existing } = await resolvePath(dirname(path));
     return { real: join(real, basename(path)), existing };
   }
 }

@@ -6,15 +6,15 @@ import { dirname } from "node:path";
  * `recursive` option, which loops forever below a directory that accepts no entries (`/proc/x`) and blocks a pool
  * thread.
  */
-export async function makeFolder(path: string, mode: number): Promise<void> {
-  const made = await tryMakeFolder(path, mode);
-  if (made || dirname(path) === path) return;
-  await makeFolder(dirname(path), mode);
-  await tryMakeFolder(path, mode);
+export async function makeDirectory(path: string, mode: number): Promise<void> {
+  const exists = await tryMakeDirectory(path, mode);
+  if (exists || dirname(path) === path) return;
+  await makeDirectory(dirname(path), mode);
+  await tryMakeDirectory(path, mode);
 }
 
 /** Creates one directory unless it exists. Returns false if its parent is missing. */
-async function tryMakeFolder(path: string, mode: number): Promise<boolean> {
+async function tryMakeDirectory(path: string, mode: number): Promise<boolean> {
   try {
     await mkdir(path, { mode });
   } catch (error) {

@@ -1,7 +1,7 @@
 import { statfs } from "node:fs/promises";
 
 /** File system statistics from statfs(2). */
-interface Counted {
+interface StatfsCounts {
   readonly blocks: number;
   readonly bavail: number;
   /** Optimal transfer size, which may be a multiple of the block size on network file systems and FUSE. */
@@ -11,19 +11,19 @@ interface Counted {
 }
 
 /** A file system's total and free space, as `df` shows them. */
-export interface Space {
+export interface DiskSpace {
   readonly totalBytes: number;
   /** Free space available to this user, excluding blocks reserved for root. */
   readonly freeBytes: number;
 }
 
 /** Returns the space of the file system that contains `path`. Rejects if `statfs` fails. */
-export async function spaceUnder(path: string): Promise<Space & { readonly hasFreeFiles: boolean }> {
+export async function readDiskSpace(path: string): Promise<DiskSpace & { readonly hasFreeFiles: boolean }> {
   const found = await statfs(path);
   return { ...spaceOf(found), hasFreeFiles: found.files === 0 || found.ffree > 0 };
 }
 
-export function spaceOf({ blocks, bavail, bsize, frsize = 0 }: Counted): Space {
+export function spaceOf({ blocks, bavail, bsize, frsize = 0 }: StatfsCounts): DiskSpace {
   const blockBytes = frsize > 0 ? frsize : bsize;
   return { totalBytes: blocks * blockBytes, freeBytes: bavail * blockBytes };
 }

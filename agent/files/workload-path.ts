@@ -17,7 +17,7 @@ import { connect, type Socket } from "node:net";
 import { basename, dirname, join } from "node:path";
 
 import { errorCode } from "#shared/lib/error-code.ts";
-import { writeWhole } from "./whole-file.ts";
+import { writeFileAtomic } from "./whole-file.ts";
 
 const {
   COPYFILE_EXCL,
@@ -83,15 +83,17 @@ export class WorkloadPath {
   /** `upsert` and `append` create a missing file; `create` rejects an existing one. */
   async open(to: keyof typeof FLAGS = "read", mode = 0o600): Promise<FileHandle> {
     // Without O_NONBLOCK, opening a FIFO would block a thread forever.
-    const file = await this.#at((path) => open(path, FLAGS[to] | O_NOFOLLOW | O_NONBLOCK, mode));
+    const file = await this.#withPinnedParent((path) =>
+      open(path, FLAGS[to] | O_NOFOLLOW | O_NONBLOCK, mode),
+    );
     if ((await file.stat()).isFile()) return file;
     await file.close();
-    throw this.#irregular();
+    throw this.#notRegularError();
   }
 
   /** Opens a handle to a Unix socket file. Connect to it through `pathOf(handle)`. */
   async openSocket(): Promise<FileHandle> {
-    const socket = await this.#at((path) => open(path, O_PATH | O_NOFOLLOW));
+    const socket = await this.#withPinnedParent((path) => open(path, O_PATH | O_NOFOLLOW));
     if ((await socket.stat()).isSocket()) return socket;
     await socket.close();
     throw new UnsafePath(`${this.text} is no socket`);
@@ -121,17 +123,17 @@ export class WorkloadPath {
 
   /** Replaces the file atomically and durably. */
   write(content: string, mode = 0o600): Promise<void> {
-    return this.#at((path) => writeWhole(path, content, mode));
+    return this.#withPinnedParent((path) => writeFileAtomic(path, content, mode));
   }
 
   /** Returns the `lstat` result, without following symlinks, or null if the path does not exist. */
   stat(): Promise<Stats | null> {
-    return this.#at((path) => lstat(path)).catch(ifMissing(null));
+    return this.#withPinnedParent((path) => lstat(path)).catch(ifMissing(null));
   }
 
   /** Lists this directory's entries; empty if the directory is missing. */
   list(): Promise<string[]> {
-    return this.#inside((path) => readdir(path)).catch(ifMissing([]));
+    return this.#withOpenDirectory((path) => readdir(path)).catch(ifMissing([]));
   }
 
   /** Yields this path if it is a regular file, or all regular files under it if it is a directory. */
@@ -153,7 +155,7 @@ export class WorkloadPath {
 
   /** Flushes this directory's entries. */
   syncDirectory(): Promise<void> {
-    return this.#inside(async (path) => {
+    return this.#withOpenDirectory(async (path) => {
       await using directory = await open(path);
       await directory.sync();
     });
@@ -162,8 +164,8 @@ export class WorkloadPath {
   /** Creates this directory unless it exists. */
   async makeDirectory(mode = 0o700): Promise<void> {
     if ((await this.stat())?.isDirectory() === true) return;
-    await this.#at((path) => mkdir(path, mode));
-    await this.#inside((path) => chmod(path, mode));
+    await this.#withPinnedParent((path) => mkdir(path, mode));
+    await this.#withOpenDirectory((path) => chmod(path, mode));
   }
 
   /**
@@ -172,12 +174,12 @@ export class WorkloadPath {
    */
   async makePrivate(): Promise<string> {
     await this.remove();
-    await this.#at((path) => mkdir(path, 0o700));
+    await this.#withPinnedParent((path) => mkdir(path, 0o700));
     return this.text;
   }
 
   moveTo(target: WorkloadPath): Promise<void> {
-    return this.#at((from) => target.#at((to) => rename(from, to)));
+    return this.#withPinnedParent((from) => target.#withPinnedParent((to) => rename(from, to)));
   }
 
   /** Copies this file to a new path in a private directory. */
@@ -188,22 +190,22 @@ export class WorkloadPath {
 
   /** Like `copyTo`, but makes a hard link where that is possible. */
   async linkTo(target: string): Promise<void> {
-    await this.#at((path) => link(path, target)).catch(() => this.copyTo(target));
+    await this.#withPinnedParent((path) => link(path, target)).catch(() => this.copyTo(target));
     if ((await lstat(target)).isFile()) return;
     await unlink(target);
-    throw this.#irregular();
+    throw this.#notRegularError();
   }
 
   /** Removes this path recursively, if it exists. */
   remove(): Promise<void> {
-    return this.#at((path) => removeEntry(path, 0)).catch(ifMissing(undefined));
+    return this.#withPinnedParent((path) => removeEntry(path, 0)).catch(ifMissing(undefined));
   }
 
   /**
    * Calls `use` with a path whose parent is pinned by a file descriptor, so the workload can swap only the last
    * component.
    */
-  async #at<T>(use: (path: string) => Promise<T>): Promise<T> {
+  async #withPinnedParent<T>(use: (path: string) => Promise<T>): Promise<T> {
     await using opened = new AsyncDisposableStack();
     let parent = this.#root;
     try {
@@ -211,21 +213,21 @@ export class WorkloadPath {
         parent = pathOf(opened.use(await openDirectory(`${parent}/${name}`)));
       return await use(`${parent}/${this.#names.at(-1) ?? ""}`);
     } catch (error) {
-      if (["ELOOP", "ENXIO", "EISDIR"].includes(errorCode(error) ?? "")) throw this.#irregular();
+      if (["ELOOP", "ENXIO", "EISDIR"].includes(errorCode(error) ?? "")) throw this.#notRegularError();
       if (error instanceof Error)
         error.message = error.message.replace(/'\/proc\/self\/fd\/[^']*'/, () => `'${this.text}'`);
       throw error;
     }
   }
 
-  #inside<T>(use: (path: string) => Promise<T>): Promise<T> {
-    return this.#at(async (path) => {
+  #withOpenDirectory<T>(use: (path: string) => Promise<T>): Promise<T> {
+    return this.#withPinnedParent(async (path) => {
       await using directory = await openDirectory(path);
       return await use(pathOf(directory));
     });
   }
 
-  #irregular(): UnsafePath {
+  #notRegularError(): UnsafePath {
     return new UnsafePath(`${this.text} is not a regular file`);
   }
 }

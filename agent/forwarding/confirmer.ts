@@ -1,8 +1,8 @@
 import { portUser } from "#shared/databases/port-users.ts";
 import type { PortLogin } from "#shared/forwarding/login-rewriter.ts";
-import type { Route, Safe } from "#shared/forwarding/messages.ts";
-import type { Gate } from "#shared/forwarding/held-answers.ts";
-import { writersAmong } from "#shared/forwarding/writing-commands.ts";
+import type { Route, ConfirmationConfig } from "#shared/forwarding/messages.ts";
+import type { ConfirmationGate } from "#shared/forwarding/held-answers.ts";
+import { writeCommandClassifier } from "#shared/forwarding/writing-commands.ts";
 
 import { readState, redisClient, type RedisClient } from "./redis-client.ts";
 import { ReplicaProbes } from "./replica-probes.ts";
@@ -12,17 +12,17 @@ const CONFIRM_MS_MAX = 5000;
 /** Timeout of a single wait for replicas. Writes that arrive meanwhile join the next wait. */
 const WAIT_MS = 500;
 /** How long a new primary may have too few replicas before clients are admitted anyway, for reads. */
-const ALONE_MS_MAX = 5000;
+const INITIAL_REPLICA_WAIT_MS = 5000;
 /** Pub/sub channel that needs no subscriber. Its messages replicate like writes but change no data. */
 const CHANNEL = "muster:confirm";
 
 interface Write {
-  readonly gate: Gate;
+  readonly gate: ConfirmationGate;
   readonly done: () => void;
   readonly untilMs: number;
 }
 
-interface Told {
+interface ConfirmerCallbacks {
   /** Called when clients can be admitted. `user` is null if the application's own user may write. */
   readonly onReady: (user: PortLogin | null) => void;
   /** Called once, when the database goes away or is replaced. */
@@ -34,9 +34,9 @@ interface Told {
  * everything that the primary replicated earlier. This connection predates the clients' connections and breaks if the
  * primary restarts, so a confirmation always comes from the process that accepted their writes.
  */
-export class Confirmer {
+export class WriteConfirmer {
   readonly #replicas: number;
-  readonly #told: Told;
+  readonly #callbacks: ConfirmerCallbacks;
   readonly #probes = new ReplicaProbes();
   #client: RedisClient | null = null;
   /** Whether replicas must also have the writes on disk. See `peers` in `Route`. */
@@ -45,13 +45,17 @@ export class Confirmer {
   /** A primary that was promoted right after a full sync has no append-only file yet. */
   #isPrimaryDurable = false;
   #waiting: Write[] = [];
-  #isAsking = false;
-  #isOver = false;
+  #isConfirming = false;
+  #isClosed = false;
   #mayWrite: (command: string) => boolean = () => true;
 
-  constructor(target: NonNullable<Route["target"]>, { replicas, login }: Safe, told: Told) {
+  constructor(
+    target: NonNullable<Route["target"]>,
+    { replicas, login }: ConfirmationConfig,
+    callbacks: ConfirmerCallbacks,
+  ) {
     this.#replicas = replicas;
-    this.#told = told;
+    this.#callbacks = callbacks;
     this.#open(target, login).catch((error: unknown) => this.#end(error));
   }
 
@@ -67,49 +71,49 @@ export class Confirmer {
   }
 
   /** Opens `gate` once enough replicas have all of the primary's writes so far, or marks it lost. */
-  confirm(gate: Gate, done: () => void): void {
+  confirm(gate: ConfirmationGate, done: () => void): void {
     this.#waiting.push({ gate, done, untilMs: performance.now() + CONFIRM_MS_MAX });
-    if (this.#isOver) this.#settle("lost", () => true);
-    else if (!this.#isAsking) void this.#ask();
+    if (this.#isClosed) this.#settle("lost", () => true);
+    else if (!this.#isConfirming) void this.#confirmPending();
   }
 
   close(): void {
-    this.#isOver = true;
+    this.#isClosed = true;
     this.#probes.use([]);
     if (this.#client?.isOpen === true) this.#client.destroy();
     this.#settle("lost", () => true);
   }
 
-  async #open(target: NonNullable<Route["target"]>, login: Safe["login"]): Promise<void> {
+  async #open(target: NonNullable<Route["target"]>, login: ConfirmationConfig["login"]): Promise<void> {
     const client = await redisClient({ ...target, login });
-    if (this.#isOver) return;
+    if (this.#isClosed) return;
     this.#client = client;
     client.on("error", (error: unknown) => this.#end(error));
     await client.connect();
-    this.#mayWrite = writersAmong(await client.sendCommand(["COMMAND"]));
+    this.#mayWrite = writeCommandClassifier(await client.sendCommand(["COMMAND"]));
     const [waitAof] = await client.sendCommand<unknown[]>(["COMMAND", "INFO", "WAITAOF"]);
     this.#hasWaitAof = Array.isArray(waitAof);
     const user = login === null ? null : await logInAsWriter(client, login);
     const fromMs = performance.now();
-    while (!(await this.#isConfirmed()) && performance.now() - fromMs < ALONE_MS_MAX);
-    if (!this.#isOver) this.#told.onReady(user);
+    while (!(await this.#isConfirmed()) && performance.now() - fromMs < INITIAL_REPLICA_WAIT_MS);
+    if (!this.#isClosed) this.#callbacks.onReady(user);
   }
 
   /** Confirms pending writes in batches. One check covers all writes that preceded it. */
-  async #ask(): Promise<void> {
-    this.#isAsking = true;
+  async #confirmPending(): Promise<void> {
+    this.#isConfirming = true;
     try {
       while (this.#waiting.length > 0) {
-        const asked = new Set(this.#waiting);
+        const batch = new Set(this.#waiting);
         const isConfirmed = await this.#isConfirmed();
         const nowMs = performance.now();
-        if (isConfirmed) this.#settle("open", (write) => asked.has(write));
+        if (isConfirmed) this.#settle("open", (write) => batch.has(write));
         else this.#settle("lost", ({ untilMs }) => untilMs <= nowMs);
       }
     } catch (error) {
       this.#end(error);
     }
-    this.#isAsking = false;
+    this.#isConfirming = false;
   }
 
   async #isConfirmed(): Promise<boolean> {
@@ -150,17 +154,17 @@ export class Confirmer {
     return Number(replicas) >= this.#replicas;
   }
 
-  #settle(state: Gate["state"], isMeant: (write: Write) => boolean): void {
-    const settled = this.#waiting.filter(isMeant);
-    this.#waiting = this.#waiting.filter((write) => !isMeant(write));
+  #settle(state: ConfirmationGate["state"], matches: (write: Write) => boolean): void {
+    const settled = this.#waiting.filter(matches);
+    this.#waiting = this.#waiting.filter((write) => !matches(write));
     for (const { gate } of settled) gate.state = state;
     for (const { done } of settled) done();
   }
 
   #end(error: unknown): void {
-    if (this.#isOver) return;
+    if (this.#isClosed) return;
     this.close();
-    this.#told.onLost(error instanceof Error ? error.message : String(error));
+    this.#callbacks.onLost(error instanceof Error ? error.message : String(error));
   }
 }
 

@@ -5,7 +5,7 @@ export const CONTROL_SOCKET = "control.sock";
 /** Interval at which the proxy reports its traffic counters. */
 export const REPORT_EVERY_MS = 10_000;
 
-export class Lines {
+export class LineSplitter {
   readonly #decoder = new StringDecoder("utf8");
   readonly #onLine: (line: string) => void;
   #rest = "";

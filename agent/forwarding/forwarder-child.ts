@@ -4,35 +4,35 @@ import { resolve } from "node:path";
 
 import { Value } from "typebox/value";
 
-import { Orders, type ForwarderReport } from "#shared/forwarding/messages.ts";
-import { FORWARDED_CONNECTIONS_MAX, FORWARDED_SHARE_FACTOR } from "#shared/lib/limits.ts";
-import { Shares } from "#shared/lib/shares.ts";
-import { sourceOfAddress } from "#shared/lib/source.ts";
+import { ProxyConfig, type ProxyReport } from "#shared/forwarding/messages.ts";
+import { PROXY_CONNECTIONS_MAX, PROXY_SHARE_FACTOR } from "#shared/lib/limits.ts";
+import { FairShareLimiter } from "#shared/lib/shares.ts";
+import { rateLimitKeyOf } from "#shared/lib/source.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 
-import { CONTROL_SOCKET, Lines, REPORT_EVERY_MS } from "./control.ts";
-import { SetPort } from "./set-port.ts";
+import { CONTROL_SOCKET, LineSplitter, REPORT_EVERY_MS } from "./control.ts";
+import { ReplicaSetPort } from "./set-port.ts";
 
 // The database proxy process. It relays traffic between clients and databases and survives agent restarts. The agent
 // sends it routes over a control socket in its directory.
 
 /** Interval between attempts to bind ports that were in use. */
-const OPEN_EVERY_MS = 5000;
+const BIND_RETRY_MS = 5000;
 /** After this long without an agent, the proxy refuses new connections: the primary may have changed. */
-const ALONE_MS_MAX = 600_000;
+const ORPHANED_MS_MAX = 600_000;
 /** Interval at which a proxy without an agent checks whether it should exit. */
-const ALONE_LOOK_MS = 5000;
+const ORPHAN_CHECK_INTERVAL_MS = 5000;
 /** File descriptors reserved for uses other than connections, which take two each. */
-const OTHER_FILES = 100;
+const RESERVED_FDS = 100;
 
-const ports = new Map<string, SetPort>();
-let orders: Orders = { listen: [], routes: [] };
+const ports = new Map<string, ReplicaSetPort>();
+let config: ProxyConfig = { listen: [], routes: [] };
 let agent: Socket | null = null;
-let aloneSince = performance.now();
+let orphanedSince = performance.now();
 let isDue = false;
 
-const capacity = Math.min(FORWARDED_CONNECTIONS_MAX, Math.floor((filesMax() - OTHER_FILES) / 2));
-const slots = new Shares(capacity, FORWARDED_SHARE_FACTOR);
+const capacity = Math.min(PROXY_CONNECTIONS_MAX, Math.floor((filesMax() - RESERVED_FDS) / 2));
+const slots = new FairShareLimiter(capacity, PROXY_SHARE_FACTOR);
 
 /** Returns this process's soft limit on open files. See proc(5). */
 function filesMax(): number {
@@ -41,16 +41,16 @@ function filesMax(): number {
 }
 
 function admit(address: string): (() => void) | null {
-  return slots.take(sourceOfAddress(address));
+  return slots.take(rateLimitKeyOf(address));
 }
 
 function report(): void {
   isDue = false;
-  const told: ForwarderReport = {
+  const message: ProxyReport = {
     version: SOFTWARE_VERSION,
     ports: [...ports.values()].map((port) => port.report),
   };
-  agent?.write(`${JSON.stringify(told)}\n`);
+  agent?.write(`${JSON.stringify(message)}\n`);
 }
 
 function reportSoon(): void {
@@ -59,8 +59,8 @@ function reportSoon(): void {
   setImmediate(report);
 }
 
-function follow(next: Orders): void {
-  orders = next;
+function applyConfig(next: ProxyConfig): void {
+  config = next;
   const routes = new Map(next.routes.map((route) => [`${route.replicaset} ${route.port}`, route]));
   for (const [key, port] of ports) {
     if (routes.has(key)) continue;
@@ -69,22 +69,22 @@ function follow(next: Orders): void {
   }
   for (const [key, route] of routes) {
     const known = ports.get(key);
-    if (known === undefined) ports.set(key, new SetPort({ admit, onChange: reportSoon }, route));
-    else known.lead(route);
+    if (known === undefined) ports.set(key, new ReplicaSetPort({ admit, onChange: reportSoon }, route));
+    else known.setRoute(route);
   }
   listen();
 }
 
 function listen(): void {
-  for (const port of ports.values()) port.listen(orders.listen);
+  for (const port of ports.values()) port.listen(config.listen);
 }
 
 const control = createServer((socket) => {
   agent?.destroy();
   agent = socket;
-  const lines = new Lines((line) => {
-    const told: unknown = JSON.parse(line);
-    if (Value.Check(Orders, told)) follow(told);
+  const lines = new LineSplitter((line) => {
+    const message: unknown = JSON.parse(line);
+    if (Value.Check(ProxyConfig, message)) applyConfig(message);
     else socket.destroy();
   });
   socket.on("data", (bytes) => lines.push(bytes));
@@ -92,7 +92,7 @@ const control = createServer((socket) => {
   socket.once("close", () => {
     if (agent !== socket) return;
     agent = null;
-    aloneSince = performance.now();
+    orphanedSince = performance.now();
   });
   report();
 });
@@ -107,12 +107,12 @@ setInterval(() => {
 }, REPORT_EVERY_MS);
 setInterval(() => {
   if (agent !== null) listen();
-}, OPEN_EVERY_MS);
+}, BIND_RETRY_MS);
 setInterval(() => {
   if (agent !== null) return;
   // The proxy's directory was removed or moved, so no agent can reconnect.
   if (socketNow() !== ownSocket) process.exit(0);
-  if (performance.now() - aloneSince < ALONE_MS_MAX) return;
+  if (performance.now() - orphanedSince < ORPHANED_MS_MAX) return;
   for (const port of ports.values()) port.close({ hangsUp: false });
   if (slots.taken === 0) process.exit(0);
-}, ALONE_LOOK_MS);
+}, ORPHAN_CHECK_INTERVAL_MS);

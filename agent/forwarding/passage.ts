@@ -1,12 +1,12 @@
 import { connect, type Socket } from "node:net";
 
 import { FirstRequest } from "#shared/forwarding/first-request.ts";
-import { HeldAnswers } from "#shared/forwarding/held-answers.ts";
+import { ReplyBuffer } from "#shared/forwarding/held-answers.ts";
 import type { Route } from "#shared/forwarding/messages.ts";
 import type { RequestFilter } from "#shared/forwarding/request-filter.ts";
 import { isTls } from "#shared/forwarding/resp-filter.ts";
 
-import type { Confirmer } from "./confirmer.ts";
+import type { WriteConfirmer } from "./confirmer.ts";
 
 /** Maximum time that a client waits for a primary. Covers a switchover and most failovers. */
 const WAIT_MS_MAX = 15_000;
@@ -26,10 +26,10 @@ const HALF_OPEN_MS_MAX = 60_000;
 const FIRST_REQUEST_MS_MAX = 30_000;
 
 /** The database to which a client is routed, and how its traffic is handled. */
-export interface Lead {
+export interface Upstream {
   readonly target: NonNullable<Route["target"]>;
   /** Confirms that the client's writes are replicated. Null if responses do not wait for replication. */
-  readonly confirmer: Pick<Confirmer, "mayWrite" | "confirm"> | null;
+  readonly confirmer: Pick<WriteConfirmer, "mayWrite" | "confirm"> | null;
   /** The command with which the proxy logs in to Redis for the client; null: none. */
   readonly login: Uint8Array | null;
   /** Creates the request filter for one connection. Null if requests pass unchanged. */
@@ -37,21 +37,21 @@ export interface Lead {
 }
 
 /** A client connection paired with its database connection. */
-export class Passage {
+export class ProxyConnection {
   readonly #client: Socket;
   readonly #onEnd: (hadServer: boolean) => void;
   readonly #deadline: NodeJS.Timeout;
   #early: Buffer[] = [];
   #earlyBytes = 0;
-  #lead: Lead | null = null;
+  #upstream: Upstream | null = null;
   /** Database socket, either connecting or connected. */
   #server: Socket | null = null;
-  #isJoined = false;
+  #isRelaying = false;
   #retry: NodeJS.Timeout | undefined;
   #isHeld = (): boolean => false;
 
   /** @param onEnd Called once. `hadServer` is true if the client ever reached a database. */
-  constructor(client: Socket, lead: Lead | null, onEnd: (hadServer: boolean) => void) {
+  constructor(client: Socket, upstream: Upstream | null, onEnd: (hadServer: boolean) => void) {
     this.#client = client;
     this.#onEnd = onEnd;
     this.#deadline = setTimeout(() => client.destroy(), WAIT_MS_MAX);
@@ -60,9 +60,9 @@ export class Passage {
     client.on("error", () => client.destroy());
     client.once("close", () => this.#end());
     limitFirstRequest(client);
-    client.on("data", this.#keep);
-    client.once("end", this.#leave);
-    this.lead(lead);
+    client.on("data", this.#bufferEarlyData);
+    client.once("end", this.#handleEarlyEnd);
+    this.setUpstream(upstream);
   }
 
   get sent(): number {
@@ -74,24 +74,24 @@ export class Passage {
   }
 
   /** Changes the upstream, or clears it with null. A client that is already relayed must reconnect. */
-  lead(lead: Lead | null): void {
-    if (this.#isJoined) {
+  setUpstream(upstream: Upstream | null): void {
+    if (this.#isRelaying) {
       this.#server?.destroy();
-      hangUp(this.#client);
+      closeAfterFlush(this.#client);
       return;
     }
-    this.#lead = lead;
+    this.#upstream = upstream;
     this.#connect();
   }
 
   /** Buffers client data until a database is connected. */
-  readonly #keep = (bytes: Buffer): void => {
+  readonly #bufferEarlyData = (bytes: Buffer): void => {
     this.#early.push(bytes);
     this.#earlyBytes += bytes.length;
     if (this.#earlyBytes > HELD_BYTES_MAX) this.#client.pause();
   };
 
-  readonly #leave = (): void => {
+  readonly #handleEarlyEnd = (): void => {
     if (this.#earlyBytes === 0) this.#client.destroy();
   };
 
@@ -99,10 +99,10 @@ export class Passage {
     clearTimeout(this.#retry);
     this.#server?.destroy();
     this.#server = null;
-    const lead = this.#lead;
-    if (lead === null || this.#client.destroyed) return;
+    const upstream = this.#upstream;
+    if (upstream === null || this.#client.destroyed) return;
     const server = connect({
-      ...lead.target,
+      ...upstream.target,
       allowHalfOpen: true,
       noDelay: true,
       keepAlive: true,
@@ -111,50 +111,50 @@ export class Passage {
     this.#server = server;
     server.setTimeout(CONNECT_MS_MAX, () => server.destroy());
     server.on("error", () => server.destroy());
-    server.once("connect", () => this.#logIn(server, lead));
+    server.once("connect", () => this.#logIn(server, upstream));
     server.once("close", () => {
       if (this.#server !== server) return;
       // Keep the client connected while held responses remain to be delivered.
-      if (this.#isJoined && !this.#isHeld()) hangUp(this.#client);
-      else if (!this.#isJoined) this.#retry = setTimeout(() => this.#connect(), RETRY_MS);
+      if (this.#isRelaying && !this.#isHeld()) closeAfterFlush(this.#client);
+      else if (!this.#isRelaying) this.#retry = setTimeout(() => this.#connect(), RETRY_MS);
     });
   }
 
   /** A refused login is retried like a refused connection. A TLS server refuses it until the client's handshake has arrived here. */
-  #logIn(server: Socket, lead: Lead): void {
-    const command = isTls(this.#early[0]) ? null : lead.login;
+  #logIn(server: Socket, upstream: Upstream): void {
+    const command = isTls(this.#early[0]) ? null : upstream.login;
     if (command === null) {
-      this.#join(server, lead);
+      this.#startRelay(server, upstream);
       return;
     }
     server.write(command);
     const drop = (): void => void server.destroy();
     server.once("end", drop).once("data", (reply: Buffer) => {
       server.off("end", drop);
-      if (String(reply) === "+OK\r\n") this.#join(server, lead);
+      if (String(reply) === "+OK\r\n") this.#startRelay(server, upstream);
       else server.destroy();
     });
   }
 
-  #join(server: Socket, { confirmer, filter }: Lead): void {
+  #startRelay(server: Socket, { confirmer, filter }: Upstream): void {
     const client = this.#client;
-    this.#isJoined = true;
+    this.#isRelaying = true;
     clearTimeout(this.#deadline);
     server.setTimeout(0);
-    client.off("data", this.#keep).off("end", this.#leave);
+    client.off("data", this.#bufferEarlyData).off("end", this.#handleEarlyEnd);
     const early = this.#early;
     this.#early = [];
-    if (confirmer === null) pass(server, client);
+    if (confirmer === null) relay(server, client);
     else {
-      const held = new HeldAnswers((command) => confirmer.mayWrite(command));
+      const held = new ReplyBuffer((command) => confirmer.mayWrite(command));
       // Track each request before the database receives it.
-      for (const bytes of early) held.sent(bytes);
-      client.on("data", (bytes: Buffer) => held.sent(bytes));
+      for (const bytes of early) held.onRequestData(bytes);
+      client.on("data", (bytes: Buffer) => held.onRequestData(bytes));
       this.#isHeld = () => held.bytes > 0;
-      passHeld(server, client, held, confirmer);
+      relayAfterConfirmation(server, client, held, confirmer);
     }
-    const send = filter === null ? (bytes: Buffer) => server.write(bytes) : rewriting(server, filter());
-    pass(client, server, send);
+    const send = filter === null ? (bytes: Buffer) => server.write(bytes) : filteredWriter(server, filter());
+    relay(client, server, send);
     for (const bytes of early) send(bytes);
     if (client.readableEnded) server.end();
     if (!server.writableNeedDrain) client.resume();
@@ -164,10 +164,10 @@ export class Passage {
     clearTimeout(this.#deadline);
     clearTimeout(this.#retry);
     const server = this.#server;
-    if (server !== null && this.#isJoined) hangUp(server);
+    if (server !== null && this.#isRelaying) closeAfterFlush(server);
     else server?.destroy();
     this.#early = [];
-    this.#onEnd(this.#isJoined);
+    this.#onEnd(this.#isRelaying);
   }
 }
 
@@ -186,7 +186,7 @@ function limitFirstRequest(client: Socket): void {
 }
 
 /** Relays data from one socket to another, with backpressure. */
-function pass(from: Socket, to: Socket, send = (bytes: Buffer) => to.write(bytes)): void {
+function relay(from: Socket, to: Socket, send = (bytes: Buffer) => to.write(bytes)): void {
   from.on("data", (bytes: Buffer) => {
     if (!send(bytes)) from.pause();
   });
@@ -195,26 +195,26 @@ function pass(from: Socket, to: Socket, send = (bytes: Buffer) => to.write(bytes
 }
 
 /** Relays responses to the client, holding them back until the writes are replicated. */
-function passHeld(
+function relayAfterConfirmation(
   server: Socket,
   client: Socket,
-  held: HeldAnswers,
-  confirmer: NonNullable<Lead["confirmer"]>,
+  held: ReplyBuffer,
+  confirmer: NonNullable<Upstream["confirmer"]>,
 ): void {
   const flush = (): void => {
     if (client.destroyed) return;
     const { pieces, ends } = held.take();
     client.cork();
-    for (const piece of pieces) client.write(piece);
+    for (const chunk of pieces) client.write(chunk);
     client.uncork();
     if (ends) client.destroy();
-    else if (held.bytes === 0 && server.destroyed) hangUp(client);
+    else if (held.bytes === 0 && server.destroyed) closeAfterFlush(client);
     else if (held.bytes === 0 && server.readableEnded) end(client);
     else if (client.writableNeedDrain || held.bytes > HELD_BYTES_MAX) server.pause();
     else if (server.isPaused()) server.resume();
   };
   server.on("data", (bytes: Buffer) => {
-    const gate = held.got(bytes);
+    const gate = held.onReplyData(bytes);
     if (gate !== null) confirmer.confirm(gate, flush);
     flush();
   });
@@ -223,12 +223,12 @@ function passHeld(
 }
 
 /** Like `server.write`, with the client's requests filtered. */
-function rewriting(server: Socket, filter: RequestFilter): (bytes: Buffer) => boolean {
+function filteredWriter(server: Socket, filter: RequestFilter): (bytes: Buffer) => boolean {
   return (bytes) => {
     if (server.writableEnded) return true;
     const { pieces, ends } = filter.push(bytes);
     server.cork();
-    for (const piece of pieces) server.write(piece);
+    for (const chunk of pieces) server.write(chunk);
     server.uncork();
     if (ends) end(server);
     return !server.writableNeedDrain;
@@ -241,7 +241,7 @@ function end(socket: Socket): void {
   socket.setTimeout(HALF_OPEN_MS_MAX, () => socket.destroy());
 }
 
-function hangUp(socket: Socket): void {
+function closeAfterFlush(socket: Socket): void {
   socket.setTimeout(HALF_OPEN_MS_MAX, () => socket.destroy());
   socket.destroySoon();
 }

@@ -14,20 +14,20 @@ import { uptimeMs } from "#agent/supervision/uptime.ts";
 import type { Hypervisor } from "#shared/instances/machine.ts";
 import { INSTANCE_KINDS, type HostInstances } from "#shared/model/instances.ts";
 import { ContainerDriver } from "./containers/driver.ts";
-import { workingRuntime } from "./containers/probe.ts";
-import { withVariants, type Variant } from "./definitions/offer.ts";
-import { ApartDriver } from "./drivers/apart.ts";
+import { findWorkingRuntime } from "./containers/probe.ts";
+import { expandOsVariants, type OsVariant } from "./definitions/offer.ts";
+import { IsolatedDriver } from "./drivers/apart.ts";
 import { ControlGroups } from "./drivers/control-groups.ts";
 import type { Driver, Drivers, Runner } from "./drivers/driver.ts";
 import { FakeDriver } from "./drivers/fake.ts";
-import { Ports } from "./drivers/ports.ts";
+import { InstancePortAllocator } from "./drivers/ports.ts";
 import { ProcessDriver } from "./drivers/process.ts";
-import { Images } from "./guests/images.ts";
-import { Taps } from "./guests/taps.ts";
+import { ImageCache } from "./guests/images.ts";
+import { TapDevices } from "./guests/taps.ts";
 import { FENCE_FILE } from "./leases.ts";
-import { MachineDriver } from "./machines/driver.ts";
+import { QemuDriver } from "./machines/driver.ts";
 
-const KILL_MS_MAX = 10_000;
+const KILL_TIMEOUT_MS = 10_000;
 
 interface Deps {
   readonly clock: Clock;
@@ -43,59 +43,59 @@ interface Options {
   readonly systems: readonly SystemSetting[];
   /** Directory for the home directories and disks that are local to this host. */
   readonly local: string;
-  /** Per-instance quota for files other than disks; see `ApartDriver`. */
+  /** Per-instance quota for files other than disks; see `IsolatedDriver`. */
   readonly homeMb: number;
 }
 
 /** This host's instance drivers and the systems they can run. */
-export interface DriversOfHost extends Pick<HostInstances, "systems" | "limits">, Disposable {
-  readonly drivers: Drivers & { readonly vm: MachineDriver; readonly process: Runner };
+export interface HostDrivers extends Pick<HostInstances, "systems" | "limits">, Disposable {
+  readonly drivers: Drivers & { readonly vm: QemuDriver; readonly process: Runner };
   /** Options for `OsInstaller`. */
-  readonly definitions: { readonly variants: ReadonlyMap<string, Variant>; readonly isService: boolean };
+  readonly definitions: { readonly variants: ReadonlyMap<string, OsVariant>; readonly isService: boolean };
 }
 
 /** Creates the drivers and probes which configured systems this host can run. Touches no instance. */
-export async function openDrivers(deps: Deps, options: Options): Promise<DriversOfHost> {
+export async function openDrivers(deps: Deps, options: Options): Promise<HostDrivers> {
   const { clock, log, timings, onEnd } = deps;
   const { self, dataDir } = options;
-  const folder = join(dataDir, "instances");
+  const directory = join(dataDir, "instances");
   const isUsed = options.systems.length > 0;
   const privileged = isUsed ? await findPrivileged() : null;
   const isService = privileged !== null;
-  const { systems, variants } = await withVariants(options.systems, { isService, log });
+  const { systems, variants } = await expandOsVariants(options.systems, { isService, log });
   // systemd units have their own limits, and cgroups below the agent's service would block its restart.
   const groups = isUsed && privileged === null ? await ControlGroups.open() : null;
   const end = async (uuid: string): Promise<void> => {
-    await runTool(["bash", FENCE_FILE, folder, uuid], { timeout: KILL_MS_MAX }).catch(() => {
+    await runTool(["bash", FENCE_FILE, directory, uuid], { timeout: KILL_TIMEOUT_MS }).catch(() => {
       throw new Error("its processes do not end");
     });
   };
-  const ports = new Ports();
-  const beside = new ProcessDriver({ log, uptimeMs, end, onEnd }, { folder, systems, groups, ports });
+  const ports = new InstancePortAllocator();
+  const unisolated = new ProcessDriver({ log, uptimeMs, end, onEnd }, { directory, systems, groups, ports });
   const runner =
     privileged === null
-      ? beside
-      : new ApartDriver({ privileged, beside, ports, onEnd }, { ...options, folder });
+      ? unisolated
+      : new IsolatedDriver({ privileged, unisolated, ports, onEnd }, { ...options, directory });
 
   const hypervisor = await hypervisorFor(systems, privileged !== null, log);
-  const images = new Images(deps, { folder: join(dataDir, "images") });
-  await images.keep(systems.flatMap(({ boot }) => boot?.image ?? []));
+  const images = new ImageCache(deps, { directory: join(dataDir, "images") });
+  await images.retainOnly(systems.flatMap(({ boot }) => boot?.image ?? []));
   const tag = createHash("sha256").update(self).digest("hex").slice(0, 8);
-  const taps = new Taps({ privileged }, { host: self });
-  const machines = new MachineDriver({ runner, images, taps, ports }, { folder, systems, hypervisor, tag });
+  const taps = new TapDevices({ privileged }, { host: self });
+  const machines = new QemuDriver({ runner, images, taps, ports }, { directory, systems, hypervisor, tag });
   const probe = { uuid: `probe-${tag}`, local: options.local, memo: join(dataDir, "container-runtime") };
   const runtime = systems.some(({ kind }) => kind === "container")
     ? await findRuntimes(privileged !== null)
-        .then((found) => workingRuntime(runner, found, probe))
+        .then((found) => findWorkingRuntime(runner, found, probe))
         .catch((error: unknown) => {
           log.warn({ reason: (error as Error).message }, "containers are unavailable on this host");
           return error as Error;
         })
     : new Error("this host offers no containers");
-  const containers = new ContainerDriver({ runner, images, taps }, { folder, systems, runtime });
+  const containers = new ContainerDriver({ runner, images, taps }, { directory, systems, runtime });
 
   const timed = <D extends Driver>(one: D): D =>
-    timedCalls(one, clock, ({ call, ...how }) => timings?.called(one.kind, call, how));
+    timedCalls(one, clock, ({ call, ...timing }) => timings?.recordDriverCall(one.kind, call, timing));
   return {
     // VM and container drivers come first in iteration order, because their runner has only part of their state.
     drivers: {
@@ -124,13 +124,13 @@ export async function openDrivers(deps: Deps, options: Options): Promise<Drivers
 /** Returns the hypervisor, or the reason why none is available. */
 async function hypervisorFor(
   systems: readonly SystemSetting[],
-  isApart: boolean,
+  isIsolated: boolean,
   log: Log,
 ): Promise<Hypervisor | string> {
   if (!systems.some(({ kind }) => INSTANCE_KINDS[kind].isMachine))
     return "this host offers no virtual machines";
   try {
-    const found = { ...(await findQemu()), whyEmulated: await whyEmulated(isApart) };
+    const found = { ...(await findQemu()), whyEmulated: await whyEmulated(isIsolated) };
     if (found.whyEmulated !== null)
       log.warn({ reason: found.whyEmulated }, "VMs on this host are emulated and will be slow");
     return found;

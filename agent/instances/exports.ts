@@ -6,8 +6,8 @@ import { Value } from "typebox/value";
 
 import { WorkloadPath } from "#agent/files/workload-path.ts";
 import { BackupDirectory } from "#agent/files/backup-directory.ts";
-import { makeFolder } from "#agent/files/make-folder.ts";
-import { syncFolder, writeWhole } from "#agent/files/whole-file.ts";
+import { makeDirectory } from "#agent/files/make-folder.ts";
+import { syncDirectory, writeFileAtomic } from "#agent/files/whole-file.ts";
 import type { HostTask } from "#agent/ports/jobs.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { SystemUser } from "#agent/supervision/users.ts";
@@ -17,13 +17,13 @@ import { errorCode } from "#shared/lib/error-code.ts";
 import { EXPORTS_PER_HOST_MAX, INSTANCE_KINDS, InstanceExport } from "#shared/model/instances.ts";
 import { Peer } from "#shared/registry/records/fields.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import { adopt, ARRIVING, renameDisks } from "./storage.ts";
-import { formed, PlainName, PlainUuid } from "./names.ts";
-import type { Transfers } from "./transfers.ts";
+import { adoptDirectory, ARRIVING_SUFFIX, renameDisks } from "./storage.ts";
+import { parseOrBadRequest, PlainName, PlainUuid } from "./names.ts";
+import type { DiskTransfers } from "./transfers.ts";
 
 /** The file that describes the exported instance. */
 const MANIFEST = "instance.json";
-const ANSWER_MS_MAX = 10_000;
+const SUBMIT_TIMEOUT_MS = 10_000;
 
 const Manifest = Type.Object({
   ...InstanceExport.properties,
@@ -39,14 +39,14 @@ const Manifest = Type.Object({
 type Manifest = Static<typeof Manifest>;
 
 /** Task parameters: the instance to export or import into, and the host that holds the source data. */
-const Order = Type.Object({ uuid: PlainUuid, from: Peer });
-const Reading = Type.Object({ ...Order.properties, export: PlainName });
+const ExportParams = Type.Object({ uuid: PlainUuid, from: Peer });
+const ImportParams = Type.Object({ ...ExportParams.properties, export: PlainName });
 
 interface Deps {
   readonly registry: Pick<Registry, "state" | "submit">;
-  readonly transfers: Pick<Transfers, "bring">;
-  /** Locates and locks an instance's disks on this host; see `InstanceKeeper`. */
-  readonly folderOf: (uuid: string) => string;
+  readonly transfers: Pick<DiskTransfers, "download">;
+  /** Locates and locks an instance's disks on this host; see `InstanceReconciler`. */
+  readonly directoryOf: (uuid: string) => string;
   readonly hold: (uuid: string, signal: AbortSignal) => Promise<Disposable>;
   readonly ownerOf: (system: string) => Promise<SystemUser | null>;
 }
@@ -54,24 +54,24 @@ interface Deps {
 /** Instance exports stored on this host: one directory per instance name, with its disks and a manifest. */
 export class Exports {
   readonly #deps: Deps;
-  readonly #folder: string;
+  readonly #rootDirectory: string;
   readonly #directory: BackupDirectory;
 
-  constructor(deps: Deps, options: { readonly folder: string; readonly dataDir: string }) {
+  constructor(deps: Deps, options: { readonly directory: string; readonly dataDir: string }) {
     this.#deps = deps;
-    this.#folder = options.folder;
-    this.#directory = new BackupDirectory({ path: options.folder, dataDir: options.dataDir });
+    this.#rootDirectory = options.directory;
+    this.#directory = new BackupDirectory({ path: options.directory, dataDir: options.dataDir });
   }
 
-  folderOf(name: string): string {
-    return join(this.#folder, name.toLowerCase());
+  directoryOf(name: string): string {
+    return join(this.#rootDirectory, name.toLowerCase());
   }
 
   /** Returns the exports whose manifests are readable. */
   async list(): Promise<readonly InstanceExport[]> {
-    const names = await readdir(this.#folder).catch(() => []);
+    const names = await readdir(this.#rootDirectory).catch(() => []);
     const found = await Promise.all(
-      names.filter(isWhole).map((name) => readManifest(join(this.#folder, name)).catch(() => null)),
+      names.filter(isComplete).map((name) => readManifest(join(this.#rootDirectory, name)).catch(() => null)),
     );
     return found
       .flatMap((one) => (one === null ? [] : [Value.Clean(InstanceExport, one) as InstanceExport]))
@@ -80,15 +80,15 @@ export class Exports {
 
   /** Runs the export task on the host that will store the export. */
   async write({ params, signal }: HostTask): Promise<null> {
-    const { uuid, from } = formed(Order, params);
-    const instance = this.#demand(uuid);
-    const folder = this.folderOf(instance.name);
-    const unfinished = join(this.#folder, `${UNFINISHED}${uuid}`);
+    const { uuid, from } = parseOrBadRequest(ExportParams, params);
+    const instance = this.#requireInstance(uuid);
+    const directory = this.directoryOf(instance.name);
+    const unfinished = join(this.#rootDirectory, `${UNFINISHED_PREFIX}${uuid}`);
     await this.#requireReplaceable(instance.name);
-    await makeFolder(this.#folder, 0o700);
+    await makeDirectory(this.#rootDirectory, 0o700);
     const arrival = { into: unfinished, disks: instance.disks, signal };
     try {
-      await this.#deps.transfers.bring({ kind: "instance", of: uuid }, from, arrival);
+      await this.#deps.transfers.download({ kind: "instance", of: uuid }, from, arrival);
       // Check again, because copying can take hours.
       await this.#requireReplaceable(instance.name);
     } catch (error) {
@@ -98,63 +98,63 @@ export class Exports {
     }
     const cluster = this.#deps.registry.state.cluster?.id;
     const manifest = `${JSON.stringify({ ...manifestOf(instance), cluster }, null, 2)}\n`;
-    await writeWhole(join(unfinished, MANIFEST), manifest, 0o600);
+    await writeFileAtomic(join(unfinished, MANIFEST), manifest, 0o600);
     // The previous export is deleted only once the new one is in place.
     const previous = `${unfinished}.previous`;
     await WorkloadPath.entry(previous).remove();
-    await rename(folder, previous).catch(ignoreMissing);
-    await rename(unfinished, folder);
-    await syncFolder(this.#folder);
+    await rename(directory, previous).catch(ignoreMissing);
+    await rename(unfinished, directory);
+    await syncDirectory(this.#rootDirectory);
     await WorkloadPath.entry(previous).remove();
     return null;
   }
 
   /** Rejects if the share is not mounted, or if the export would replace anything but an earlier export of this cluster. */
   async #requireReplaceable(name: string): Promise<void> {
-    const folder = this.folderOf(name);
+    const directory = this.directoryOf(name);
     try {
       await this.#directory.requireMounted();
-      if (((await readdir(folder).catch(ignoreMissing)) ?? []).length === 0) return;
-      const found = await readManifest(folder).catch(() => null);
+      if (((await readdir(directory).catch(ignoreMissing)) ?? []).length === 0) return;
+      const found = await readManifest(directory).catch(() => null);
       const isOwn = [undefined, this.#deps.registry.state.cluster?.id].includes(found?.cluster);
       if (!isOwn || found?.name.toLowerCase() !== name.toLowerCase())
-        throw new Error(`${folder} is not this cluster's export of that instance: move it away first`);
+        throw new Error(`${directory} is not this cluster's export of that instance: move it away first`);
     } catch (error) {
       throw new AppError("change_refused", { what: `export ${name}`, reason: (error as Error).message });
     }
   }
 
   /** Runs the import task on the new instance's host, restoring the export's disks and parameters. */
-  async read({ params, signal, tell }: HostTask): Promise<null> {
-    const { uuid, export: name, from } = formed(Reading, params);
-    const { registry, transfers, folderOf, hold, ownerOf } = this.#deps;
+  async read({ params, signal, appendLog }: HostTask): Promise<null> {
+    const { uuid, export: name, from } = parseOrBadRequest(ImportParams, params);
+    const { registry, transfers, directoryOf, hold, ownerOf } = this.#deps;
     using _held = await hold(uuid, signal);
-    const folder = folderOf(uuid);
-    const unfinished = `${folder}${ARRIVING}`;
+    const directory = directoryOf(uuid);
+    const unfinished = `${directory}${ARRIVING_SUFFIX}`;
     await using cleanup = new AsyncDisposableStack();
     cleanup.defer(() => WorkloadPath.entry(unfinished).remove());
-    const { disks, system } = this.#demand(uuid);
+    const { disks, system } = this.#requireInstance(uuid);
     const arrival = { into: unfinished, disks, owner: await ownerOf(system), signal };
-    await transfers.bring({ kind: "export", of: name }, from, arrival);
-    const { files, params: told, hvparams, settings } = await readManifest(unfinished);
-    const instance = this.#demand(uuid);
+    await transfers.download({ kind: "export", of: name }, from, arrival);
+    const { files, params: exportedParams, hvparams, settings } = await readManifest(unfinished);
+    const instance = this.#requireInstance(uuid);
     await new WorkloadPath(unfinished).below(MANIFEST).remove();
     await renameDisks(unfinished, instance.disks, files);
-    await adopt(unfinished, folder, instance);
-    const isBuilt = hvparams !== undefined && INSTANCE_KINDS[instance.kind].isMachine;
+    await adoptDirectory(unfinished, directory, instance);
+    const hasVmParams = hvparams !== undefined && INSTANCE_KINDS[instance.kind].isMachine;
     const change = {
       type: "instance.change",
       uuid,
-      params: { ...told, ...instance.params },
-      ...(isBuilt && { hvparams: { ...hvparams, ...instance.hvparams } }),
+      params: { ...exportedParams, ...instance.params },
+      ...(hasVmParams && { hvparams: { ...hvparams, ...instance.hvparams } }),
     } as const;
-    const { result } = await registry.submit(change, { by: "agent", timeoutMs: ANSWER_MS_MAX });
+    const { result } = await registry.submit(change, { by: "agent", timeoutMs: SUBMIT_TIMEOUT_MS });
     if (!result.ok) throw AppError.of(result.refusal);
-    for (const line of importDifferences(settings, instance)) tell(line);
+    for (const line of importDifferences(settings, instance)) appendLog(line);
     return null;
   }
 
-  #demand(uuid: string): Instance {
+  #requireInstance(uuid: string): Instance {
     const instance = this.#deps.registry.state.instances.get(uuid);
     if (instance === undefined) throw new AppError("instance_not_found", { instance: uuid });
     return instance;
@@ -162,18 +162,18 @@ export class Exports {
 }
 
 /** No instance name can start with this prefix. */
-const UNFINISHED = ".arriving-";
+const UNFINISHED_PREFIX = ".arriving-";
 
 function ignoreMissing(error: unknown): undefined {
   if (errorCode(error) !== "ENOENT") throw error;
 }
 
-function isWhole(name: string): boolean {
-  return !name.startsWith(UNFINISHED);
+function isComplete(name: string): boolean {
+  return !name.startsWith(UNFINISHED_PREFIX);
 }
 
-async function readManifest(folder: string): Promise<Manifest> {
-  return Value.Parse(Manifest, JSON.parse(await new WorkloadPath(folder).below(MANIFEST).readText()));
+async function readManifest(directory: string): Promise<Manifest> {
+  return Value.Parse(Manifest, JSON.parse(await new WorkloadPath(directory).below(MANIFEST).readText()));
 }
 
 function manifestOf(instance: Instance): Manifest {

@@ -6,8 +6,8 @@ import { fileURLToPath } from "node:url";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import type { LeaseOffice } from "#agent/supervision/lease.ts";
-import { Rounds } from "#agent/supervision/rounds.ts";
+import type { LeaseManager } from "#agent/supervision/lease.ts";
+import { Loop } from "#agent/supervision/rounds.ts";
 import type { Supervisor } from "#agent/supervision/supervisor.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
@@ -17,18 +17,18 @@ import { INSTANCE_FENCE_MS, INSTANCE_LEASE_MS } from "#shared/lib/limits.ts";
 export const FENCE_FILE = fileURLToPath(new URL("./fence.sh", import.meta.url));
 
 /** The fence script's working directory, next to the instance directories. */
-export const FENCE_FOLDER = "fence";
+export const FENCE_DIRECTORY = "fence";
 
 const RENEW_EVERY_MS = 4000;
 /** Delay before a failed lease renewal is retried. */
 const RETRY_MS = 500;
 /** A graceful stop is requested this long before the lease expires and the fence kills the instance. */
-const FAREWELL_MS = 4000;
+const GRACEFUL_STOP_MS = 4000;
 /** Time limit for the fence script to start. */
 const FENCE_START_MS = 5000;
 const FENCE_CHECK_MS = 20;
 /** Expiry times are padded so that a renewal does not change the length of the lease file. */
-const UNTIL_CHARS = 15;
+const EXPIRY_WIDTH = 15;
 /** Loop interval while there are no leases. */
 const IDLE_MS = 60_000;
 
@@ -37,16 +37,16 @@ interface Deps {
   readonly clock: Clock;
   readonly log: Log;
   readonly uptimeMs: () => number;
-  readonly office: Pick<LeaseOffice, "renew" | "restMs">;
+  readonly leaseManager: Pick<LeaseManager, "renew" | "nextRenewalInMs">;
   readonly supervisor: Pick<Supervisor, "run" | "end" | "pidOf">;
   /** Called when a lease is about to expire for lack of quorum, so that the instance can stop gracefully. */
-  readonly onFading: (uuid: string) => void;
+  readonly onExpiring: (uuid: string) => void;
 }
 
 interface Options {
   readonly self: MemberId;
   /** The parent of all instance directories. */
-  readonly folder: string;
+  readonly directory: string;
 }
 
 /**
@@ -57,19 +57,19 @@ interface Options {
 export class InstanceLeases implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #options: Options;
-  readonly #rounds: Rounds;
+  readonly #loop: Loop;
   /** Lease expiry per instance, in milliseconds since boot. 0 until the first lease is granted. */
   readonly #untilMs = new Map<string, number>();
   /** Instances whose leases this agent run has renewed. */
   readonly #renewed = new Set<string>();
   /** Instances that were sent a stop request since the last successful renewal. */
-  readonly #told = new Set<string>();
+  readonly #stopRequested = new Set<string>();
   #isCutOff = false;
 
   constructor(deps: Deps, options: Options) {
     this.#deps = deps;
     this.#options = options;
-    this.#rounds = new Rounds(deps, () => this.#round());
+    this.#loop = new Loop(deps, () => this.#tick());
   }
 
   /** Starts renewing. Leases from the previous agent run stay valid until they expire. */
@@ -80,7 +80,7 @@ export class InstanceLeases implements AsyncDisposable {
       // An expiry too far in the future predates a reboot, which stopped all instances.
       if (uuid !== undefined && Number(until) <= latestMs) this.#untilMs.set(uuid, Number(until));
     }
-    this.#rounds.start();
+    this.#loop.start();
   }
 
   has(uuid: string): boolean {
@@ -91,81 +91,81 @@ export class InstanceLeases implements AsyncDisposable {
    * Acquires a lease, keeps renewing it, and returns its current expiry. Rejects if there is no quorum, the instance
    * belongs to another host, or the fence is not running.
    */
-  async take(uuid: string): Promise<number> {
-    this.#fence();
+  async acquire(uuid: string): Promise<number> {
+    this.#startFence();
     if (!this.#untilMs.has(uuid)) this.#untilMs.set(uuid, 0);
     await this.#renew();
     if (!this.#isOwn(uuid))
       throw new AppError("change_refused", { what: "start it", reason: "another host may run it" });
-    await this.#fenced();
-    this.#rounds.wake();
+    await this.#waitForFence();
+    this.#loop.wake();
     const untilMs = this.#untilMs.get(uuid) ?? 0;
     if (untilMs <= this.#deps.uptimeMs()) throw new AppError("overloaded", { what: "this host" });
     return untilMs;
   }
 
   /** Releases the lease of a stopped instance. */
-  drop(uuid: string): void {
+  release(uuid: string): void {
     this.#renewed.delete(uuid);
     if (!this.#untilMs.delete(uuid)) return;
     this.#write();
-    if (this.#untilMs.size === 0) this.#rounds.wake();
+    if (this.#untilMs.size === 0) this.#loop.wake();
   }
 
   /** Renews the leases one last time. The instances and the fence keep running. */
   async [Symbol.asyncDispose](): Promise<void> {
-    await this.#rounds[Symbol.asyncDispose]();
+    await this.#loop[Symbol.asyncDispose]();
     if (this.#untilMs.size > 0) await this.#renew().catch(() => undefined);
   }
 
   /** Rejects if the fence script does not start in time. */
-  async #fenced(): Promise<void> {
+  async #waitForFence(): Promise<void> {
     const { clock, supervisor } = this.#deps;
-    const lateMs = clock.monotonicMs() + FENCE_START_MS;
-    while (supervisor.pidOf(this.#fenceFolder) === null) {
-      if (clock.monotonicMs() >= lateMs)
-        throw new Error(`${FENCE_FILE} does not run; see ${this.#fenceFolder}/output.log`);
+    const deadlineMs = clock.monotonicMs() + FENCE_START_MS;
+    while (supervisor.pidOf(this.#fenceDirectory) === null) {
+      if (clock.monotonicMs() >= deadlineMs)
+        throw new Error(`${FENCE_FILE} does not run; see ${this.#fenceDirectory}/output.log`);
       await clock.sleep(FENCE_CHECK_MS);
     }
   }
 
-  get #fenceFolder(): string {
-    return join(this.#options.folder, FENCE_FOLDER);
+  get #fenceDirectory(): string {
+    return join(this.#options.directory, FENCE_DIRECTORY);
   }
 
-  #fence(): void {
-    const command = ["bash", FENCE_FILE, this.#options.folder] as const;
-    this.#deps.supervisor.run({ command: [...command], workDir: this.#fenceFolder });
+  #startFence(): void {
+    const command = ["bash", FENCE_FILE, this.#options.directory] as const;
+    this.#deps.supervisor.run({ command: [...command], workDir: this.#fenceDirectory });
   }
 
-  async #round(): Promise<number> {
+  async #tick(): Promise<number> {
     if (this.#untilMs.size === 0) {
-      await this.#deps.supervisor.end(this.#fenceFolder, { timeoutMs: 1000 }).catch(() => undefined);
+      await this.#deps.supervisor.end(this.#fenceDirectory, { timeoutMs: 1000 }).catch(() => undefined);
       return IDLE_MS;
     }
-    this.#fence();
-    const { office, uptimeMs } = this.#deps;
+    this.#startFence();
+    const { leaseManager, uptimeMs } = this.#deps;
     const fromMs = uptimeMs();
     try {
       await this.#renew();
       this.#isCutOff = false;
-      this.#told.clear();
-      return office.restMs(fromMs, RENEW_EVERY_MS);
+      this.#stopRequested.clear();
+      return leaseManager.nextRenewalInMs(fromMs, RENEW_EVERY_MS);
     } catch (err) {
-      const { log, onFading } = this.#deps;
+      const { log, onExpiring } = this.#deps;
       if (!this.#isCutOff) log.warn({ err }, "failed to renew the instance leases; retrying");
       this.#isCutOff = true;
       for (const [uuid, untilMs] of this.#untilMs) {
-        if (this.#told.has(uuid) || untilMs - uptimeMs() >= FAREWELL_MS) continue;
-        this.#told.add(uuid);
-        onFading(uuid);
+        if (this.#stopRequested.has(uuid) || untilMs - uptimeMs() >= GRACEFUL_STOP_MS) continue;
+        this.#stopRequested.add(uuid);
+        onExpiring(uuid);
       }
       return RETRY_MS;
     }
   }
 
   async #renew(): Promise<void> {
-    const untilMs = await this.#deps.office.renew(INSTANCE_LEASE_MS - INSTANCE_FENCE_MS);
+    const untilMs = await this.#deps.leaseManager.renew(INSTANCE_LEASE_MS - INSTANCE_FENCE_MS);
     // Do not await before the lease file is written: the registry's assignments are only valid at this moment.
     for (const uuid of this.#untilMs.keys()) {
       if (!this.#isOwn(uuid)) continue;
@@ -181,7 +181,7 @@ export class InstanceLeases implements AsyncDisposable {
 
   #read(): string {
     try {
-      return readFileSync(join(this.#options.folder, "leases"), "utf8");
+      return readFileSync(join(this.#options.directory, "leases"), "utf8");
     } catch {
       return "";
     }
@@ -192,9 +192,9 @@ export class InstanceLeases implements AsyncDisposable {
    * the disk is full.
    */
   #write(): void {
-    const path = join(this.#options.folder, "leases");
+    const path = join(this.#options.directory, "leases");
     const lines = [...this.#untilMs].map(
-      ([uuid, untilMs]) => `${String(Math.floor(untilMs)).padStart(UNTIL_CHARS)} ${uuid}\n`,
+      ([uuid, untilMs]) => `${String(Math.floor(untilMs)).padStart(EXPIRY_WIDTH)} ${uuid}\n`,
     );
     const text = lines.join("");
     try {

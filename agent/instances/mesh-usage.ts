@@ -2,21 +2,21 @@ import { Type, type Static } from "typebox";
 
 import type { HostUsage, Usages } from "#agent/ports/instances.ts";
 import type { Transport } from "#agent/ports/transport.ts";
-import { checked } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/check.ts";
 import { Usage } from "#shared/contract/instances.ts";
 import { isKind } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { INSTANCES_PER_HOST_MAX } from "#shared/model/instances.ts";
-import { formed } from "./names.ts";
+import { parseOrBadRequest } from "./names.ts";
 import type { NamedUsage } from "./usage.ts";
 
 const METHOD = "instances.usage";
 /** Limits how long an instance listing waits for the slowest host. */
-const ANSWER_MS_MAX = 3000;
+const REQUEST_TIMEOUT_MS = 3000;
 
 /** A null `uuid` requests the usage of all instances. */
-const Question = Type.Object({ uuid: Type.Union([Type.String(), Type.Null()]) });
-const Answer = Type.Array(Type.Object({ uuid: Type.String(), usage: Usage }), {
+const UsageRequest = Type.Object({ uuid: Type.Union([Type.String(), Type.Null()]) });
+const UsageResponse = Type.Array(Type.Object({ uuid: Type.String(), usage: Usage }), {
   maxItems: INSTANCES_PER_HOST_MAX,
 });
 
@@ -32,26 +32,28 @@ export class MeshUsage implements Usages {
 
   constructor(deps: Deps) {
     this.#deps = deps;
-    deps.transport.onRequest(METHOD, async (_from, body) => this.#answer(formed(Question, body).uuid));
+    deps.transport.onRequest(METHOD, async (_from, body) =>
+      this.#localUsage(parseOrBadRequest(UsageRequest, body).uuid),
+    );
   }
 
   async on(host: MemberId, uuid: string | null): Promise<HostUsage> {
     const { transport } = this.#deps;
     try {
-      const said =
+      const response =
         host === transport.self
-          ? this.#answer(uuid)
-          : await transport.request(host, "bulk", METHOD, { uuid }, { timeoutMs: ANSWER_MS_MAX });
-      const all = checked(Answer, said);
+          ? this.#localUsage(uuid)
+          : await transport.request(host, "bulk", METHOD, { uuid }, { timeoutMs: REQUEST_TIMEOUT_MS });
+      const all = validOrNull(UsageResponse, response);
       return all === null ? "silent" : new Map(all.map((one) => [one.uuid, one.usage]));
     } catch (error) {
       return isKind(error, "peer_refused") ? "older" : "silent";
     }
   }
 
-  #answer(uuid: string | null): Static<typeof Answer> {
-    const asked = this.#deps.own().filter((one) => uuid === null || one.uuid === uuid);
-    return asked.slice(0, INSTANCES_PER_HOST_MAX).map((one) => ({ uuid: one.uuid, usage: toUsage(one) }));
+  #localUsage(uuid: string | null): Static<typeof UsageResponse> {
+    const matching = this.#deps.own().filter((one) => uuid === null || one.uuid === uuid);
+    return matching.slice(0, INSTANCES_PER_HOST_MAX).map((one) => ({ uuid: one.uuid, usage: toUsage(one) }));
   }
 }
 

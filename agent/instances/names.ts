@@ -18,15 +18,15 @@ export function isPlainUuid(text: string): boolean {
 }
 
 /** Validates input from a job or another member against a schema. Throws `bad_request`. */
-export function formed<S extends TSchema>(schema: S, given: unknown): Static<S> {
-  if (Value.Check(schema, given)) return given;
-  const [fault] = Value.Errors(schema, given);
-  const field = fault?.instancePath.slice(1).replaceAll("/", ".") ?? "";
+export function parseOrBadRequest<S extends TSchema>(schema: S, input: unknown): Static<S> {
+  if (Value.Check(schema, input)) return input;
+  const [firstError] = Value.Errors(schema, input);
+  const field = firstError?.instancePath.slice(1).replaceAll("/", ".") ?? "";
   throw new AppError("bad_request", { field: field === "" ? "body" : field, rule: "is malformed" });
 }
 
 /** Validates a UUID before it is used in a path. */
-export function plainUuid(uuid: string): string {
+export function requirePlainUuid(uuid: string): string {
   if (!isPlainUuid(uuid)) throw new AppError("bad_request", { field: "uuid", rule: "is malformed" });
   return uuid;
 }

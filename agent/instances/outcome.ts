@@ -1,18 +1,22 @@
 import { stripVTControlCharacters } from "node:util";
 
-import { INSTANCE_SAID_CHARS_MAX, type InstanceEnd, type InstanceReport } from "#shared/model/instances.ts";
-import type { Limits, Up } from "./drivers/driver.ts";
+import {
+  INSTANCE_OUTPUT_CHARS_MAX,
+  type InstanceExit,
+  type InstanceReport,
+} from "#shared/model/instances.ts";
+import type { Limits, RunningStatus } from "./drivers/driver.ts";
 
 /** Interval between liveness checks of a running instance. Most exits are also signaled immediately. */
-const LOOK_EVERY_MS = 5000;
-const END_CHECK_MS = 100;
+const LIVENESS_POLL_MS = 5000;
+const STOP_POLL_MS = 100;
 /** Delay before a failed reconcile iteration is retried. */
 export const RETRY_MS = 1000;
 /** Reconcile interval when there is nothing to do until something changes. */
 export const IDLE_MS = 600_000;
 
 /** The result of one reconcile iteration for an instance. */
-export interface Outcome {
+export interface ReconcileOutcome {
   /** Null if the instance is not on this host. */
   readonly state: InstanceReport["state"] | null;
   readonly why?: string;
@@ -29,33 +33,33 @@ export interface Outcome {
   /** The port assigned to the running instance. */
   readonly port?: number;
   /** Set if this host holds the disk replica: there is nothing to report, but the reconciler must stay. */
-  readonly standsBy?: true;
+  readonly isStandby?: true;
 }
 
 /** Returns the last whole lines of output that fit in an instance report, without control characters. */
-export function lastWords(printed: string): string {
-  const lines = stripVTControlCharacters(printed)
+export function trimOutputTail(output: string): string {
+  const lines = stripVTControlCharacters(output)
     .replaceAll(/[^\P{Cc}\n]/gu, "")
     .trim();
-  const end = lines.slice(-INSTANCE_SAID_CHARS_MAX);
+  const end = lines.slice(-INSTANCE_OUTPUT_CHARS_MAX);
   return (end.length < lines.length ? end.slice(end.indexOf("\n") + 1) : end).toWellFormed();
 }
 
 /** Returns the exit reason followed by the last output line, which usually explains it best. */
-export function reasonOf({ why, said }: InstanceEnd): string {
-  const last = said.split("\n").at(-1) ?? "";
+export function reasonOf({ why, said: outputTail }: InstanceExit): string {
+  const last = outputTail.split("\n").at(-1) ?? "";
   return last === "" ? why : `${why}: ${last}`;
 }
 
-export function runs({ port }: Up): Outcome {
+export function runningOutcome({ port }: RunningStatus): ReconcileOutcome {
   const where = port === undefined ? {} : { port };
-  return { state: "up", settled: true, waitMs: LOOK_EVERY_MS, ...where };
+  return { state: "up", settled: true, waitMs: LIVENESS_POLL_MS, ...where };
 }
 
-export const STOPPING: Outcome = { state: "stopping", settled: false, waitMs: END_CHECK_MS };
-export const AGAIN: Outcome = { state: "starting", settled: false, waitMs: 0 };
+export const STOPPING: ReconcileOutcome = { state: "stopping", settled: false, waitMs: STOP_POLL_MS };
+export const RECONCILE_AGAIN: ReconcileOutcome = { state: "starting", settled: false, waitMs: 0 };
 /** Waiting for the registry to record the migration's outcome. */
-export const AWAITING: Outcome = { state: "starting", settled: false, waitMs: RETRY_MS };
-export const GONE: Outcome = { state: null, settled: true, waitMs: IDLE_MS };
-export const STANDING_BY: Outcome = { ...GONE, standsBy: true };
-export const SERVING: Outcome = { ...STANDING_BY, waitMs: LOOK_EVERY_MS };
+export const AWAITING_MIGRATION: ReconcileOutcome = { state: "starting", settled: false, waitMs: RETRY_MS };
+export const GONE: ReconcileOutcome = { state: null, settled: true, waitMs: IDLE_MS };
+export const STANDING_BY: ReconcileOutcome = { ...GONE, isStandby: true };
+export const SERVING_REPLICA: ReconcileOutcome = { ...STANDING_BY, waitMs: LIVENESS_POLL_MS };

@@ -4,10 +4,10 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { Runner } from "./drivers/driver.ts";
 
 /** Under systemd, each poll costs a request to the root helper. */
-const LOOK_EVERY_MS = 1000;
+const POLL_INTERVAL_MS = 1000;
 
 interface Deps {
-  readonly runner: Pick<Runner, "see" | "printed">;
+  readonly runner: Pick<Runner, "inspect" | "readOutput">;
   readonly clock: Pick<Clock, "sleep">;
 }
 
@@ -15,23 +15,23 @@ interface Deps {
  * Returns a console that streams a program's or container's recent and new output until it exits. Input is discarded.
  */
 export function outputConsole({ runner, clock }: Deps, uuid: string): Duplex {
-  const over = new AbortController();
-  const line = new Duplex({ read: () => undefined, write: (_bytes, _encoding, done) => done() });
-  line.once("end", () => line.destroy()).once("close", () => over.abort());
+  const closed = new AbortController();
+  const stream = new Duplex({ read: () => undefined, write: (_bytes, _encoding, done) => done() });
+  stream.once("end", () => stream.destroy()).once("close", () => closed.abort());
   const follow = async (): Promise<void> => {
     for (let after: string | null = null; ;) {
       // Check the state before reading, so that the final output is not missed.
-      const { state } = await runner.see(uuid);
-      const { data, next } = await runner.printed(uuid, after);
-      line.push(data);
+      const { state } = await runner.inspect(uuid);
+      const { data, next } = await runner.readOutput(uuid, after);
+      stream.push(data);
       if (state !== "up") return;
       after = next;
-      await clock.sleep(LOOK_EVERY_MS, over.signal);
+      await clock.sleep(POLL_INTERVAL_MS, closed.signal);
     }
   };
   follow().then(
-    () => line.push(null),
-    (error: unknown) => line.destroy(error as Error),
+    () => stream.push(null),
+    (error: unknown) => stream.destroy(error as Error),
   );
-  return line;
+  return stream;
 }

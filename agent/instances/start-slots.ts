@@ -11,7 +11,7 @@ const STARTING_MAX = 8;
 export class StartSlots {
   readonly #queue = new PQueue({ concurrency: STARTING_MAX, timeout: INSTANCE_LEASE_MS });
 
-  take(signal: AbortSignal): Promise<Disposable> {
+  acquire(signal: AbortSignal): Promise<Disposable> {
     return new Promise((resolve, reject) => {
       const hold = () => new Promise<void>((release) => resolve({ [Symbol.dispose]: release }));
       this.#queue.add(hold, { signal }).catch(reject);

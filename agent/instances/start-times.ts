@@ -1,13 +1,13 @@
 import type { Clock } from "#agent/ports/clock.ts";
-import { inSeconds } from "#shared/lib/duration.ts";
+import { formatSeconds } from "#shared/lib/duration.ts";
 
 /** A start that takes at least this long is reported in the job log. */
 const SLOW_MS = 1000;
 
 /** Measures the phases of an instance's start. */
-export class StartTimes {
+export class StartTimings {
   readonly #clock: Pick<Clock, "monotonicMs">;
-  readonly #parts = new Map<string, number>();
+  readonly #phases = new Map<string, number>();
   #sinceMs: number;
 
   constructor(clock: Pick<Clock, "monotonicMs">) {
@@ -16,21 +16,21 @@ export class StartTimes {
   }
 
   /** Records the duration of a phase and starts timing the next. */
-  done(part: string): void {
+  endPhase(phase: string): void {
     const nowMs = this.#clock.monotonicMs();
-    this.#parts.set(part, Math.round(nowMs - this.#sinceMs));
+    this.#phases.set(phase, Math.round(nowMs - this.#sinceMs));
     this.#sinceMs = nowMs;
   }
 
-  get parts(): Readonly<Record<string, number>> {
-    return Object.fromEntries(this.#parts);
+  get phasesMs(): Readonly<Record<string, number>> {
+    return Object.fromEntries(this.#phases);
   }
 
   /** A breakdown of the start time for the job log, or null if the start was fast. */
-  get sentence(): string | null {
-    const total = this.#parts.values().reduce((sum, ms) => sum + ms, 0);
+  get slowStartMessage(): string | null {
+    const total = this.#phases.values().reduce((sum, ms) => sum + ms, 0);
     if (total < SLOW_MS) return null;
-    const parts = [...this.#parts].map(([part, ms]) => `${part} ${inSeconds(ms)}`);
-    return `its start took ${inSeconds(total)}: ${parts.join(", ")}`;
+    const parts = [...this.#phases].map(([phase, ms]) => `${phase} ${formatSeconds(ms)}`);
+    return `its start took ${formatSeconds(total)}: ${parts.join(", ")}`;
   }
 }

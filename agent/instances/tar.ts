@@ -8,12 +8,12 @@ import { DISK_EXTENTS_MAX } from "#shared/lib/limits.ts";
 const BLOCK_BYTES = 512;
 const LONG_NAME_BYTES_MAX = 4096;
 /** Number of sparse-file extents in the header, and in each extension block. */
-const EXTENTS_FIRST = 4;
-const EXTENTS_MORE = 21;
+const EXTENTS_IN_HEADER = 4;
+const EXTENTS_PER_BLOCK = 21;
 const EXTENT_BYTES = 24;
 const NUMBER_BYTES = 12;
 
-export interface Entry {
+export interface TarEntry {
   /** `link` is a symlink, `twin` a hard link, and `other` a special file such as a device. */
   readonly kind: "file" | "folder" | "link" | "twin" | "other";
   readonly path: string;
@@ -26,7 +26,7 @@ export interface Entry {
   readonly size: number;
 }
 
-const KINDS: Readonly<Record<string, Entry["kind"]>> = {
+const KINDS: Readonly<Record<string, TarEntry["kind"]>> = {
   "\0": "file",
   "0": "file",
   "7": "file",
@@ -44,7 +44,7 @@ export class TarReader {
   readonly #source: AsyncIterator<Uint8Array>;
   #rest: Buffer = Buffer.alloc(0);
   /** Unread bytes of the current entry, and the padding that follows them. */
-  #left = 0;
+  #remaining = 0;
   #padding = 0;
   /** The current entry's extents, as alternating offsets and lengths. */
   #extents: readonly number[] = [];
@@ -57,33 +57,33 @@ export class TarReader {
    * Returns the next entry, skipping unread content, or null at the end. Rejects with `change_refused` if the archive
    * is malformed.
    */
-  async next(): Promise<Entry | null> {
+  async next(): Promise<TarEntry | null> {
     await this.#skip();
     const long = { path: "", target: "" };
     for (;;) {
-      const header = await this.#take(BLOCK_BYTES);
+      const header = await this.#readExactly(BLOCK_BYTES);
       if (header.every((byte) => byte === 0)) return null;
-      if (numberIn(header, 148, 8) !== sumOf(header)) throw malformed("a header is damaged");
+      if (readNumber(header, 148, 8) !== headerChecksum(header)) throw malformed("a header is damaged");
       const type = header.toString("latin1", 156, 157);
-      const size = numberIn(header, 124, NUMBER_BYTES);
-      this.#hold(size);
+      const size = readNumber(header, 124, NUMBER_BYTES);
+      this.#beginEntry(size);
       if (type === "L" || type === "K") {
         if (size > LONG_NAME_BYTES_MAX) throw malformed("a name is too long");
-        long[type === "L" ? "path" : "target"] = textIn(await this.#take(size), 0, size);
-        this.#left = 0;
+        long[type === "L" ? "path" : "target"] = readText(await this.#readExactly(size), 0, size);
+        this.#remaining = 0;
         await this.#skip();
         continue;
       }
       const kind = KINDS[type];
       if (kind === undefined) throw malformed(`it has an entry of the type ${JSON.stringify(type)}`);
-      const whole = type === "S" ? await this.#readExtents(header, size) : size;
+      const apparentSize = type === "S" ? await this.#readExtents(header, size) : size;
       return {
         kind,
-        path: long.path || textIn(header, 0, 100),
-        target: long.target || textIn(header, 157, 100),
-        mode: numberIn(header, 100, 8),
-        changedAt: numberIn(header, 136, NUMBER_BYTES),
-        size: whole,
+        path: long.path || readText(header, 0, 100),
+        target: long.target || readText(header, 157, 100),
+        mode: readNumber(header, 100, 8),
+        changedAt: readNumber(header, 136, NUMBER_BYTES),
+        size: apparentSize,
       };
     }
   }
@@ -93,8 +93,8 @@ export class TarReader {
     for (let i = 0; i < this.#extents.length; i += 2) {
       let [at = 0, left = 0] = this.#extents.slice(i, i + 2);
       while (left > 0) {
-        const bytes = await this.#some(left);
-        this.#left -= bytes.length;
+        const bytes = await this.#readUpTo(left);
+        this.#remaining -= bytes.length;
         yield { at, bytes };
         at += bytes.length;
         left -= bytes.length;
@@ -107,23 +107,28 @@ export class TarReader {
     for (let isOver = false; !isOver;) isOver = (await this.#source.next()).done === true;
   }
 
-  #hold(size: number): void {
-    this.#left = size;
+  #beginEntry(size: number): void {
+    this.#remaining = size;
     this.#padding = (BLOCK_BYTES - (size % BLOCK_BYTES)) % BLOCK_BYTES;
     this.#extents = [0, size];
   }
 
   /** Reads a sparse file's extent map and returns the file size including holes. */
   async #readExtents(header: Buffer, stored: number): Promise<number> {
-    const whole = numberIn(header, 483, NUMBER_BYTES);
+    const apparentSize = readNumber(header, 483, NUMBER_BYTES);
     const extents: number[] = [];
-    let [block, first, count, goesOn] = [header, 386, EXTENTS_FIRST, 482];
+    let [block, first, count, extendedFlagAt] = [header, 386, EXTENTS_IN_HEADER, 482];
     for (;;) {
       for (let at = first; at < first + count * EXTENT_BYTES && block[at] !== 0; at += EXTENT_BYTES)
-        extents.push(numberIn(block, at, NUMBER_BYTES), numberIn(block, at + NUMBER_BYTES, NUMBER_BYTES));
+        extents.push(readNumber(block, at, NUMBER_BYTES), readNumber(block, at + NUMBER_BYTES, NUMBER_BYTES));
       if (extents.length > 2 * DISK_EXTENTS_MAX) throw malformed("a file has too many holes");
-      if (block[goesOn] === 0) break;
-      [block, first, count, goesOn] = [await this.#take(BLOCK_BYTES), 0, EXTENTS_MORE, 504];
+      if (block[extendedFlagAt] === 0) break;
+      [block, first, count, extendedFlagAt] = [
+        await this.#readExactly(BLOCK_BYTES),
+        0,
+        EXTENTS_PER_BLOCK,
+        504,
+      ];
     }
     let [end, sum] = [0, 0];
     for (let i = 0; i < extents.length; i += 2) {
@@ -132,18 +137,18 @@ export class TarReader {
       end = at + length;
       sum += length;
     }
-    if (end > whole || sum !== stored) throw malformed("a file is not as long as it says");
+    if (end > apparentSize || sum !== stored) throw malformed("a file is not as long as it says");
     this.#extents = extents;
-    return whole;
+    return apparentSize;
   }
 
   async #skip(): Promise<void> {
-    for (let left = this.#left + this.#padding; left > 0;) left -= (await this.#some(left)).length;
-    [this.#left, this.#padding, this.#extents] = [0, 0, []];
+    for (let left = this.#remaining + this.#padding; left > 0;) left -= (await this.#readUpTo(left)).length;
+    [this.#remaining, this.#padding, this.#extents] = [0, 0, []];
   }
 
   /** Reads between 1 and `max` bytes. */
-  async #some(max: number): Promise<Buffer> {
+  async #readUpTo(max: number): Promise<Buffer> {
     while (this.#rest.length === 0) {
       const { done, value } = await this.#source.next();
       if (done === true) throw malformed("it breaks off");
@@ -154,19 +159,19 @@ export class TarReader {
     return found;
   }
 
-  async #take(bytes: number): Promise<Buffer> {
+  async #readExactly(bytes: number): Promise<Buffer> {
     const found: Buffer[] = [];
     for (let left = bytes; left > 0;) {
-      const some = await this.#some(left);
-      found.push(some);
-      left -= some.length;
+      const chunk = await this.#readUpTo(left);
+      found.push(chunk);
+      left -= chunk.length;
     }
     return Buffer.concat(found);
   }
 }
 
 /** Parses a numeric field: octal digits, or binary if the first bit is set. */
-function numberIn(block: Buffer, at: number, length: number): number {
+function readNumber(block: Buffer, at: number, length: number): number {
   const field = block.subarray(at, at + length);
   const [first = 0] = field;
   // Negative values become 0. They occur only for times before 1970.
@@ -174,18 +179,18 @@ function numberIn(block: Buffer, at: number, length: number): number {
   const value =
     first >= 0x80
       ? field.subarray(1).reduce((sum, byte) => sum * 256 + byte, first & 0x7f)
-      : Number(`0o${textIn(field, 0, length).trim() || "0"}`);
+      : Number(`0o${readText(field, 0, length).trim() || "0"}`);
   if (!Number.isSafeInteger(value)) throw malformed("a number in it cannot be read");
   return value;
 }
 
-function textIn(block: Buffer, at: number, length: number): string {
+function readText(block: Buffer, at: number, length: number): string {
   const [text = ""] = block.toString("latin1", at, at + length).split("\0", 1);
   return text;
 }
 
 /** The checksum field itself is summed as spaces. */
-function sumOf(header: Buffer): number {
+function headerChecksum(header: Buffer): number {
   return header.reduce((sum, byte, at) => sum + (at >= 148 && at < 156 ? 0x20 : byte), 0);
 }
 

@@ -4,28 +4,28 @@ import { dirname } from "node:path";
 import { Type, type Static } from "typebox";
 
 import { WorkloadPath } from "#agent/files/workload-path.ts";
-import { syncFolder } from "#agent/files/whole-file.ts";
+import { syncDirectory } from "#agent/files/whole-file.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { Transport } from "#agent/ports/transport.ts";
 import type { SystemUser } from "#agent/supervision/users.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { EXPORT, IMPORT } from "#shared/instances/work.ts";
-import { checkerOf } from "#shared/lib/checker.ts";
+import { EXPORT_TASK, IMPORT_TASK } from "#shared/instances/work.ts";
+import { lazyValidator } from "#shared/lib/checker.ts";
 import { awaitedStep, liveJobs } from "#shared/registry/queries/jobs.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import { ARRIVED, pack, type Packing } from "./archive.ts";
-import { formed, PlainName, PlainUuid } from "./names.ts";
-import { ARRIVING } from "./storage.ts";
-import { Unpacking } from "./unpacking.ts";
+import { ARRIVAL_MARKER, pack, type ArchiveStream } from "./archive.ts";
+import { parseOrBadRequest, PlainName, PlainUuid } from "./names.ts";
+import { ARRIVING_SUFFIX } from "./storage.ts";
+import { ArchiveExtractor } from "./unpacking.ts";
 
 const METHOD = "instances.disks";
 /** Payload size of one response, before base64 encoding. */
-const PIECE_BYTES = 512 * 1024;
-const ANSWER_MS_MAX = 30_000;
-const BEGIN_MS_MAX = ANSWER_MS_MAX / 2;
+const CHUNK_BYTES = 512 * 1024;
+const REQUEST_TIMEOUT_MS = 30_000;
+const ARCHIVE_WAIT_MS = REQUEST_TIMEOUT_MS / 2;
 /** How long this host waits for its registry to catch up before refusing a request. */
-const CATCH_UP_MS_MAX = 5000;
+const READ_BARRIER_TIMEOUT_MS = 5000;
 /** Attempts per chunk before the whole transfer has to restart. */
 const TRIES = 10;
 const RETRY_MS = 1000;
@@ -33,32 +33,32 @@ const RETRY_MS = 1000;
 const IDLE_MS = 60_000;
 
 /** What a host can send: the disks of an instance that is moving or being exported, or an existing export. */
-const Wanted = Type.Union([
+const TransferSubject = Type.Union([
   Type.Object({ kind: Type.Enum(["move", "instance"]), of: PlainUuid }),
   Type.Object({ kind: Type.Literal("export"), of: PlainName }),
 ]);
-type Wanted = Readonly<Static<typeof Wanted>>;
+type TransferSubject = Readonly<Static<typeof TransferSubject>>;
 
-const Question = Type.Intersect([
-  Wanted,
+const ChunkRequest = Type.Intersect([
+  TransferSubject,
   Type.Object({
     /** Random ID chosen by the receiver to distinguish transfer attempts. */
     transfer: Type.String({ maxLength: 64 }),
     piece: Type.Integer({ minimum: 0 }),
   }),
 ]);
-const question = checkerOf(Question);
-const Answer = Type.Object({ data: Type.String(), last: Type.Boolean() });
-const answer = checkerOf(Answer);
+const requestChecker = lazyValidator(ChunkRequest);
+const ChunkResponse = Type.Object({ data: Type.String(), last: Type.Boolean() });
+const responseChecker = lazyValidator(ChunkResponse);
 
 interface Deps {
   readonly registry: Pick<Registry, "state" | "readBarrier">;
   readonly transport: Pick<Transport, "self" | "request" | "onRequest">;
   readonly clock: Clock;
   /** Returns an instance's directory on this host. */
-  readonly folderOf: (uuid: string) => string;
+  readonly directoryOf: (uuid: string) => string;
   /** Streams an instance's directory as an archive. May be slow to start. */
-  readonly pack: (uuid: string, signal: AbortSignal) => Promise<Packing>;
+  readonly pack: (uuid: string, signal: AbortSignal) => Promise<ArchiveStream>;
   /** Returns the directory of the named export. */
   readonly exportOf: (name: string) => string;
   /** Keeps an instance stopped until the result is disposed, so that its disks do not change. */
@@ -67,7 +67,7 @@ interface Deps {
   readonly ownerOf: (system: string) => Promise<SystemUser | null>;
 }
 
-interface Arrival {
+interface DownloadOptions {
   /** The target directory, which is recreated. */
   readonly into: string;
   readonly disks: Instance["disks"];
@@ -81,27 +81,27 @@ interface Arrival {
 interface Outgoing {
   readonly transfer: string;
   readonly archive: Promise<Archive>;
-  readonly over: AbortController;
+  readonly controller: AbortController;
   piece: number;
   /** Cached for retries, since a response may be lost or arrive after the receiver's timeout. */
-  said: Promise<Piece>;
-  isAsked: boolean;
+  lastResponse: Promise<Chunk>;
+  isActive: boolean;
 }
 
 interface Archive {
-  readonly isWhole: Packing["isWhole"];
+  readonly isComplete: ArchiveStream["isComplete"];
   readonly chunks: AsyncIterator<Buffer>;
   /** Releases the instance that was stopped for this archive. */
   readonly end: () => void;
 }
 
-type Piece = Static<typeof Answer>;
+type Chunk = Static<typeof ChunkResponse>;
 
 /** Copies instance disks between hosts as sparse archives, chunk by chunk. */
-export class Transfers implements Disposable {
+export class DiskTransfers implements Disposable {
   readonly #deps: Deps;
   readonly #outgoing = new Map<string, Outgoing>();
-  #watching: Disposable | null = null;
+  #idleTimer: Disposable | null = null;
 
   constructor(deps: Deps) {
     this.#deps = deps;
@@ -116,13 +116,13 @@ export class Transfers implements Disposable {
     { uuid, term, source, disks, system }: Pick<Instance, "uuid" | "term" | "source" | "disks" | "system">,
     signal: AbortSignal,
   ): Promise<void> {
-    const folder = this.#deps.folderOf(uuid);
-    const arrived = await new WorkloadPath(folder)
-      .below(ARRIVED)
+    const directory = this.#deps.directoryOf(uuid);
+    const arrived = await new WorkloadPath(directory)
+      .below(ARRIVAL_MARKER)
       .readText()
       .catch(() => "");
     if (source === null || Number(arrived) === term) return;
-    const unfinished = `${folder}${ARRIVING}`;
+    const unfinished = `${directory}${ARRIVING_SUFFIX}`;
     const check = (): void => {
       if (this.#deps.registry.state.instances.get(uuid)?.term !== term)
         throw new AppError("change_refused", {
@@ -131,28 +131,28 @@ export class Transfers implements Disposable {
         });
     };
     const owner = await this.#deps.ownerOf(system);
-    const arrival = { into: unfinished, disks, owner, signal, check };
-    await this.bring({ kind: "move", of: uuid }, source, arrival);
-    await new WorkloadPath(unfinished).below(ARRIVED).write(`${term}\n`);
+    const options = { into: unfinished, disks, owner, signal, check };
+    await this.download({ kind: "move", of: uuid }, source, options);
+    await new WorkloadPath(unfinished).below(ARRIVAL_MARKER).write(`${term}\n`);
     // Any existing local copy is outdated.
-    await WorkloadPath.entry(folder).remove();
-    await WorkloadPath.entry(unfinished).moveTo(WorkloadPath.entry(folder));
-    await syncFolder(dirname(folder));
+    await WorkloadPath.entry(directory).remove();
+    await WorkloadPath.entry(unfinished).moveTo(WorkloadPath.entry(directory));
+    await syncDirectory(dirname(directory));
   }
 
   /** Resolves once the whole archive is unpacked and synced to disk. */
-  async bring(
-    wanted: Wanted,
+  async download(
+    subject: TransferSubject,
     source: string,
-    { into, disks, owner = null, signal, check }: Arrival,
+    { into, disks, owner = null, signal, check }: DownloadOptions,
   ): Promise<void> {
-    formed(Wanted, wanted);
+    parseOrBadRequest(TransferSubject, subject);
     const diskMax = Math.max(0, ...disks.map(({ size }) => size));
-    await using archive = await Unpacking.into(into, { diskMax, owner, keepsLinks: true });
+    await using archive = await ArchiveExtractor.into(into, { diskMax, owner, keepsLinks: true });
     const transfer = randomUUID();
     for (let piece = 0, isLast = false; !isLast; piece += 1) {
       check?.();
-      const { data, last } = await this.#ask(source, { ...wanted, transfer, piece }, signal);
+      const { data, last } = await this.#requestChunk(source, { ...subject, transfer, piece }, signal);
       await archive.write(Buffer.from(data, "base64"));
       isLast = last;
     }
@@ -161,19 +161,23 @@ export class Transfers implements Disposable {
 
   [Symbol.dispose](): void {
     for (const key of this.#outgoing.keys()) this.#drop(key);
-    this.#watching?.[Symbol.dispose]();
+    this.#idleTimer?.[Symbol.dispose]();
   }
 
-  async #ask(source: string, body: Static<typeof Question>, signal: AbortSignal): Promise<Piece> {
+  async #requestChunk(
+    source: string,
+    body: Static<typeof ChunkRequest>,
+    signal: AbortSignal,
+  ): Promise<Chunk> {
     const { transport, clock } = this.#deps;
     if (source === transport.self) return this.#serve(source, body);
     for (let tries = 1; ; tries += 1) {
       try {
-        const said: unknown = await transport.request(source, "bulk", METHOD, body, {
-          timeoutMs: ANSWER_MS_MAX,
+        const reply: unknown = await transport.request(source, "bulk", METHOD, body, {
+          timeoutMs: REQUEST_TIMEOUT_MS,
           signal,
         });
-        if (answer.Check(said)) return said;
+        if (responseChecker.Check(reply)) return reply;
         throw new AppError("peer_refused", { peer: source, reason: "it sends disks in an unknown form" });
       } catch (error) {
         const isLost = error instanceof AppError && /^peer_(?:unreachable|timeout)$/.test(error.kind);
@@ -183,12 +187,13 @@ export class Transfers implements Disposable {
     }
   }
 
-  async #serve(from: string, body: unknown): Promise<Piece> {
-    if (!question.Check(body)) throw new AppError("bad_request", { field: "body", rule: "is malformed" });
+  async #serve(from: string, body: unknown): Promise<Chunk> {
+    if (!requestChecker.Check(body))
+      throw new AppError("bad_request", { field: "body", rule: "is malformed" });
     const { kind, of, transfer, piece } = body;
     // Only the authorized host gets the disks. Its registry may be ahead, so catch up before refusing.
-    if (!this.#mayHave(from, body)) await this.#catchUp();
-    if (!this.#mayHave(from, body))
+    if (!this.#isAuthorized(from, body)) await this.#catchUp();
+    if (!this.#isAuthorized(from, body))
       throw new AppError("change_refused", {
         what: "hand over its disks",
         reason: "the registry names another host",
@@ -202,34 +207,34 @@ export class Transfers implements Disposable {
         what: "go on with its disks",
         reason: "they have to be sent anew",
       });
-    current.isAsked = true;
+    current.isActive = true;
     if (piece > current.piece) {
       current.piece = piece;
-      current.said = this.#nextOf(current.archive);
+      current.lastResponse = this.#nextChunk(current.archive);
     }
-    return current.said;
+    return current.lastResponse;
   }
 
   /** Returns an empty chunk if the archive is slow to start, so that the receiver does not time out. */
-  async #nextOf(archive: Promise<Archive>): Promise<Piece> {
-    const over = new AbortController();
-    const late = this.#deps.clock.sleep(BEGIN_MS_MAX, over.signal).then(() => null);
-    const begun = await Promise.race([archive, late]).finally(() => over.abort());
-    return begun === null ? { data: "", last: false } : nextOf(begun);
+  async #nextChunk(archive: Promise<Archive>): Promise<Chunk> {
+    const controller = new AbortController();
+    const timeout = this.#deps.clock.sleep(ARCHIVE_WAIT_MS, controller.signal).then(() => null);
+    const started = await Promise.race([archive, timeout]).finally(() => controller.abort());
+    return started === null ? { data: "", last: false } : readChunk(started);
   }
 
   async #catchUp(): Promise<void> {
-    await this.#deps.registry.readBarrier({ timeoutMs: CATCH_UP_MS_MAX }).catch(() => undefined);
+    await this.#deps.registry.readBarrier({ timeoutMs: READ_BARRIER_TIMEOUT_MS }).catch(() => undefined);
   }
 
   /** Allows only the host that an instance has moved to, or one with a job task to write or read the export. */
-  #mayHave(from: string, { kind, of }: Wanted): boolean {
+  #isAuthorized(from: string, { kind, of }: TransferSubject): boolean {
     const { registry, transport } = this.#deps;
     if (kind === "move") {
       const instance = registry.state.instances.get(of);
       return instance?.host === from && instance.source === transport.self;
     }
-    const [work, key] = kind === "instance" ? [EXPORT, "uuid"] : [IMPORT, "export"];
+    const [work, key] = kind === "instance" ? [EXPORT_TASK, "uuid"] : [IMPORT_TASK, "export"];
     return liveJobs(registry.state).some((job) => {
       const step = awaitedStep(job);
       if (step?.do !== "hosts" || step.work !== work) return false;
@@ -237,27 +242,27 @@ export class Transfers implements Disposable {
     });
   }
 
-  #begin(key: string, { kind, of, transfer }: Static<typeof Question>): Outgoing {
+  #begin(key: string, { kind, of, transfer }: Static<typeof ChunkRequest>): Outgoing {
     this.#drop(key);
-    const over = new AbortController();
-    const archive = this.#open({ kind, of }, over.signal);
+    const controller = new AbortController();
+    const archive = this.#open({ kind, of }, controller.signal);
     archive.catch(() => undefined); // Opening the archive may fail while no request is awaiting it.
-    const said = Promise.resolve({ data: "", last: false });
-    const outgoing: Outgoing = { transfer, archive, over, piece: -1, said, isAsked: true };
+    const lastResponse = Promise.resolve({ data: "", last: false });
+    const outgoing: Outgoing = { transfer, archive, controller, piece: -1, lastResponse, isActive: true };
     this.#outgoing.set(key, outgoing);
-    this.#watching ??= this.#deps.clock.every(IDLE_MS, () => this.#dropIdle());
+    this.#idleTimer ??= this.#deps.clock.every(IDLE_MS, () => this.#dropIdle());
     return outgoing;
   }
 
-  async #open({ kind, of }: Wanted, signal: AbortSignal): Promise<Archive> {
+  async #open({ kind, of }: TransferSubject, signal: AbortSignal): Promise<Archive> {
     const { exportOf, hold } = this.#deps;
     const held = kind === "instance" ? await hold(of, signal) : null;
     const end = (): void => held?.[Symbol.dispose]();
     if (signal.aborted) end();
     signal.throwIfAborted();
-    const packing = async (): Promise<Packing> =>
+    const packing = async (): Promise<ArchiveStream> =>
       kind === "export" ? pack(exportOf(of)) : this.#deps.pack(of, signal);
-    const { content, isWhole, stop } = await packing().catch((error: unknown) => {
+    const { content, isComplete, stop } = await packing().catch((error: unknown) => {
       end();
       throw error;
     });
@@ -267,30 +272,30 @@ export class Transfers implements Disposable {
     };
     if (signal.aborted) stopAll();
     signal.addEventListener("abort", stopAll, { once: true });
-    return { isWhole, chunks: content[Symbol.asyncIterator]() as AsyncIterator<Buffer>, end };
+    return { isComplete, chunks: content[Symbol.asyncIterator]() as AsyncIterator<Buffer>, end };
   }
 
   #dropIdle(): void {
     for (const [key, outgoing] of this.#outgoing) {
-      if (!outgoing.isAsked) this.#drop(key);
-      outgoing.isAsked = false;
+      if (!outgoing.isActive) this.#drop(key);
+      outgoing.isActive = false;
     }
   }
 
   #drop(key: string): void {
-    this.#outgoing.get(key)?.over.abort();
+    this.#outgoing.get(key)?.controller.abort();
     this.#outgoing.delete(key);
   }
 }
 
-async function nextOf({ isWhole, chunks, end }: Archive): Promise<Piece> {
+async function readChunk({ isComplete, chunks, end }: Archive): Promise<Chunk> {
   const found: Buffer[] = [];
   let bytes = 0;
-  while (bytes < PIECE_BYTES) {
+  while (bytes < CHUNK_BYTES) {
     const { done, value } = await chunks.next();
     if (done === true) {
       end();
-      if (!(await isWhole)) throw new Error("the disks of an instance cannot be read");
+      if (!(await isComplete)) throw new Error("the disks of an instance cannot be read");
       return { data: Buffer.concat(found).toString("base64"), last: true };
     }
     found.push(value);

@@ -1,10 +1,10 @@
 import type { Clock } from "#agent/ports/clock.ts";
 import type { InstanceUsage } from "#agent/ports/instances.ts";
-import { formOf, INSTANCE_KINDS } from "#shared/model/instances.ts";
-import { hasOwnDisks } from "#shared/registry/queries/instances.ts";
+import { diskFormOf, INSTANCE_KINDS } from "#shared/model/instances.ts";
+import { hasLocalDisks } from "#shared/registry/queries/instances.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { Drivers } from "./drivers/driver.ts";
-import type { Storage } from "./storage.ts";
+import type { InstanceStorage } from "./storage.ts";
 
 export interface NamedUsage extends InstanceUsage {
   /** The instance's name, or its UUID if it is not in the registry. */
@@ -25,17 +25,17 @@ interface Deps {
 /** Collects the usage of each instance running on this host. A guest driver's figures override its runner's. */
 export async function usageOnHost(
   drivers: Drivers,
-  storage: Pick<Storage, "onDisksOf">,
+  storage: Pick<InstanceStorage, "allocatedDiskBytes">,
   { clock, registry, transport }: Deps,
-  former: readonly NamedUsage[],
+  previous: readonly NamedUsage[],
 ): Promise<readonly NamedUsage[]> {
-  const before = new Map(former.map((one) => [one.uuid, one]));
+  const before = new Map(previous.map((one) => [one.uuid, one]));
   const all = new Map<string, NamedUsage>();
   for (const driver of Object.values(drivers)) {
     const measured = await driver.usage();
     const when = { at: clock.now(), atMs: clock.monotonicMs() };
-    for (const told of measured) {
-      const { uuid } = told;
+    for (const sample of measured) {
+      const { uuid } = sample;
       const instance = registry.state.instances.get(uuid);
       // Skip a process that only receives writes for the instance's disk replica.
       if (instance?.replica?.host === transport.self) continue;
@@ -43,25 +43,26 @@ export async function usageOnHost(
         name: instance?.name ?? uuid,
         // Skip shared storage: it may hang, and each attempt would block another thread.
         ...(instance &&
-          hasOwnDisks(instance) &&
-          formOf(instance) !== "volume" && { stored: await storage.onDisksOf(instance) }),
+          hasLocalDisks(instance) &&
+          diskFormOf(instance) !== "volume" && { stored: await storage.allocatedDiskBytes(instance) }),
       };
       // Omit the QEMU process's I/O until the VM's own is known, or the counters would later decrease.
-      const isUntold = instance && INSTANCE_KINDS[instance.kind].isMachine && driver.kind !== instance.kind;
-      const taken = isUntold && !all.has(uuid) ? withoutTraffic(told) : told;
-      all.set(uuid, { ...taken, ...known, ...when, ...busyOf(told, when.atMs, before.get(uuid)) });
+      const isQemuProcessSample =
+        instance && INSTANCE_KINDS[instance.kind].isMachine && driver.kind !== instance.kind;
+      const filtered = isQemuProcessSample && !all.has(uuid) ? withoutTraffic(sample) : sample;
+      all.set(uuid, { ...filtered, ...known, ...when, ...busyOf(sample, when.atMs, before.get(uuid)) });
     }
   }
   return [...all.values()];
 }
 
-function withoutTraffic(told: InstanceUsage): InstanceUsage {
-  const { read: _read, written: _written, received: _received, sent: _sent, ...rest } = told;
+function withoutTraffic(sample: InstanceUsage): InstanceUsage {
+  const { read: _read, written: _written, received: _received, sent: _sent, ...rest } = sample;
   return rest;
 }
 
-function busyOf({ processor }: InstanceUsage, atMs: number, former?: NamedUsage): Pick<NamedUsage, "busy"> {
-  if (processor === undefined || former?.processor === undefined) return {};
-  const [seconds, passed] = [processor - former.processor, (atMs - former.atMs) / 1000];
-  return seconds >= 0 && passed > 0 ? { busy: seconds / passed } : {};
+function busyOf({ processor }: InstanceUsage, atMs: number, previous?: NamedUsage): Pick<NamedUsage, "busy"> {
+  if (processor === undefined || previous?.processor === undefined) return {};
+  const [seconds, elapsed] = [processor - previous.processor, (atMs - previous.atMs) / 1000];
+  return seconds >= 0 && elapsed > 0 ? { busy: seconds / elapsed } : {};
 }

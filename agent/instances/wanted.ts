@@ -1,13 +1,17 @@
 import { paramsOf } from "#shared/elastic/template.ts";
-import { connected } from "#shared/instances/cards.ts";
+import { resolveNic } from "#shared/instances/cards.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { DISK_TEMPLATES } from "#shared/model/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import type { Wanted } from "./drivers/driver.ts";
+import type { DesiredInstance } from "./drivers/driver.ts";
 
 /** Builds the instance description that is passed to a driver on this host. */
-export function wantedOf(state: Readonly<RegistryState>, self: MemberId, instance: Instance): Wanted {
+export function desiredInstanceOf(
+  state: Readonly<RegistryState>,
+  self: MemberId,
+  instance: Instance,
+): DesiredInstance {
   const { uuid, name, system, memory, vcpus, nics, installed, hvparams } = instance;
   const host = state.members.get(self) ?? null;
   return {
@@ -18,7 +22,7 @@ export function wantedOf(state: Readonly<RegistryState>, self: MemberId, instanc
     memory: memory.max,
     vcpus,
     nics,
-    cards: nics.map((nic) => connected(state, host, nic)),
+    cards: nics.map((nic) => resolveNic(state, host, nic)),
     params: paramsOf(state, instance),
     installed,
     ...(DISK_TEMPLATES[instance.diskTemplate].isMirrored && { isMirrored: true }),

@@ -24,7 +24,7 @@ export function parseCgroups(text: string): Cgroups {
 }
 
 /** Returns a cgroup path and its ancestors: `/a/b`, `/a`, and an empty string for the root. */
-export function levels(path: string): readonly string[] {
+export function cgroupAncestors(path: string): readonly string[] {
   const parts = path.split("/").filter((part) => part !== "" && part !== "..");
   return parts.map((_, i) => `/${parts.slice(0, parts.length - i).join("/")}`).concat("");
 }
@@ -33,14 +33,14 @@ export function levels(path: string): readonly string[] {
 export async function cpuQuota(machine: Machine): Promise<number | null> {
   const quotas: number[] = [];
   const cgroups = parseCgroups((await machine.text("/proc/self/cgroup")) ?? "");
-  for (const folder of await unifiedFolders(machine, cgroups)) {
-    const text = await machine.text(`${folder}/cpu.max`);
+  for (const directory of await unifiedDirectories(machine, cgroups)) {
+    const text = await machine.text(`${directory}/cpu.max`);
     const quota = text === null ? null : parseCpuMax(text);
     if (quota !== null) quotas.push(quota);
   }
-  for (const folder of v1Folders(cgroups, "cpu")) {
-    const quota = Number(await machine.text(`${folder}/cpu.cfs_quota_us`));
-    const period = Number(await machine.text(`${folder}/cpu.cfs_period_us`));
+  for (const directory of v1Directories(cgroups, "cpu")) {
+    const quota = Number(await machine.text(`${directory}/cpu.cfs_quota_us`));
+    const period = Number(await machine.text(`${directory}/cpu.cfs_period_us`));
     if (quota > 0 && period > 0) quotas.push(quota / period);
   }
   return quotas.length === 0 ? null : Math.min(...quotas);
@@ -69,14 +69,14 @@ export async function memoryLimit(machine: Machine): Promise<MemoryLimit | null>
     const cache = Number(new RegExp(`^${cacheKey} (\\d+)$`, "m").exec(stat ?? "")?.[1] ?? 0);
     found.push({ total, free: Math.max(0, Math.min(total, total - Number(used ?? 0) + cache)) });
   };
-  for (const folder of await unifiedFolders(machine, cgroups)) {
+  for (const directory of await unifiedDirectories(machine, cgroups)) {
     const names = ["memory.max", "memory.current", "memory.stat"];
-    const [limit, used, stat] = await Promise.all(names.map((name) => machine.text(`${folder}/${name}`)));
+    const [limit, used, stat] = await Promise.all(names.map((name) => machine.text(`${directory}/${name}`)));
     add(limit ?? null, used ?? null, stat ?? null, "inactive_file");
   }
-  for (const folder of v1Folders(cgroups, "memory")) {
+  for (const directory of v1Directories(cgroups, "memory")) {
     const names = ["memory.limit_in_bytes", "memory.usage_in_bytes", "memory.stat"];
-    const [limit, used, stat] = await Promise.all(names.map((name) => machine.text(`${folder}/${name}`)));
+    const [limit, used, stat] = await Promise.all(names.map((name) => machine.text(`${directory}/${name}`)));
     add(limit ?? null, used ?? null, stat ?? null, "total_inactive_file");
   }
   if (found.length === 0) return null;
@@ -95,13 +95,15 @@ const NO_LIMIT_BYTES = 2 ** 60;
  */
 const HYBRID = "/sys/fs/cgroup/unified";
 
-async function unifiedFolders(machine: Machine, cgroups: Cgroups): Promise<readonly string[]> {
+async function unifiedDirectories(machine: Machine, cgroups: Cgroups): Promise<readonly string[]> {
   if (cgroups.unified === null) return [];
   const mount = cgroups.v1.size > 0 && (await machine.exists(HYBRID)) ? HYBRID : "/sys/fs/cgroup";
-  return levels(cgroups.unified).map((level) => `${mount}${level}`);
+  return cgroupAncestors(cgroups.unified).map((level) => `${mount}${level}`);
 }
 
-function v1Folders(cgroups: Cgroups, controller: string): readonly string[] {
+function v1Directories(cgroups: Cgroups, controller: string): readonly string[] {
   const path = cgroups.v1.get(controller);
-  return path === undefined ? [] : levels(path).map((level) => `/sys/fs/cgroup/${controller}${level}`);
+  return path === undefined
+    ? []
+    : cgroupAncestors(path).map((level) => `/sys/fs/cgroup/${controller}${level}`);
 }

@@ -9,7 +9,7 @@ import type { HostFacts, LiveFacts, StaticFacts } from "#shared/model/hardware.t
 
 import { oncePerBoot } from "./kept-facts.ts";
 import { LinuxMachine, type Machine } from "./machine.ts";
-import { News } from "./news.ts";
+import { FactsChangeFilter } from "./news.ts";
 import { Probe } from "./probe.ts";
 import { readCpu } from "./probes/cpu.ts";
 import { readMemory } from "./probes/memory.ts";
@@ -23,12 +23,12 @@ import { readSlowFacts, type SlowFacts } from "./slow-facts.ts";
 const FIRST_FACTS_MS = 250;
 const LIVE_PERIOD_MS = 10_000;
 /** Polling interval for host facts that rarely change. */
-const STEADY_PERIOD_MS = 60_000;
+const STATIC_PERIOD_MS = 60_000;
 const PROBE_DEADLINE_MS = 5000;
 /** Delays the slow probe so that the rest of the agent can start first. */
-const SLOW_AFTER_MS = 1000;
+const SLOW_PROBE_DELAY_MS = 1000;
 /** Timeout for the slow-facts child process, which takes many times longer on a busy machine. */
-const SLOW_MS_MAX = 30_000;
+const SLOW_PROBE_TIMEOUT_MS = 30_000;
 
 interface Deps {
   readonly log: Log;
@@ -44,7 +44,7 @@ type Probes = readonly { run(deadlineMs: number): Promise<void> }[];
 interface Options {
   readonly paths: StoragePaths;
   /** File that caches the slow facts until the next reboot. If unset, they are read at every agent start. */
-  readonly keepIn?: string;
+  readonly cacheFile?: string;
   readonly livePeriodMs?: number;
   readonly probeDeadlineMs?: number;
 }
@@ -62,11 +62,11 @@ export class HostInventory implements Inventory {
   readonly #time: Probe<LiveFacts["clock"]>;
   readonly #slow: Probe<SlowFacts>;
   /** Resolves once the slow-facts process may compete with the starting agent for CPU. */
-  readonly #hasTime = Promise.withResolvers<void>();
+  readonly #slowProbeAllowed = Promise.withResolvers<void>();
   readonly #storage: StorageProbe;
   readonly #listeners = new Set<(facts: HostFacts) => void>();
   #facts: HostFacts | null = null;
-  readonly #news = new News();
+  readonly #changeFilter = new FactsChangeFilter();
   readonly #running = new DisposableStack();
 
   constructor(deps: Deps, options: Options) {
@@ -86,37 +86,39 @@ export class HostInventory implements Inventory {
     this.#network = probe("network", { addresses: [], bridges: [] }, () => network.read());
     this.#time = probe("clock", { synchronized: null, source: null }, () => time.read());
     const nothing = { model: null, physicalCores: null, sockets: null, virtualization: null };
-    const read = deps.slow ?? (() => readSlowFacts(deps.clock, SLOW_MS_MAX));
-    const slow = () => this.#hasTime.promise.then(read);
-    const { keepIn: file } = options;
-    const kept = (): Promise<SlowFacts> =>
+    const read = deps.slow ?? (() => readSlowFacts(deps.clock, SLOW_PROBE_TIMEOUT_MS));
+    const slow = () => this.#slowProbeAllowed.promise.then(read);
+    const { cacheFile: file } = options;
+    const readCached = (): Promise<SlowFacts> =>
       file === undefined ? slow() : oncePerBoot(slow, { file, machine, software: SOFTWARE_VERSION });
-    this.#slow = probe("slow", nothing, kept);
+    this.#slow = probe("slow", nothing, readCached);
     this.#storage = new StorageProbe({ ...deps, machine }, { paths: options.paths });
   }
 
   /** Reads the cheap facts, then continues in the background: slow facts once, the others periodically. */
   async start(): Promise<void> {
-    await this.#read([...this.#steady, ...this.#lively], FIRST_FACTS_MS);
+    await this.#read([...this.#staticProbes, ...this.#liveProbes], FIRST_FACTS_MS);
     this.#assemble();
-    const readSlow = (): void => void this.#slow.run(SLOW_MS_MAX).then(() => this.#assemble());
+    const readSlow = (): void => void this.#slow.run(SLOW_PROBE_TIMEOUT_MS).then(() => this.#assemble());
     readSlow();
-    const over = new AbortController();
-    this.#running.defer(() => over.abort());
-    void this.#clock.sleep(SLOW_AFTER_MS, over.signal).then(this.#hasTime.resolve, () => undefined);
+    const abort = new AbortController();
+    this.#running.defer(() => abort.abort());
+    void this.#clock
+      .sleep(SLOW_PROBE_DELAY_MS, abort.signal)
+      .then(this.#slowProbeAllowed.resolve, () => undefined);
     void this.#time.run(this.#deadlineMs).then(() => this.#assemble());
-    const again = (ms: number, probes: Probes): Disposable =>
+    const schedule = (ms: number, probes: Probes): Disposable =>
       this.#clock.every(ms, () => {
         void this.#read(probes, this.#deadlineMs).then(() => this.#assemble());
       });
-    this.#running.use(again(STEADY_PERIOD_MS, this.#steady));
-    const trying = this.#clock.every(STEADY_PERIOD_MS, () => {
+    this.#running.use(schedule(STATIC_PERIOD_MS, this.#staticProbes));
+    const retryTimer = this.#clock.every(STATIC_PERIOD_MS, () => {
       if (this.#slow.stale) readSlow();
-      else trying[Symbol.dispose]();
+      else retryTimer[Symbol.dispose]();
     });
-    this.#running.use(trying);
+    this.#running.use(retryTimer);
     // The clock probe rate-limits its own expensive queries.
-    this.#running.use(again(this.#livePeriodMs, [...this.#lively, this.#time]));
+    this.#running.use(schedule(this.#livePeriodMs, [...this.#liveProbes, this.#time]));
   }
 
   close(): void {
@@ -130,8 +132,8 @@ export class HostInventory implements Inventory {
   }
 
   async refresh(): Promise<HostFacts> {
-    this.#hasTime.resolve();
-    await this.#read([...this.#steady, ...this.#lively, this.#time, this.#slow], this.#deadlineMs);
+    this.#slowProbeAllowed.resolve();
+    await this.#read([...this.#staticProbes, ...this.#liveProbes, this.#time, this.#slow], this.#deadlineMs);
     this.#assemble();
     return this.current();
   }
@@ -147,20 +149,20 @@ export class HostInventory implements Inventory {
 
   setPaths(paths: StoragePaths): void {
     this.#storage.paths = paths;
-    void this.#measureAnew();
+    void this.#remeasureStorage();
   }
 
-  async #measureAnew(): Promise<void> {
+  async #remeasureStorage(): Promise<void> {
     await this.#storage.run(this.#deadlineMs); // May join an in-flight measurement of the old paths.
     await this.#storage.run(this.#deadlineMs);
     this.#assemble();
   }
 
-  get #steady(): Probes {
+  get #staticProbes(): Probes {
     return [this.#cpu, this.#os];
   }
 
-  get #lively(): Probes {
+  get #liveProbes(): Probes {
     return [this.#memory, this.#activity, this.#network, this.#storage];
   }
 
@@ -176,7 +178,7 @@ export class HostInventory implements Inventory {
       collected_at_ms: this.#clock.now(),
     };
     this.#facts = facts;
-    if (!this.#news.take(facts, this.#clock.monotonicMs())) return;
+    if (!this.#changeFilter.take(facts, this.#clock.monotonicMs())) return;
     for (const listener of this.#listeners) listener(facts);
   }
 

@@ -2,8 +2,8 @@ import { readFile } from "node:fs/promises";
 
 import { type Static, Type } from "typebox";
 
-import { writeWhole } from "#agent/files/whole-file.ts";
-import { checked } from "#shared/contract/check.ts";
+import { writeFileAtomic } from "#agent/files/whole-file.ts";
+import { validOrNull } from "#shared/contract/check.ts";
 
 import type { Machine } from "./machine.ts";
 import type { SlowFacts } from "./slow-facts.ts";
@@ -11,7 +11,7 @@ import type { SlowFacts } from "./slow-facts.ts";
 /** The kernel generates a new boot ID at every boot. */
 const BOOT_ID = "/proc/sys/kernel/random/boot_id";
 
-const Kept = Type.Object({
+const CachedFacts = Type.Object({
   boot: Type.String({ minLength: 1 }),
   software: Type.String(),
   facts: Type.Object({
@@ -21,7 +21,7 @@ const Kept = Type.Object({
     virtualization: Type.Union([Type.String(), Type.Null()]),
   }),
 });
-type Kept = Static<typeof Kept>;
+type CachedFacts = Static<typeof CachedFacts>;
 
 /**
  * Caches the slow facts per boot and agent version, because reading them is a third of the agent's startup work. If the
@@ -37,18 +37,18 @@ export async function oncePerBoot(
 ): Promise<SlowFacts> {
   const boot = await machine.text(BOOT_ID);
   if (boot === null) return read();
-  const kept = await keptIn(file);
-  if (kept?.boot === boot && kept.software === software) return kept.facts;
+  const cached = await readCache(file);
+  if (cached?.boot === boot && cached.software === software) return cached.facts;
   const facts = await read();
-  await writeWhole(file, JSON.stringify({ boot, software, facts } satisfies Kept), 0o600).catch(
+  await writeFileAtomic(file, JSON.stringify({ boot, software, facts } satisfies CachedFacts), 0o600).catch(
     () => undefined,
   );
   return facts;
 }
 
-async function keptIn(file: string): Promise<Kept | null> {
+async function readCache(file: string): Promise<CachedFacts | null> {
   try {
-    return checked(Kept, JSON.parse(await readFile(file, "utf8")));
+    return validOrNull(CachedFacts, JSON.parse(await readFile(file, "utf8")));
   } catch {
     return null;
   }

@@ -2,11 +2,11 @@ import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { access, readdir, readFile, realpath, stat } from "node:fs/promises";
 import os from "node:os";
 
-import { spaceUnder } from "#agent/files/space.ts";
+import { readDiskSpace } from "#agent/files/space.ts";
 import { runTool } from "#agent/programs/tool.ts";
 
 /** Size and free space of a filesystem, in bytes. */
-export interface Space {
+export interface FilesystemSpace {
   readonly size: number;
   /** Bytes available to an unprivileged process (`bavail`). */
   readonly free: number;
@@ -22,7 +22,7 @@ export interface Machine {
   /** Returns the wall-clock time since a file was last modified; null if it is missing. */
   ageMs(path: string): Promise<number | null>;
   /** May never resolve: a dead network mount blocks the call in the kernel. */
-  space(path: string): Promise<Space>;
+  space(path: string): Promise<FilesystemSpace>;
   /** May hang forever on a dead network mount. Rejects if the path does not exist. */
   realPath(path: string): Promise<string>;
   /** Returns a command's output; null if the command is missing, fails or times out. */
@@ -62,8 +62,8 @@ export class LinuxMachine implements Machine {
 
   async names(path: string): Promise<readonly string[]> {
     try {
-      const folder = `${this.#root}${path}`;
-      return isInMemory(path) ? readdirSync(folder) : await readdir(folder);
+      const directory = `${this.#root}${path}`;
+      return isInMemory(path) ? readdirSync(directory) : await readdir(directory);
     } catch {
       return [];
     }
@@ -88,8 +88,8 @@ export class LinuxMachine implements Machine {
     }
   }
 
-  async space(path: string): Promise<Space> {
-    const { totalBytes: size, freeBytes: free } = await spaceUnder(path);
+  async space(path: string): Promise<FilesystemSpace> {
+    const { totalBytes: size, freeBytes: free } = await readDiskSpace(path);
     return { size, free };
   }
 

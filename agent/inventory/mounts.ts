@@ -57,7 +57,7 @@ export function mountOf(path: string, mounts: readonly Mount[]): Mount | null {
  * Resolves a directory bind-mounted onto itself to the host's original mount. systemd creates such mounts for a unit's
  * writable directories (ProtectSystem=strict).
  */
-export function unfolded(mount: Mount, mounts: readonly Mount[]): Mount {
+export function underlyingMount(mount: Mount, mounts: readonly Mount[]): Mount {
   const at = (one: Mount): string | null => {
     const base = one.root === "/" ? "" : one.root;
     if (mount.root !== base && !mount.root.startsWith(`${base}/`)) return null;
@@ -69,12 +69,12 @@ export function unfolded(mount: Mount, mounts: readonly Mount[]): Mount {
 
 /** Whether a mount is on a spinning disk; null if it has no disk (network, memory, overlay). */
 export async function isRotational(machine: Machine, mount: Mount): Promise<boolean | null> {
-  const folders = [`/sys/dev/block/${mount.device}`];
+  const directories = [`/sys/dev/block/${mount.device}`];
   const name = /^\/dev\/([^/]+)$/.exec(mount.source)?.[1];
-  if (name !== undefined) folders.push(`/sys/class/block/${name}`);
-  for (const folder of folders) {
+  if (name !== undefined) directories.push(`/sys/class/block/${name}`);
+  for (const directory of directories) {
     // A partition has no `queue` in sysfs; use that of its parent directory, the disk.
-    for (const queue of [`${folder}/queue`, `${folder}/../queue`]) {
+    for (const queue of [`${directory}/queue`, `${directory}/../queue`]) {
       const flag = await machine.text(`${queue}/rotational`);
       if (flag === "0" || flag === "1") return flag === "1";
     }

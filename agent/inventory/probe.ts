@@ -60,7 +60,7 @@ export class Probe<T> {
 
   async #start(deadlineMs: number): Promise<void> {
     const done = new AbortController();
-    const reading = this.#once();
+    const reading = this.#readOnce();
     const deadline = this.#deps.clock.sleep(deadlineMs, done.signal);
     const inTime = await Promise.race([
       reading.then(() => true),
@@ -85,7 +85,7 @@ export class Probe<T> {
     this.#onLate();
   }
 
-  async #once(): Promise<void> {
+  async #readOnce(): Promise<void> {
     try {
       this.#value = await this.#read();
       this.#stale = false;

@@ -4,31 +4,31 @@ import { BackupDirectory } from "#agent/files/backup-directory.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { DatabaseBackupSetting } from "#agent/ports/database-backups.ts";
 import type { Inventory } from "#agent/ports/inventory.ts";
-import type { Inquiries, LogWish } from "#agent/ports/issues.ts";
+import type { Diagnostics, WorkloadLogQuery } from "#agent/ports/issues.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { Transport, Wire } from "#agent/ports/transport.ts";
 import { findPrivileged } from "#agent/supervision/privileged.ts";
-import { checked } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/check.ts";
 import type { Finding } from "#shared/contract/issues.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
-import { findingsOf, Knock, type Measured } from "#shared/issues/findings.ts";
+import { findingsOf, PortProbe, type DoctorMeasurements } from "#shared/issues/findings.ts";
 import { clocksOff } from "#shared/issues/hosts.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { HOSTS_ASKED_MAX, LOG_LINES_MAX } from "#shared/lib/limits.ts";
+import { HOSTS_QUERIED_MAX, LOG_LINES_MAX } from "#shared/lib/limits.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 
-import { knockAt, syncTime } from "./measures.ts";
-import { readOutput, type Piece } from "./output.ts";
+import { probeMemberPorts, measureSyncLatency } from "./measures.ts";
+import { readOutput, type OutputChunk } from "./output.ts";
 
 /** Response timeout of each mesh method. */
-const WAITS_MS = { "host.applied": 1000, "host.knock": 4000, "host.output": 10_000 } as const;
+const TIMEOUTS_MS = { "host.applied": 1000, "host.knock": 4000, "host.output": 10_000 } as const;
 const SYNC_MS_MAX = 10_000;
 
 const Applied = Type.Object({ applied: Type.Integer() });
-const Knocks = Type.Object({ knocks: Type.Array(Knock, { maxItems: 16 }) });
+const ProbeResponse = Type.Object({ knocks: Type.Array(PortProbe, { maxItems: 16 }) });
 const Output = Type.Object({ text: Type.String(), cursor: Type.String({ maxLength: 500 }) });
-const Wish = Type.Object({
+const OutputRequest = Type.Object({
   kind: Type.Enum(["database", "instance"]),
   uuid: Type.String({ maxLength: 128 }),
   lines: Type.Integer({ minimum: 1, maximum: LOG_LINES_MAX }),
@@ -41,9 +41,11 @@ interface Deps {
   readonly membership: Pick<Membership, "view" | "isAlive">;
   readonly inventory: Pick<Inventory, "current">;
   readonly clock: Clock;
-  readonly certificate: () => Measured["certificate"];
+  readonly certificate: () => DoctorMeasurements["certificate"];
   /** Returns a workload's output directory and systemd unit name, or null if it is not on this host. */
-  readonly programOf: (wish: LogWish) => { readonly folder: string; readonly unit: string } | null;
+  readonly programOf: (
+    query: WorkloadLogQuery,
+  ) => { readonly directory: string; readonly unit: string } | null;
 }
 
 interface Options {
@@ -53,7 +55,7 @@ interface Options {
 }
 
 /** Fetches and serves diagnostic data that is not gossiped, when an operator requests it. */
-export class MeshInquiries implements Inquiries {
+export class MeshDiagnostics implements Diagnostics {
   readonly #deps: Deps;
   readonly #options: Options;
   /** In-flight probes, shared by concurrent callers. */
@@ -72,25 +74,25 @@ export class MeshInquiries implements Inquiries {
     // Probe only the caller's own addresses.
     transport.onRequest("host.knock", async (from) => {
       const member = registry.state.members.get(from);
-      return { knocks: member === undefined ? [] : await knockAt(member) };
+      return { knocks: member === undefined ? [] : await probeMemberPorts(member) };
     });
     transport.onRequest("host.output", async (_from, body) => {
-      const wish = checked(Wish, body);
-      if (wish === null) throw new AppError("bad_request", { field: "body", rule: "has an unknown form" });
-      return this.#output(wish);
+      const query = validOrNull(OutputRequest, body);
+      if (query === null) throw new AppError("bad_request", { field: "body", rule: "has an unknown form" });
+      return this.#output(query);
     });
   }
 
   lags(): Promise<ReadonlyMap<MemberId, number>> {
-    this.#lags ??= this.#askLags().finally(() => (this.#lags = null));
+    this.#lags ??= this.#queryLags().finally(() => (this.#lags = null));
     return this.#lags;
   }
 
-  async logs(host: MemberId, wish: LogWish): Promise<Piece> {
+  async logs(host: MemberId, query: WorkloadLogQuery): Promise<OutputChunk> {
     const { transport, registry } = this.#deps;
-    if (host === transport.self) return this.#output(wish);
+    if (host === transport.self) return this.#output(query);
     const peer = nameOf(registry.state, host);
-    return this.#ask(host, "host.output", Output, wish).catch((error: unknown) => {
+    return this.#request(host, "host.output", Output, query).catch((error: unknown) => {
       if (isKind(error, "peer_refused"))
         throw new AppError("peer_refused", { peer, reason: "its agent is too old to send logs" });
       const isSilent = isKind(error, "peer_unreachable") || isKind(error, "peer_timeout");
@@ -100,19 +102,19 @@ export class MeshInquiries implements Inquiries {
 
   async examine(): Promise<readonly Finding[]> {
     const { transport, registry, membership, inventory, clock, certificate } = this.#deps;
-    const { name: host, dataDir: folder } = this.#options;
+    const { name: host, dataDir: directory } = this.#options;
     const { state } = registry;
     const silent = [...state.members.keys()].filter((peer) => !membership.isAlive(peer));
-    const members = this.#some([...silent, ...state.members.keys()]).flatMap(
+    const members = this.#selectPeers([...silent, ...state.members.keys()]).flatMap(
       (peer) => state.members.get(peer) ?? [],
     );
     const others = members.map(async (member) => {
-      const back = this.#ask(member.peer, "host.knock", Knocks).then(
-        ({ knocks }) => knocks,
+      const back = this.#request(member.peer, "host.knock", ProbeResponse).then(
+        ({ knocks: probes }) => probes,
         () => null,
       );
       const { rttMs } = membership.view(member.peer);
-      return { host: member.name, rttMs, there: await knockAt(member), back: await back };
+      return { host: member.name, rttMs, there: await probeMemberPorts(member), back: await back };
     });
     const [syncMs, backups, ...reached] = await Promise.all([
       this.#syncTime(),
@@ -122,7 +124,7 @@ export class MeshInquiries implements Inquiries {
     return findingsOf({
       host,
       now: clock.now(),
-      folder,
+      directory,
       syncMs,
       ...(backups && { backups }),
       isSynchronized: inventory.current().live.clock.synchronized,
@@ -133,21 +135,21 @@ export class MeshInquiries implements Inquiries {
   }
 
   /** Returns the voters, followed by as many of `peers` as the limit allows. */
-  #some(peers: readonly MemberId[]): MemberId[] {
+  #selectPeers(peers: readonly MemberId[]): MemberId[] {
     const { transport, registry } = this.#deps;
     const all = new Set([...registry.status().config.voters, ...peers]);
-    return [...all].filter((peer) => peer !== transport.self).slice(0, HOSTS_ASKED_MAX);
+    return [...all].filter((peer) => peer !== transport.self).slice(0, HOSTS_QUERIED_MAX);
   }
 
-  async #askLags(): Promise<ReadonlyMap<MemberId, number>> {
+  async #queryLags(): Promise<ReadonlyMap<MemberId, number>> {
     const { transport, registry, membership } = this.#deps;
     const { index } = registry.state;
     const lags = new Map<MemberId, number>();
     let newest = index;
-    const asked = this.#some(transport.connected()).filter((peer) => membership.isAlive(peer));
+    const targets = this.#selectPeers(transport.connected()).filter((peer) => membership.isAlive(peer));
     await Promise.allSettled(
-      asked.map(async (peer) => {
-        const { applied } = await this.#ask(peer, "host.applied", Applied);
+      targets.map(async (peer) => {
+        const { applied } = await this.#request(peer, "host.applied", Applied);
         lags.set(peer, Math.max(0, index - applied));
         newest = Math.max(newest, applied);
       }),
@@ -157,22 +159,22 @@ export class MeshInquiries implements Inquiries {
 
   async #syncTime(): Promise<number | string> {
     const { clock } = this.#deps;
-    this.#sync ??= syncTime(this.#options.dataDir, clock).finally(() => (this.#sync = null));
-    return this.#inTime(this.#sync, "it hangs");
+    this.#sync ??= measureSyncLatency(this.#options.dataDir, clock).finally(() => (this.#sync = null));
+    return this.#withTimeout(this.#sync, "it hangs");
   }
 
-  async #backupDirectory(): Promise<Measured["backups"]> {
+  async #backupDirectory(): Promise<DoctorMeasurements["backups"]> {
     const { dataDir, database } = this.#options;
     const { place: path, bucket } = database.backups;
     if (bucket !== undefined) return undefined;
     this.#backupProbe ??= new BackupDirectory({ path, dataDir })
-      .fault()
+      .checkWritable()
       .finally(() => (this.#backupProbe = null));
-    return { path, fault: await this.#inTime(this.#backupProbe, `${path} does not respond`) };
+    return { path, fault: await this.#withTimeout(this.#backupProbe, `${path} does not respond`) };
   }
 
   /** The probe's result, or `timedOut` if the disk hangs. */
-  async #inTime<T>(probe: Promise<T>, timedOut: T): Promise<T> {
+  async #withTimeout<T>(probe: Promise<T>, timedOut: T): Promise<T> {
     const over = new AbortController();
     const late = this.#deps.clock.sleep(SYNC_MS_MAX, over.signal).catch(() => undefined);
     const found = await Promise.race([probe, late.then(() => timedOut)]);
@@ -180,25 +182,25 @@ export class MeshInquiries implements Inquiries {
     return found;
   }
 
-  async #output(wish: LogWish): Promise<Piece> {
-    const program = this.#deps.programOf(wish);
+  async #output(query: WorkloadLogQuery): Promise<OutputChunk> {
+    const program = this.#deps.programOf(query);
     if (program === null)
       throw new AppError("not_found", {
-        what: `a program that the agent of ${this.#options.name} runs for that ${wish.kind}`,
+        what: `a program that the agent of ${this.#options.name} runs for that ${query.kind}`,
       });
-    return readOutput(program, wish, await findPrivileged());
+    return readOutput(program, query, await findPrivileged());
   }
 
-  async #ask<S extends TSchema>(
+  async #request<S extends TSchema>(
     peer: MemberId,
-    method: keyof typeof WAITS_MS,
+    method: keyof typeof TIMEOUTS_MS,
     schema: S,
     body: Wire = {},
   ): Promise<Static<S>> {
-    const answer = await this.#deps.transport.request(peer, "bulk", method, body, {
-      timeoutMs: WAITS_MS[method],
+    const response = await this.#deps.transport.request(peer, "bulk", method, body, {
+      timeoutMs: TIMEOUTS_MS[method],
     });
-    const known = checked(schema, answer);
+    const known = validOrNull(schema, response);
     if (known === null) throw new AppError("peer_refused", { peer, reason: "it answers in an unknown form" });
     return known;
   }

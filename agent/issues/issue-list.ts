@@ -3,19 +3,19 @@ import type { Issues } from "#agent/ports/issues.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { Issue } from "#shared/contract/issues.ts";
-import type { Known } from "#shared/issues/found.ts";
+import type { IssueContext } from "#shared/issues/found.ts";
 import { issuesOf } from "#shared/issues/issues.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
 /** Start times from an older issue list are discarded, since an issue may have ended and recurred. */
-const REMEMBERED_MS = 300_000;
+const PREVIOUS_LIST_TTL_MS = 300_000;
 
 interface Deps {
   readonly self: MemberId;
   readonly registry: Pick<Registry, "state" | "status">;
   readonly membership: Pick<Membership, "view">;
   readonly clock: Pick<Clock, "now" | "monotonicMs">;
-  readonly split: () => Known["split"];
+  readonly split: () => IssueContext["split"];
   /** Refreshes this host's own issues without waiting for the next poll. */
   readonly refresh?: () => void;
 }
@@ -34,7 +34,7 @@ export class IssueList implements Issues {
   list(): readonly Issue[] {
     const { self, registry, membership, clock, split, refresh } = this.#deps;
     refresh?.();
-    if (clock.monotonicMs() - this.#lastMs > REMEMBERED_MS) this.#last = [];
+    if (clock.monotonicMs() - this.#lastMs > PREVIOUS_LIST_TTL_MS) this.#last = [];
     this.#lastMs = clock.monotonicMs();
     const known = { self, membership, registry: registry.state, consensus: registry.status() };
     this.#last = issuesOf({ ...known, now: clock.now(), split: split() }, this.#last);

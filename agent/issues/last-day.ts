@@ -2,16 +2,16 @@ import { Type, type Static, type TSchema } from "typebox";
 
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Inventory } from "#agent/ports/inventory.ts";
-import type { LastDay } from "#agent/ports/issues.ts";
+import type { RecentHistory } from "#agent/ports/issues.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { Transport, Wire } from "#agent/ports/transport.ts";
-import { checked } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/check.ts";
 import { Curves, type HostChanges, type RoundTrips, type Sizes } from "#shared/contract/dashboard.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import {
-  CURVE_POINTS_MAX,
+  TIME_SERIES_POINTS_MAX,
   HOST_CHANGES_MAX,
   ROUND_TRIP_HOSTS_MAX,
   SIZE_CHANGES_MAX,
@@ -20,15 +20,15 @@ import type { StaticFacts } from "#shared/model/hardware.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 
 const MINUTE_MS = 60_000;
-const DAY_MS = CURVE_POINTS_MAX * MINUTE_MS;
-const ANSWER_MS_MAX = 2000;
+const DAY_MS = TIME_SERIES_POINTS_MAX * MINUTE_MS;
+const RESPONSE_MS_MAX = 2000;
 /**
  * Drift between wall and monotonic clocks below this limit is ignored, so data points keep their timestamps and are not
  * resent.
  */
 const DRIFT_MS_MAX = 1000;
 /** Each point holds monotonic time, load, memory use and disk use. NaN means unknown. */
-const NUMBERS = 4;
+const VALUES_PER_POINT = 4;
 
 const Peers = Type.Object({ peers: Type.Array(Type.String(), { maxItems: ROUND_TRIP_HOSTS_MAX }) });
 const Trips = Type.Object({ rtt_ms: Type.Array(Type.Union([Type.Number(), Type.Null()])) });
@@ -54,17 +54,17 @@ interface Deps {
  * Samples data that the agent already has once a minute and keeps 24 hours in memory (46 KB for the host's time
  * series). Timestamps are monotonic, so they stay ordered if the wall clock jumps.
  */
-export class DayRecord implements LastDay, Disposable {
+export class HistoryRecorder implements RecentHistory, Disposable {
   readonly #deps: Deps;
   /** Ring buffer of samples. */
-  readonly #points = new Float64Array(CURVE_POINTS_MAX * NUMBERS);
-  #noted = 0;
+  readonly #points = new Float64Array(TIME_SERIES_POINTS_MAX * VALUES_PER_POINT);
+  #sampleCount = 0;
   #facts = new Map<MemberId, StaticFacts>();
   #changes: { peer: MemberId; ms: number; what: string; from: string; to: string }[] = [];
   #sizes = new Map<string, readonly { readonly ms: number; readonly nodes: number }[]>();
-  #beat: Disposable | null = null;
+  #timer: Disposable | null = null;
   /** Wall clock minus monotonic clock. */
-  #aheadMs = -Infinity;
+  #clockOffsetMs = -Infinity;
 
   constructor(deps: Deps) {
     this.#deps = deps;
@@ -74,42 +74,44 @@ export class DayRecord implements LastDay, Disposable {
     const { transport, clock } = this.#deps;
     transport.onRequest("host.curves", async () => this.#ownCurves());
     transport.onRequest("host.round_trips", async (_from, body) => ({
-      rtt_ms: this.#tripsTo(checked(Peers, body)?.peers ?? []),
+      rtt_ms: this.#tripsTo(validOrNull(Peers, body)?.peers ?? []),
     }));
-    const note = (): void => {
-      this.#points.set(this.#pointNow(), (this.#noted % CURVE_POINTS_MAX) * NUMBERS);
-      this.#noted += 1;
-      this.#noteChanges();
-      this.#noteSizes();
+    const sample = (): void => {
+      this.#points.set(this.#pointNow(), (this.#sampleCount % TIME_SERIES_POINTS_MAX) * VALUES_PER_POINT);
+      this.#sampleCount += 1;
+      this.#recordChanges();
+      this.#recordSizes();
     };
-    note();
-    this.#beat = clock.every(MINUTE_MS, note);
+    sample();
+    this.#timer = clock.every(MINUTE_MS, sample);
   }
 
   [Symbol.dispose](): void {
-    this.#beat?.[Symbol.dispose]();
+    this.#timer?.[Symbol.dispose]();
   }
 
   async curves(host: MemberId): Promise<Curves> {
     return host === this.#deps.transport.self
       ? this.#ownCurves()
-      : this.#ask(host, "host.curves", Curves, {});
+      : this.#request(host, "host.curves", Curves, {});
   }
 
   changes(host: MemberId): HostChanges {
-    this.#noteChanges();
+    this.#recordChanges();
     const own = this.#changes.filter(({ peer }) => peer === host);
-    return { changes: own.map(({ ms, what, from, to }) => ({ at_ms: this.#wall(ms), what, from, to })) };
+    return {
+      changes: own.map(({ ms, what, from, to }) => ({ at_ms: this.#toWallClock(ms), what, from, to })),
+    };
   }
 
   sizes(cluster: string): Sizes {
-    this.#noteSizes();
+    this.#recordSizes();
     const { clock } = this.#deps;
     const known = this.#sizes.get(cluster) ?? [];
     const nowMs = clock.monotonicMs();
     const all = [...known, { ms: nowMs, nodes: known.at(-1)?.nodes ?? 0 }];
     return {
-      at_ms: all.map(({ ms }) => this.#wall(Math.max(ms, nowMs - DAY_MS))),
+      at_ms: all.map(({ ms }) => this.#toWallClock(Math.max(ms, nowMs - DAY_MS))),
       nodes: all.map(({ nodes }) => nodes),
     };
   }
@@ -123,8 +125,8 @@ export class DayRecord implements LastDay, Disposable {
     const peers = [...near].slice(0, ROUND_TRIP_HOSTS_MAX).toSorted((a, b) => uidOf(a) - uidOf(b));
     const rows = peers.map(async (peer) => {
       if (peer === transport.self) return this.#tripsTo(peers);
-      const told = await this.#ask(peer, "host.round_trips", Trips, { peers }).catch(() => null);
-      return peers.map((_to, at) => told?.rtt_ms[at] ?? null);
+      const reported = await this.#request(peer, "host.round_trips", Trips, { peers }).catch(() => null);
+      return peers.map((_to, at) => reported?.rtt_ms[at] ?? null);
     });
     return { hosts: peers.map((peer) => nameOf(state, peer)), rtt_ms: await Promise.all(rows) };
   }
@@ -145,25 +147,25 @@ export class DayRecord implements LastDay, Disposable {
 
   /** Returns this host's time series, ending with a sample taken now. */
   #ownCurves(): Curves {
-    const kept = Math.min(this.#noted, CURVE_POINTS_MAX);
-    const points: ArrayLike<number>[] = Array.from({ length: kept }, (_, n) => {
-      const at = ((this.#noted - kept + n) % CURVE_POINTS_MAX) * NUMBERS;
-      return this.#points.subarray(at, at + NUMBERS);
+    const count = Math.min(this.#sampleCount, TIME_SERIES_POINTS_MAX);
+    const points: ArrayLike<number>[] = Array.from({ length: count }, (_, n) => {
+      const at = ((this.#sampleCount - count + n) % TIME_SERIES_POINTS_MAX) * VALUES_PER_POINT;
+      return this.#points.subarray(at, at + VALUES_PER_POINT);
     });
     points.push(this.#pointNow());
     const column = (at: number): (number | null)[] =>
       points.map(({ [at]: value = NaN }) => (Number.isFinite(value) ? Math.round(value * 1e4) / 1e4 : null));
-    const at_ms = points.map(({ 0: ms = 0 }) => this.#wall(ms));
+    const at_ms = points.map(({ 0: ms = 0 }) => this.#toWallClock(ms));
     return { at_ms, load: column(1), memory_used: column(2), disk_used: column(3) };
   }
 
-  #noteChanges(): void {
+  #recordChanges(): void {
     const { transport, registry, membership, inventory, clock } = this.#deps;
     const known = new Map<MemberId, StaticFacts>();
     for (const peer of registry.state.members.keys()) {
       const before = this.#facts.get(peer);
-      const told = peer === transport.self ? inventory.current() : membership.view(peer).report?.facts;
-      const now = told?.static ?? before;
+      const reported = peer === transport.self ? inventory.current() : membership.view(peer).report?.facts;
+      const now = reported?.static ?? before;
       if (now === undefined) continue;
       known.set(peer, now);
       if (before === undefined || before === now) continue;
@@ -176,7 +178,7 @@ export class DayRecord implements LastDay, Disposable {
     this.#changes = this.#changes.slice(-HOST_CHANGES_MAX);
   }
 
-  #noteSizes(): void {
+  #recordSizes(): void {
     const { elasticClusters, elasticNodes } = this.#deps.registry.state;
     const ms = this.#deps.clock.monotonicMs();
     const members = Map.groupBy(elasticNodes.values(), ({ cluster }) => cluster);
@@ -190,24 +192,29 @@ export class DayRecord implements LastDay, Disposable {
     this.#sizes = new Map(sizes);
   }
 
-  #wall(monotonicMs: number): number {
+  #toWallClock(monotonicMs: number): number {
     const { clock } = this.#deps;
     const aheadMs = clock.now() - clock.monotonicMs();
-    if (Math.abs(aheadMs - this.#aheadMs) > DRIFT_MS_MAX) this.#aheadMs = aheadMs;
-    return Math.round(monotonicMs + this.#aheadMs);
+    if (Math.abs(aheadMs - this.#clockOffsetMs) > DRIFT_MS_MAX) this.#clockOffsetMs = aheadMs;
+    return Math.round(monotonicMs + this.#clockOffsetMs);
   }
 
-  async #ask<S extends TSchema>(host: MemberId, method: string, schema: S, body: Wire): Promise<Static<S>> {
+  async #request<S extends TSchema>(
+    host: MemberId,
+    method: string,
+    schema: S,
+    body: Wire,
+  ): Promise<Static<S>> {
     const { transport, registry, membership } = this.#deps;
     const peer = nameOf(registry.state, host);
     if (!membership.isAlive(host)) throw new AppError("peer_unreachable", { peer });
-    const answer = await transport
-      .request(host, "bulk", method, body, { timeoutMs: ANSWER_MS_MAX })
+    const response = await transport
+      .request(host, "bulk", method, body, { timeoutMs: RESPONSE_MS_MAX })
       .catch((error: unknown) => {
         if (!isKind(error, "peer_refused")) throw new AppError("peer_unreachable", { peer });
         throw new AppError("peer_refused", { peer, reason: "its agent is too old to keep curves" });
       });
-    const known = checked(schema, answer);
+    const known = validOrNull(schema, response);
     if (known === null) throw new AppError("peer_refused", { peer, reason: "it answers in an unknown form" });
     return known;
   }

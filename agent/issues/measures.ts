@@ -3,17 +3,17 @@ import { connect } from "node:net";
 import { join } from "node:path";
 
 import type { Clock } from "#agent/ports/clock.ts";
-import type { Knock } from "#shared/issues/findings.ts";
+import type { PortProbe } from "#shared/issues/findings.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
-const KNOCK_MS_MAX = 2000;
+const CONNECT_TIMEOUT_MS = 2000;
 /** Maximum number of a member's addresses probed per kind (API, mesh). */
 const ADDRESSES_TRIED = 4;
 const SYNCS = 5;
 
 /** Tests a TCP connection to a member's registered addresses. Never rejects. */
-export function knockAt({ api_urls, mesh_addrs }: Member): Promise<Knock[]> {
+export function probeMemberPorts({ api_urls, mesh_addrs }: Member): Promise<PortProbe[]> {
   const api = api_urls.flatMap((text) => {
     const url = /^https?:/.test(text) ? URL.parse(text) : null;
     const port = Number(url?.port || (url?.protocol === "https:" ? 443 : 80));
@@ -24,12 +24,12 @@ export function knockAt({ api_urls, mesh_addrs }: Member): Promise<Knock[]> {
     return host === undefined || Number(port) > 65_535 ? [] : [{ what: "mesh", host, port: Number(port) }];
   });
   const places = [...api.slice(0, ADDRESSES_TRIED), ...mesh.slice(0, ADDRESSES_TRIED)];
-  return Promise.all(places.map(async (place) => ({ ...place, error: await knock(place) })));
+  return Promise.all(places.map(async (place) => ({ ...place, error: await probePort(place) })));
 }
 
-function knock({ host, port }: { readonly host: string; readonly port: number }): Promise<string | null> {
+function probePort({ host, port }: { readonly host: string; readonly port: number }): Promise<string | null> {
   return new Promise((resolve) => {
-    const socket = connect({ host, port, timeout: KNOCK_MS_MAX });
+    const socket = connect({ host, port, timeout: CONNECT_TIMEOUT_MS });
     const end = (error: string | null): void => {
       socket.destroy();
       resolve(error);
@@ -41,8 +41,11 @@ function knock({ host, port }: { readonly host: string; readonly port: number })
 }
 
 /** Returns the median latency of a few small synced writes in milliseconds, or an error string. */
-export async function syncTime(folder: string, clock: Pick<Clock, "monotonicMs">): Promise<number | string> {
-  const path = join(folder, "doctor.probe");
+export async function measureSyncLatency(
+  directory: string,
+  clock: Pick<Clock, "monotonicMs">,
+): Promise<number | string> {
+  const path = join(directory, "doctor.probe");
   try {
     await using file = await open(path, "w", 0o600);
     const times: number[] = [];

@@ -1,6 +1,6 @@
 import { UnsafePath, WorkloadPath } from "#agent/files/workload-path.ts";
-import type { LogWish } from "#agent/ports/issues.ts";
-import { outputIn } from "#agent/supervision/output.ts";
+import type { WorkloadLogQuery } from "#agent/ports/issues.ts";
+import { outputLogPath } from "#agent/supervision/output.ts";
 import type { Privileged } from "#agent/supervision/privileged.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
@@ -8,18 +8,18 @@ import { LOG_BYTES_MAX } from "#shared/lib/limits.ts";
 
 const LINE_END = 0x0a;
 /** A file cursor is `inode.offset`. Journal cursors have a different format. */
-const IN_FILE = /^(\d+)\.(\d+)$/;
+const FILE_CURSOR = /^(\d+)\.(\d+)$/;
 
-export type Piece = { readonly text: string; readonly cursor: string };
-type Part = Pick<LogWish, "lines" | "cursor">;
+export type OutputChunk = { readonly text: string; readonly cursor: string };
+type OutputRange = Pick<WorkloadLogQuery, "lines" | "cursor">;
 
 /** Reads a workload's output from the journal if it runs as a systemd unit, otherwise from its directory. */
 export async function readOutput(
-  { folder, unit }: { readonly folder: string; readonly unit: string },
-  { lines, cursor }: Part,
+  { directory, unit }: { readonly directory: string; readonly unit: string },
+  { lines, cursor }: OutputRange,
   privileged: Privileged | null,
-): Promise<Piece> {
-  if (privileged !== null && !IN_FILE.test(cursor)) {
+): Promise<OutputChunk> {
+  if (privileged !== null && !FILE_CURSOR.test(cursor)) {
     const { output = "", cursor: next = cursor } = await privileged({
       do: "tell",
       unit,
@@ -28,12 +28,12 @@ export async function readOutput(
     });
     if (next !== "") return { text: output, cursor: next };
   }
-  const piece = await readFile(outputIn(folder), { lines, cursor });
+  const chunk = await readFile(outputLogPath(directory), { lines, cursor });
   // Return no file cursor while there is no output, since the workload may yet log to the journal.
-  return privileged !== null && cursor === "" && piece.text === "" ? { text: "", cursor } : piece;
+  return privileged !== null && cursor === "" && chunk.text === "" ? { text: "", cursor } : chunk;
 }
 
-async function readFile(path: string, { lines, cursor }: Part): Promise<Piece> {
+async function readFile(path: string, { lines, cursor }: OutputRange): Promise<OutputChunk> {
   const refused = new AppError("change_refused", { what: `read ${path}`, reason: "it is no plain file" });
   await using file = await WorkloadPath.entry(path)
     .open()
@@ -47,7 +47,7 @@ async function readFile(path: string, { lines, cursor }: Part): Promise<Piece> {
   const stats = await file.stat();
   if (stats.nlink > 1) throw refused;
 
-  const [, inode, offset] = IN_FILE.exec(cursor) ?? [];
+  const [, inode, offset] = FILE_CURSOR.exec(cursor) ?? [];
   const isFirst = inode === undefined;
   // A rotated or truncated file is read from the start.
   const known = Number(inode) === stats.ino && Number(offset) <= stats.size ? Number(offset) : 0;

@@ -1,20 +1,26 @@
 import type { BackupHealth } from "#agent/ports/backup.ts";
-import type { Beat, Clock } from "#agent/ports/clock.ts";
+import type { IntervalTimer, Clock } from "#agent/ports/clock.ts";
 import type { DatabaseBackups } from "#agent/ports/database-backups.ts";
 import type { EngineReports } from "#agent/ports/engines.ts";
 import type { LocalInstances } from "#agent/ports/instances.ts";
 import type { Inventory } from "#agent/ports/inventory.ts";
-import type { LocalTroubles } from "#agent/ports/issues.ts";
+import type { LocalHostIssues } from "#agent/ports/issues.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Logins } from "#agent/ports/logins.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { agentTroubles, databaseTroubles, dated, has, instanceTroubles } from "#shared/issues/troubles.ts";
-import type { OwnAgent } from "#shared/issues/troubles.ts";
+import {
+  detectAgentIssues,
+  detectDatabaseIssues,
+  withStartTimes,
+  hasIssue,
+  detectInstanceIssues,
+} from "#shared/issues/troubles.ts";
+import type { LocalAgentStatus } from "#shared/issues/troubles.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { TROUBLES_PER_HOST_MAX } from "#shared/lib/limits.ts";
-import type { Trouble } from "#shared/model/troubles.ts";
+import { ISSUES_PER_HOST_MAX } from "#shared/lib/limits.ts";
+import type { HostIssue } from "#shared/model/troubles.ts";
 
-const LOOK_EVERY_MS = 5000;
+const POLL_INTERVAL_MS = 5000;
 /** While there are issues, the delay between a job change and checking whether they are resolved. */
 const AFTER_JOB_MS = 1000;
 /** Minimum and maximum intervals for listing manual backups, which only jobs create. */
@@ -31,33 +37,33 @@ interface Deps {
   readonly instances: Pick<LocalInstances, "reports">;
   readonly logins: Pick<Logins, "status">;
   readonly backups: Pick<BackupHealth, "failure">;
-  readonly certificate: () => OwnAgent["certificate"];
+  readonly certificate: () => LocalAgentStatus["certificate"];
 }
 
 /**
  * Periodically checks this host for issues and gossips them only when one starts or ends. Any agent can then list the
  * cluster's issues without querying every host.
  */
-export class TroubleWatch implements LocalTroubles, Disposable {
+export class HostIssueMonitor implements LocalHostIssues, Disposable {
   readonly #deps: Deps;
   /** Whether this host has automatic database backups enabled. */
   readonly #backsUp: boolean;
   readonly #listeners = new Set<() => void>();
-  #timer: Beat | null = null;
+  #timer: IntervalTimer | null = null;
   /** Time of the last scheduled poll, and the jobs topic version at the last tick. */
-  #lookedMs = 0;
-  #jobs = 0;
-  #isLooking = false;
-  #ofAgent: readonly Trouble[] = [];
+  #lastPollMs = 0;
+  #jobsVersion = 0;
+  #isPolling = false;
+  #agentIssues: readonly HostIssue[] = [];
   /**
    * Database and instance issues from the last poll, and those also present in the poll before. Requiring two polls
    * filters out startups and failovers.
    */
-  #seen: readonly Trouble[] = [];
-  #lasting: readonly Trouble[] = [];
+  #seen: readonly HostIssue[] = [];
+  #persistent: readonly HostIssue[] = [];
   #listed: { readonly atMs: number; readonly jobs: number; readonly newest: Map<string, number> } | null =
     null;
-  current: readonly Trouble[] = [];
+  current: readonly HostIssue[] = [];
 
   constructor(deps: Deps, options: { readonly backsUp: boolean }) {
     this.#deps = deps;
@@ -66,9 +72,9 @@ export class TroubleWatch implements LocalTroubles, Disposable {
 
   start(): void {
     const { clock } = this.#deps;
-    this.#lookedMs = clock.monotonicMs();
+    this.#lastPollMs = clock.monotonicMs();
     this.#timer = clock.every(AFTER_JOB_MS, () => this.#tick());
-    this.#timer.rest(LOOK_EVERY_MS);
+    this.#timer.pause(POLL_INTERVAL_MS);
   }
 
   onChange(listener: () => void): Disposable {
@@ -82,9 +88,13 @@ export class TroubleWatch implements LocalTroubles, Disposable {
     const { halted, diskFull = null, ageMs } = registry.status();
     const { storage } = inventory.current().live;
     const own = { halted, diskFull, ageMs, storage, certificate: certificate(), logins: logins.status() };
-    const seen = agentTroubles({ ...own, backupFailure: backups.failure }, this.#ofAgent, clock.now());
-    this.#ofAgent = dated(seen, this.#ofAgent, clock.now());
-    const all = [...this.#ofAgent, ...this.#lasting].slice(0, TROUBLES_PER_HOST_MAX);
+    const seen = detectAgentIssues(
+      { ...own, backupFailure: backups.failure },
+      this.#agentIssues,
+      clock.now(),
+    );
+    this.#agentIssues = withStartTimes(seen, this.#agentIssues, clock.now());
+    const all = [...this.#agentIssues, ...this.#persistent].slice(0, ISSUES_PER_HOST_MAX);
     if (JSON.stringify(all) === JSON.stringify(this.current)) return;
     this.current = all;
     for (const listener of this.#listeners) listener();
@@ -97,39 +107,42 @@ export class TroubleWatch implements LocalTroubles, Disposable {
 
   #tick(): void {
     const { clock, registry } = this.#deps;
-    const isDue = clock.monotonicMs() - this.#lookedMs > LOOK_EVERY_MS - AFTER_JOB_MS / 2;
-    if (isDue) this.#lookedMs = clock.monotonicMs();
+    const isDue = clock.monotonicMs() - this.#lastPollMs > POLL_INTERVAL_MS - AFTER_JOB_MS / 2;
+    if (isDue) this.#lastPollMs = clock.monotonicMs();
     const { jobs } = registry.state.topicVersions;
-    if (isDue || (this.#lasting.length > 0 && jobs !== this.#jobs)) void this.#look(isDue);
-    this.#jobs = jobs;
-    if (isDue && this.#seen.length === 0) this.#timer?.rest(LOOK_EVERY_MS);
+    if (isDue || (this.#persistent.length > 0 && jobs !== this.#jobsVersion)) void this.#poll(isDue);
+    this.#jobsVersion = jobs;
+    if (isDue && this.#seen.length === 0) this.#timer?.pause(POLL_INTERVAL_MS);
   }
 
   /** An unscheduled poll only clears resolved issues and never adds new ones. */
-  async #look(isDue: boolean): Promise<void> {
-    if (this.#isLooking) return this.refresh();
-    this.#isLooking = true;
+  async #poll(isDue: boolean): Promise<void> {
+    if (this.#isPolling) return this.refresh();
+    this.#isPolling = true;
     const { self, registry, engines, instances, clock, log } = this.#deps;
     try {
       const statuses = await engines.of(self);
-      const askedBackups = this.#backsUp || statuses.length === 0 ? null : await this.#askedBackups();
-      const [before, now] = [isDue ? this.#seen : this.#lasting, clock.now()];
+      const manualBackups = this.#backsUp || statuses.length === 0 ? null : await this.#latestManualBackups();
+      const [before, now] = [isDue ? this.#seen : this.#persistent, clock.now()];
       const seen = [
-        ...databaseTroubles(registry.state, statuses, { askedBackups, now }),
-        ...instanceTroubles(registry.state, instances.reports().instances, { before: this.#lasting, now }),
+        ...detectDatabaseIssues(registry.state, statuses, { manualBackups, now }),
+        ...detectInstanceIssues(registry.state, instances.reports().instances, {
+          before: this.#persistent,
+          now,
+        }),
       ];
-      const found = dated(seen, before, now);
+      const found = withStartTimes(seen, before, now);
       if (isDue) this.#seen = found;
-      this.#lasting = found.filter(({ kind, of }) => has(before, kind, of));
+      this.#persistent = found.filter(({ kind, of }) => hasIssue(before, kind, of));
     } catch (err) {
       log.warn({ err }, "failed to check this host's databases and instances");
     } finally {
-      this.#isLooking = false;
+      this.#isPolling = false;
     }
     this.refresh();
   }
 
-  async #askedBackups(): Promise<ReadonlyMap<string, number>> {
+  async #latestManualBackups(): Promise<ReadonlyMap<string, number>> {
     const { self, registry, databaseBackups, clock } = this.#deps;
     const [atMs, jobs] = [clock.monotonicMs(), registry.state.topicVersions.jobs];
     const last = this.#listed;

@@ -1,7 +1,7 @@
-import type { HostWork } from "#agent/ports/jobs.ts";
+import type { TaskHandler } from "#agent/ports/jobs.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { reviewOf } from "#shared/registry/fingerprint.ts";
+import { scrubRecords } from "#shared/registry/fingerprint.ts";
 
 const CATCH_UP_MS_MAX = 30_000;
 /** Records verified between yields to the event loop. */
@@ -11,13 +11,13 @@ const RECORDS_AT_ONCE = 256;
  * Handles `registry.check`: catches up with all committed entries, then verifies the integrity of every local record.
  * The result holds the log index and the record count.
  */
-export function checkCopy({ registry }: { readonly registry: Registry }): HostWork {
+export function registryCheckHandler({ registry }: { readonly registry: Registry }): TaskHandler {
   return {
     name: "registry.check",
-    carryOut: async ({ signal }) => {
+    execute: async ({ signal }) => {
       const index = await registry.readBarrier({ timeoutMs: CATCH_UP_MS_MAX, signal });
       let checked = 0;
-      for (const differs of reviewOf(registry.state)) {
+      for (const differs of scrubRecords(registry.state)) {
         if (differs !== null) {
           const reason = `its record ${differs} is not what was written; it is fetched from the others`;
           throw new AppError("peer_refused", { peer: "this copy of the registry", reason });
@@ -27,7 +27,7 @@ export function checkCopy({ registry }: { readonly registry: Registry }): HostWo
         await new Promise((resolve) => setImmediate(resolve));
         signal.throwIfAborted();
       }
-      return { index, records: registry.state.fingerprint.marks.size };
+      return { index, records: registry.state.fingerprint.recordHashes.size };
     },
   };
 }

@@ -1,11 +1,11 @@
 import type { Clock } from "#agent/ports/clock.ts";
-import type { HostWork } from "#agent/ports/jobs.ts";
+import type { TaskHandler } from "#agent/ports/jobs.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { awaitedStep } from "#shared/registry/queries/jobs.ts";
 import type { Job } from "#shared/registry/records/job.ts";
-import { TaskRun, type TaskPlace } from "./task-run.ts";
+import { TaskRun, type TaskRef } from "./task-run.ts";
 
 /** Limit on concurrent tasks per host. Further tasks are queued. */
 const TASKS_MAX = 32;
@@ -23,27 +23,27 @@ interface Deps {
 export class HostTasks implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #self: MemberId;
-  readonly #works: ReadonlyMap<string, HostWork>;
+  readonly #handlers: ReadonlyMap<string, TaskHandler>;
   readonly #runs = new Map<string, TaskRun>();
   /** Ids of jobs with a queued task for this host. */
   readonly #waiting = new Set<number>();
   #subscriptions: readonly Disposable[] = [];
 
-  constructor(deps: Deps, options: { readonly self: MemberId; readonly works: readonly HostWork[] }) {
+  constructor(deps: Deps, options: { readonly self: MemberId; readonly works: readonly TaskHandler[] }) {
     this.#deps = deps;
     this.#self = options.self;
-    this.#works = new Map(options.works.map((work) => [work.name, work]));
+    this.#handlers = new Map(options.works.map((work) => [work.name, work]));
   }
 
   start(): void {
     const { registry } = this.#deps;
     this.#subscriptions = [
       registry.watch(["jobs"], (changes) => {
-        if (changes === null) this.#lookAtAll();
-        else for (const { id } of changes) this.#look(Number(id));
+        if (changes === null) this.#reconcileAll();
+        else for (const { id } of changes) this.#reconcileJob(Number(id));
       }),
     ];
-    this.#lookAtAll();
+    this.#reconcileAll();
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -51,55 +51,55 @@ export class HostTasks implements AsyncDisposable {
     const runs = [...this.#runs.values()];
     this.#runs.clear();
     for (const run of runs) run.abandon();
-    await Promise.all(runs.map(({ over }) => over));
+    await Promise.all(runs.map(({ finished }) => finished));
   }
 
-  #lookAtAll(): void {
+  #reconcileAll(): void {
     const { jobs } = this.#deps.registry.state;
-    for (const { place } of this.#runs.values()) if (!jobs.has(place.id)) this.#look(place.id);
-    for (const id of jobs.keys()) this.#look(id);
+    for (const { ref } of this.#runs.values()) if (!jobs.has(ref.id)) this.#reconcileJob(ref.id);
+    for (const id of jobs.keys()) this.#reconcileJob(id);
   }
 
   /** Starts the job's pending tasks on this host and abandons those no longer needed. */
-  #look(id: number): void {
+  #reconcileJob(id: number): void {
     const job = this.#deps.registry.state.jobs.get(id);
-    const wanted = job === undefined ? new Map<string, TaskPlace>() : tasksOf(job, this.#self);
+    const desired = job === undefined ? new Map<string, TaskRef>() : tasksOf(job, this.#self);
     for (const [key, run] of this.#runs) {
-      if (run.place.id !== id) continue;
-      if (!wanted.has(key)) {
+      if (run.ref.id !== id) continue;
+      if (!desired.has(key)) {
         this.#runs.delete(key);
         run.abandon();
       } else if (job?.status === "canceling") run.cancel();
     }
     this.#waiting.delete(id);
-    for (const [key, place] of wanted) {
+    for (const [key, place] of desired) {
       if (this.#runs.has(key)) continue;
       if (this.#runs.size >= TASKS_MAX) this.#waiting.add(id);
       else this.#begin(key, place, job?.status === "canceling");
     }
   }
 
-  #begin(key: string, place: TaskPlace, isCanceled: boolean): void {
-    const run = new TaskRun(this.#deps, place, this.#works.get(place.work) ?? null);
+  #begin(key: string, place: TaskRef, isCanceled: boolean): void {
+    const run = new TaskRun(this.#deps, place, this.#handlers.get(place.work) ?? null);
     this.#runs.set(key, run);
     if (isCanceled) run.cancel();
     run.start();
-    void this.#end(key, run);
+    void this.#releaseWhenDone(key, run);
   }
 
   /** Frees the task's slot when it finishes and starts the next queued task. */
-  async #end(key: string, run: TaskRun): Promise<void> {
-    await run.over;
+  async #releaseWhenDone(key: string, run: TaskRun): Promise<void> {
+    await run.finished;
     if (this.#runs.get(key) === run) this.#runs.delete(key);
     const [next] = this.#waiting;
-    if (next !== undefined) this.#look(next);
+    if (next !== undefined) this.#reconcileJob(next);
   }
 }
 
 /** Returns this host's unfinished tasks in a job, under keys that are never reused. */
-function tasksOf(job: Job, self: MemberId): Map<string, TaskPlace> {
+function tasksOf(job: Job, self: MemberId): Map<string, TaskRef> {
   const step = awaitedStep(job);
-  const tasks = new Map<string, TaskPlace>();
+  const tasks = new Map<string, TaskRef>();
   if (step?.do !== "hosts") return tasks;
   const { id, turn } = job;
   for (const [task, { peer, params, outcome }] of step.tasks.entries()) {

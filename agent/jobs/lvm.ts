@@ -1,11 +1,11 @@
 import { access } from "node:fs/promises";
 import { join } from "node:path";
 
-import type { HostTask, HostWork } from "#agent/ports/jobs.ts";
-import type { LvmOrder, PrivilegedAnswer } from "#agent/ports/privileged.ts";
+import type { HostTask, TaskHandler } from "#agent/ports/jobs.ts";
+import type { LvmRequest, PrivilegedResponse } from "#agent/ports/privileged.ts";
 import { runTool } from "#agent/programs/tool.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { JOB_ANSWER_CHARS_MAX } from "#shared/registry/limits.ts";
+import { JOB_RESPONSE_CHARS_MAX } from "#shared/registry/limits.ts";
 
 /** Timeout for one LVM command. */
 const PROGRAM_MS_MAX = 60_000;
@@ -34,7 +34,7 @@ interface Options {
   /** Search path for the LVM tools. */
   readonly paths?: readonly string[];
   /** Runs LVM commands through the root helper. If null, the agent runs them itself and must be root. */
-  readonly privileged?: ((order: LvmOrder) => Promise<PrivilegedAnswer>) | null;
+  readonly privileged?: ((order: LvmRequest) => Promise<PrivilegedResponse>) | null;
 }
 
 /** Sizes in MiB. */
@@ -45,10 +45,10 @@ type Unit = Readonly<Record<string, Column>>;
  * size limit. `storage.allow` sets whether a physical volume is allocatable. `storage.repair` removes missing volumes
  * from a group.
  */
-export function lvmWorks({ paths = PATHS, privileged = null }: Options = {}): readonly HostWork[] {
+export function lvmTaskHandlers({ paths = PATHS, privileged = null }: Options = {}): readonly TaskHandler[] {
   const run = async (program: string, args: readonly string[], { signal }: HostTask): Promise<string> => {
     const what = `run ${program}`;
-    if (!(await isIn(paths, program)))
+    if (!(await isInstalled(paths, program)))
       throw new AppError("change_refused", { what, reason: "lvm2 is not installed there" });
     try {
       if (privileged === null) return await runProgram(program, args, { signal, path: paths.join(":") });
@@ -65,7 +65,7 @@ export function lvmWorks({ paths = PATHS, privileged = null }: Options = {}): re
   return [
     {
       name: "storage.list",
-      carryOut: async (task) => {
+      execute: async (task) => {
         const { kind, node, fields, part } = task.params as unknown as ListParams;
         if (latest?.job !== task.job)
           latest = { job: task.job, units: unitsOf(kind, (...of) => run(...of, task)) };
@@ -77,7 +77,7 @@ export function lvmWorks({ paths = PATHS, privileged = null }: Options = {}): re
     },
     {
       name: "storage.allow",
-      carryOut: async (task) => {
+      execute: async (task) => {
         const { name, allocatable } = task.params as { name: string; allocatable: boolean };
         await run("pvchange", ["--allocatable", allocatable ? "y" : "n", "--", name], task);
         return null;
@@ -85,7 +85,7 @@ export function lvmWorks({ paths = PATHS, privileged = null }: Options = {}): re
     },
     {
       name: "storage.repair",
-      carryOut: async (task) => {
+      execute: async (task) => {
         await run("vgreduce", ["--removemissing", "--", String(task.params["name"])], task);
         return null;
       },
@@ -99,10 +99,10 @@ async function unitsOf(
 ): Promise<readonly Unit[]> {
   const [program, key, ...columns] = KINDS[kind];
   const form = ["--reportformat", "json", "--units", "b", "--nosuffix", "-o", columns.join(",")];
-  const said = JSON.parse(await run(program, form)) as {
+  const parsed = JSON.parse(await run(program, form)) as {
     readonly report: readonly Readonly<Record<string, readonly Readonly<Record<string, string>>[]>>[];
   };
-  return said.report.flatMap((report) =>
+  return parsed.report.flatMap((report) =>
     (report[key] ?? []).map((row) => {
       const [name = "", bytes, freeBytes, attributes = ""] = columns.map((column) => row[column]);
       const [size, free] = [bytes, freeBytes].map((one) => Math.floor(Number(one) / MIB));
@@ -124,15 +124,15 @@ function partsOf(rows: readonly unknown[]): readonly (readonly unknown[])[] {
   const parts: unknown[][] = [[]];
   for (const row of rows) {
     const part = parts.at(-1) ?? [];
-    const fits = JSON.stringify({ units: [...part, row] }).length < JOB_ANSWER_CHARS_MAX - 64;
+    const fits = JSON.stringify({ units: [...part, row] }).length < JOB_RESPONSE_CHARS_MAX - 64;
     if (fits) part.push(row);
     else parts.push([row]);
   }
   return parts;
 }
 
-async function isIn(folders: readonly string[], program: string): Promise<boolean> {
-  const found = folders.map((folder) => access(join(folder, program)));
+async function isInstalled(directories: readonly string[], program: string): Promise<boolean> {
+  const found = directories.map((directory) => access(join(directory, program)));
   return Promise.any(found).then(
     () => true,
     () => false,

@@ -5,16 +5,16 @@ import { guardedLookup } from "#agent/outbound/guard.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 
 interface Options {
-  /** Whether the agent may connect to an address. See `openAddresses`. */
+  /** Whether the agent may connect to an address. See `outboundAddressFilter`. */
   readonly isOpen: (address: string) => boolean;
   readonly signal: AbortSignal;
 }
 
 /**
  * POSTs a JSON body and returns the status, without reading the response or following redirects. Rejects with
- * `ClosedAddress` or the request error.
+ * `BlockedAddressError` or the request error.
  */
-export async function post(url: URL, body: object, { isOpen, signal }: Options): Promise<number> {
+export async function postJson(url: URL, body: object, { isOpen, signal }: Options): Promise<number> {
   const lookup = guardedLookup(url, isOpen);
   const payload = JSON.stringify(body);
   const headers = {

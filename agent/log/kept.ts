@@ -1,8 +1,8 @@
 import { randomBytes } from "node:crypto";
 
-import type { KeptLog, LogPart, LogText } from "#agent/ports/log.ts";
+import type { RecentLog, LogRange, LogText } from "#agent/ports/log.ts";
 import { LOG_BYTES_MAX } from "#shared/lib/limits.ts";
-import { visible } from "#shared/lib/visible.ts";
+import { escapeControls } from "#shared/lib/visible.ts";
 
 const LINE_END = 0x0a;
 /** Longer log lines are truncated. Each character takes at most three bytes. */
@@ -14,14 +14,14 @@ const BARE = /^[\w./:@+-]+$/;
  * In-memory buffer of the agent's latest log lines, with secrets already masked. When full it drops the older half, so
  * each line costs one copy and creates no garbage.
  */
-export class KeptLines implements KeptLog {
+export class LogLineBuffer implements RecentLog {
   readonly #bytes = Buffer.alloc(LOG_BYTES_MAX);
   #length = 0;
   /** Total bytes evicted from the buffer. */
   #dropped = 0;
   /** Distinguishes this process's log cursors from those issued before a restart. */
-  readonly #life = randomBytes(4).toString("hex");
-  readonly #waiting = new Set<() => void>();
+  readonly #runId = randomBytes(4).toString("hex");
+  readonly #waiters = new Set<() => void>();
   readonly #host: string;
 
   /** @param host This host's name, which is on every log line and is omitted from the output. */
@@ -31,42 +31,42 @@ export class KeptLines implements KeptLog {
 
   /** Appends a JSON log line, which must include its trailing newline. */
   add(line: string): void {
-    const kept = line.length > LINE_CHARS_MAX ? `${line.slice(0, LINE_CHARS_MAX)}…\n` : line;
-    if (this.#length + 3 * kept.length > LOG_BYTES_MAX) {
+    const truncated = line.length > LINE_CHARS_MAX ? `${line.slice(0, LINE_CHARS_MAX)}…\n` : line;
+    if (this.#length + 3 * truncated.length > LOG_BYTES_MAX) {
       const from = this.#bytes.indexOf(LINE_END, this.#length >> 1) + 1;
       this.#bytes.copyWithin(0, from, this.#length);
       this.#length -= from;
       this.#dropped += from;
     }
-    this.#length += this.#bytes.write(kept, this.#length);
-    for (const wake of this.#waiting) wake();
+    this.#length += this.#bytes.write(truncated, this.#length);
+    for (const wake of this.#waiters) wake();
   }
 
-  read({ lines, cursor }: LogPart): LogText {
-    const [life, offset] = cursor.split(".");
-    const from = life === this.#life ? Math.max(0, Number(offset) - this.#dropped) : 0;
+  read({ lines, cursor }: LogRange): LogText {
+    const [runId, offset] = cursor.split(".");
+    const from = runId === this.#runId ? Math.max(0, Number(offset) - this.#dropped) : 0;
     const all = this.#bytes.toString("utf8", from, this.#length).split("\n").slice(0, -1);
     const text = (cursor === "" ? all.slice(-lines) : all).map(
-      (line) => `${visible(readable(line, this.#host))}\n`,
+      (line) => `${escapeControls(formatLine(line, this.#host))}\n`,
     );
     return { text: text.join(""), cursor: this.#cursor };
   }
 
-  async beyond(cursor: string, signal: AbortSignal): Promise<void> {
+  async waitForMore(cursor: string, signal: AbortSignal): Promise<void> {
     if (cursor !== this.#cursor || signal.aborted) return;
     await new Promise<void>((resolve) => {
       const wake = (): void => {
-        this.#waiting.delete(wake);
+        this.#waiters.delete(wake);
         signal.removeEventListener("abort", wake);
         resolve();
       };
-      this.#waiting.add(wake);
+      this.#waiters.add(wake);
       signal.addEventListener("abort", wake);
     });
   }
 
   get #cursor(): string {
-    return `${this.#life}.${this.#dropped + this.#length}`;
+    return `${this.#runId}.${this.#dropped + this.#length}`;
   }
 }
 
@@ -74,7 +74,7 @@ export class KeptLines implements KeptLog {
  * Formats a JSON log line as `2026-01-01T00:00:00.000Z INFO api: request status=201`. Truncated lines are returned
  * unchanged.
  */
-function readable(line: string, host: string): string {
+function formatLine(line: string, host: string): string {
   let fields: Record<string, unknown>;
   try {
     fields = JSON.parse(line) as typeof fields;
@@ -82,14 +82,14 @@ function readable(line: string, host: string): string {
     return line;
   }
   const { time, level, part, msg, pid: _pid, ...rest } = fields;
-  const words = (value: unknown): string =>
+  const formatValue = (value: unknown): string =>
     typeof value === "string" && BARE.test(value) ? value : JSON.stringify(value);
   const others = Object.entries(rest).filter(([name, value]) => name !== "host" || value !== host);
   return [
-    words(time),
-    words(level).toUpperCase(),
-    ...(part === undefined ? [] : [`${words(part)}:`]),
+    formatValue(time),
+    formatValue(level).toUpperCase(),
+    ...(part === undefined ? [] : [`${formatValue(part)}:`]),
     ...(typeof msg === "string" ? [msg] : []),
-    ...others.map(([name, value]) => `${name}=${words(value)}`),
+    ...others.map(([name, value]) => `${name}=${formatValue(value)}`),
   ].join(" ");
 }

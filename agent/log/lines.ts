@@ -1,20 +1,20 @@
 import type { DestinationStream, LogFn, Logger } from "pino";
 
-import { isPlain } from "./mask.ts";
+import { isPlainObject } from "./mask.ts";
 
 /** Maximum time that a log line waits to be batched with others. */
-const COMPANY_MS = 50;
+const BATCH_DELAY_MS = 50;
 /** A batch of log lines is flushed as soon as it reaches this size. */
-const CHARS_MAX = 32 * 1024;
+const BATCH_CHARS_MAX = 32 * 1024;
 /** Approximate length of a log line, excluding its string fields. */
-const FRAME_CHARS = 200;
+const LINE_OVERHEAD_CHARS = 200;
 /** A line at pino level 40 (warn) or above flushes the batch immediately. */
-const URGENT = 40;
+const FLUSH_LEVEL = 40;
 
 /** A log call that pino has not serialized yet. */
-interface Call {
+interface DeferredCall {
   readonly logger: Logger;
-  readonly spell: LogFn;
+  readonly serialize: LogFn;
   readonly args: Parameters<LogFn>;
   readonly atMs: number;
 }
@@ -24,9 +24,9 @@ interface Call {
  * Serialization is batched too, which is much cheaper while pino stays in the CPU caches. Warnings and errors are
  * written immediately.
  */
-export class Lines implements DestinationStream {
+export class BatchedLogWriter implements DestinationStream {
   readonly #out: DestinationStream;
-  #calls: Call[] = [];
+  #calls: DeferredCall[] = [];
   /** Estimated serialized length of the deferred log calls. */
   #callChars = 0;
   /** Serialized lines awaiting the write. All were logged before the calls in `#calls`. */
@@ -45,19 +45,19 @@ export class Lines implements DestinationStream {
   }
 
   /** Implements pino's `logMethod` hook, which receives every log call at an enabled level. */
-  log(logger: Logger, spell: LogFn, args: Parameters<LogFn>, level: number): void {
+  log(logger: Logger, serialize: LogFn, args: Parameters<LogFn>, level: number): void {
     const fields: unknown = args[0];
-    const chars = charsOf(fields);
+    const chars = estimateChars(fields);
     if (chars === null) {
-      this.#spellAll();
-      spell.apply(logger, args);
+      this.#serializeAll();
+      serialize.apply(logger, args);
     } else {
       args[0] = { ...(fields as object) }; // Copy the fields: the caller may mutate them later.
-      this.#calls.push({ logger, spell, args, atMs: Date.now() });
+      this.#calls.push({ logger, serialize, args, atMs: Date.now() });
       this.#callChars += chars;
     }
-    if (level >= URGENT || this.#text.length + this.#callChars >= CHARS_MAX) this.flush();
-    else this.#timer ??= setTimeout(() => this.flush(), COMPANY_MS).unref();
+    if (level >= FLUSH_LEVEL || this.#text.length + this.#callChars >= BATCH_CHARS_MAX) this.flush();
+    else this.#timer ??= setTimeout(() => this.flush(), BATCH_DELAY_MS).unref();
   }
 
   /** Receives a serialized line. Only pino may call this. */
@@ -69,20 +69,20 @@ export class Lines implements DestinationStream {
   flush(): void {
     if (this.#timer !== null) clearTimeout(this.#timer);
     this.#timer = null;
-    this.#spellAll();
+    this.#serializeAll();
     const text = this.#text;
     this.#text = "";
     if (text !== "") this.#out.write(text);
   }
 
-  #spellAll(): void {
+  #serializeAll(): void {
     const calls = this.#calls;
     if (calls.length === 0) return;
     this.#calls = [];
     this.#callChars = 0;
-    for (const { logger, spell, args, atMs } of calls) {
+    for (const { logger, serialize, args, atMs } of calls) {
       this.#atMs = atMs;
-      spell.apply(logger, args);
+      serialize.apply(logger, args);
     }
     this.#atMs = null;
   }
@@ -92,9 +92,9 @@ export class Lines implements DestinationStream {
  * Estimates the length of a log line with these fields. Returns null if it must be serialized immediately, because a
  * non-primitive field could be mutated later.
  */
-function charsOf(fields: unknown): number | null {
-  if (!isPlain(fields)) return null;
-  let chars = FRAME_CHARS;
+function estimateChars(fields: unknown): number | null {
+  if (!isPlainObject(fields)) return null;
+  let chars = LINE_OVERHEAD_CHARS;
   for (const value of Object.values(fields)) {
     if (typeof value === "string") chars += value.length;
     else if (typeof value === "object" || typeof value === "function") return null;

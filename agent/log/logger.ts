@@ -1,11 +1,11 @@
 import { pino, stdSerializers, type DestinationStream, type LogFn, type Logger } from "pino";
 
-import type { KeptLog, Log } from "#agent/ports/log.ts";
-import { visibleInJson } from "#shared/lib/visible.ts";
+import type { RecentLog, Log } from "#agent/ports/log.ts";
+import { escapeControlsInJson } from "#shared/lib/visible.ts";
 
 import { printsToJournal, withPriority } from "./journal.ts";
-import { KeptLines } from "./kept.ts";
-import { Lines } from "./lines.ts";
+import { LogLineBuffer } from "./kept.ts";
+import { BatchedLogWriter } from "./lines.ts";
 import { maskSecrets } from "./mask.ts";
 import { isoTime } from "./time.ts";
 
@@ -13,7 +13,7 @@ import { isoTime } from "./time.ts";
 export interface RootLog extends Log {
   /** Logs a fatal error just before the process exits. */
   fatal(fields: object, text: string): void;
-  readonly kept: KeptLog;
+  readonly recent: RecentLog;
 }
 
 export interface LogOptions {
@@ -29,21 +29,21 @@ export interface LogOptions {
  * threads are not used: they break when bundled and lose the last lines in a crash.
  */
 export async function createLog(options: LogOptions, destination?: DestinationStream): Promise<RootLog> {
-  const readable = options.format === "pretty" || (options.format === "auto" && process.stdout.isTTY);
+  const isPretty = options.format === "pretty" || (options.format === "auto" && process.stdout.isTTY);
   // Load pino-pretty only for human-readable output, to save memory in the service.
   const stdout = destination ?? toStdout();
-  const people = readable ? await forPeople(stdout) : null;
-  const lines = new Lines(stdout);
+  const prettyOutput = isPretty ? await prettyDestination(stdout) : null;
+  const lines = new BatchedLogWriter(stdout);
   if (destination === undefined) process.on("exit", () => lines.flush());
   const forJournal = destination === undefined && printsToJournal(process.env["JOURNAL_STREAM"]);
   const plain: DestinationStream = forJournal ? { write: (line) => lines.write(withPriority(line)) } : lines;
-  const logMethod = function (this: Logger, args: Parameters<LogFn>, spell: LogFn, level: number): void {
-    lines.log(this, spell, args, level);
+  const logMethod = function (this: Logger, args: Parameters<LogFn>, serialize: LogFn, level: number): void {
+    lines.log(this, serialize, args, level);
   };
-  const kept = new KeptLines(options.host);
+  const recent = new LogLineBuffer(options.host);
   const write = (line: string): void => {
-    kept.add(line);
-    (people ?? plain).write(line);
+    recent.add(line);
+    (prettyOutput ?? plain).write(line);
   };
   const logger: Logger = pino(
     {
@@ -55,7 +55,7 @@ export async function createLog(options: LogOptions, destination?: DestinationSt
         log: maskSecrets,
       },
       serializers: { err: stdSerializers.err, error: stdSerializers.err },
-      hooks: people === null ? { logMethod } : {},
+      hooks: prettyOutput === null ? { logMethod } : {},
     },
     { write },
   );
@@ -65,7 +65,7 @@ export async function createLog(options: LogOptions, destination?: DestinationSt
   logger.child = function (this: Logger, fields: object, ...rest: never[]) {
     return makeChild.call(this, maskSecrets(fields), ...rest);
   } as typeof logger.child;
-  return Object.assign(logger, { kept });
+  return Object.assign(logger, { recent });
 }
 
 /** Maximum characters buffered while stdout is not writable; further lines are dropped. */
@@ -81,8 +81,8 @@ function toStdout(): DestinationStream {
 }
 
 /** Returns a destination that pretty-prints log lines, with terminal control characters escaped. */
-async function forPeople(destination: DestinationStream): Promise<DestinationStream> {
+async function prettyDestination(destination: DestinationStream): Promise<DestinationStream> {
   const { default: pretty } = await import("pino-pretty");
   const out = pretty({ sync: true, destination, ignore: "pid,host", colorize: process.stdout.isTTY });
-  return { write: (line) => void out.write(visibleInJson(line)) };
+  return { write: (line) => void out.write(escapeControlsInJson(line)) };
 }

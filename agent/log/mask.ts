@@ -21,13 +21,13 @@ const SECRET_NAMES: ReadonlySet<string> = new Set(
     "server-signature",
     "x-auth-token",
     "x-subject-token",
-  ].map(plain),
+  ].map(normalizeName),
 );
 
 const MASK = "[secret]";
 /** Join tokens have a recognizable prefix, so they are masked in any string. */
 const JOIN_TOKEN = /\bmuster1\.[A-Za-z0-9_-]{16,}/g;
-const TOKEN_BEGIN = "muster1.";
+const TOKEN_PREFIX = "muster1.";
 /** Log fields nested deeper than this are omitted, so that nothing is logged unchecked. */
 const DEPTH_MAX = 6;
 
@@ -40,42 +40,42 @@ export function maskSecrets(fields: object): Record<string, unknown> {
 
 function masked(value: unknown, depth: number): unknown {
   if (typeof value === "string") {
-    return value.includes(TOKEN_BEGIN) ? value.replaceAll(JOIN_TOKEN, MASK) : value;
+    return value.includes(TOKEN_PREFIX) ? value.replaceAll(JOIN_TOKEN, MASK) : value;
   }
   if (Array.isArray(value)) {
     return depth >= DEPTH_MAX ? "[deep]" : value.map((item) => masked(item, depth + 1));
   }
-  if (!isPlain(value)) return value; // Errors, buffers and class instances are left to pino's serializers.
+  if (!isPlainObject(value)) return value; // Errors, buffers and class instances are left to pino's serializers.
   if (depth >= DEPTH_MAX) return "[deep]";
   const fields = value as Readonly<Record<string, unknown>>;
   // Most log lines contain no secrets, so copy the object only when a field needs masking.
   let copy: Record<string, unknown> | null = null;
   for (const name of Object.keys(fields)) {
     const inner = fields[name];
-    const shown = isSecret(name) ? MASK : masked(inner, depth + 1);
-    if (shown !== inner) (copy ??= { ...fields })[name] = shown;
+    const maskedValue = isSecret(name) ? MASK : masked(inner, depth + 1);
+    if (maskedValue !== inner) (copy ??= { ...fields })[name] = maskedValue;
   }
   return copy ?? fields;
 }
 
-export function isPlain(value: unknown): value is object {
+export function isPlainObject(value: unknown): value is object {
   if (typeof value !== "object" || value === null) return false;
   const prototype: unknown = Object.getPrototypeOf(value);
   return prototype === Object.prototype || prototype === null;
 }
 
 /** Caches whether a field name is secret. Bounded, because field names can come from external input. */
-const judged = new Map<string, boolean>();
-const JUDGED_MAX = 1000;
+const secretNameCache = new Map<string, boolean>();
+const CACHED_NAMES_MAX = 1000;
 
 function isSecret(name: string): boolean {
-  const known = judged.get(name);
+  const known = secretNameCache.get(name);
   if (known !== undefined) return known;
-  const secret = SECRET_NAMES.has(plain(name));
-  if (judged.size < JUDGED_MAX) judged.set(name, secret);
+  const secret = SECRET_NAMES.has(normalizeName(name));
+  if (secretNameCache.size < CACHED_NAMES_MAX) secretNameCache.set(name, secret);
   return secret;
 }
 
-function plain(name: string): string {
+function normalizeName(name: string): string {
   return name.toLowerCase().replaceAll(/[-_]/g, "");
 }

@@ -1,6 +1,6 @@
 /** The most recently formatted second, in epoch milliseconds, and its cached timestamp prefix. */
-let second = -1;
-let begin = "";
+let cachedSecondMs = -1;
+let cachedPrefix = "";
 
 /**
  * Formats epoch milliseconds as pino's time field: `,"time":"2026-01-01T00:00:00.000Z"`. Cached per second, because
@@ -8,9 +8,9 @@ let begin = "";
  */
 export function isoTime(atMs: number): string {
   const ms = atMs % 1000;
-  if (atMs - ms !== second) {
-    second = atMs - ms;
-    begin = `,"time":"${new Date(second).toISOString().slice(0, -"000Z".length)}`;
+  if (atMs - ms !== cachedSecondMs) {
+    cachedSecondMs = atMs - ms;
+    cachedPrefix = `,"time":"${new Date(cachedSecondMs).toISOString().slice(0, -"000Z".length)}`;
   }
-  return `${begin}${ms < 10 ? "00" : ms < 100 ? "0" : ""}${ms}Z"`;
+  return `${cachedPrefix}${ms < 10 ? "00" : ms < 100 ? "0" : ""}${ms}Z"`;
 }

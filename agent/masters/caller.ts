@@ -2,11 +2,17 @@ import type { Socket } from "node:net";
 
 import type { WorkQueue } from "#agent/admission/work-queue.ts";
 import { SENTINEL_UNREAD_BYTES_MAX } from "#shared/lib/limits.ts";
-import { sourceOfAddress } from "#shared/lib/source.ts";
-import { CommandReader, Unreadable } from "#shared/sentinel/command-reader.ts";
-import type { News } from "#shared/sentinel/news.ts";
+import { rateLimitKeyOf } from "#shared/lib/source.ts";
+import { CommandReader, RespProtocolError } from "#shared/sentinel/command-reader.ts";
+import type { SentinelEvent } from "#shared/sentinel/news.ts";
 import { encode, type Reply } from "#shared/sentinel/reply.ts";
-import { answer, heard, isListening, type Scene, type Session } from "#shared/sentinel/session.ts";
+import {
+  handleCommand,
+  messagesFor,
+  isSubscribed,
+  type SentinelContext,
+  type Session,
+} from "#shared/sentinel/session.ts";
 
 /** Idle clients are disconnected after this long, unless they are subscribed to events. */
 const IDLE_MS_MAX = 15 * 60_000;
@@ -16,17 +22,17 @@ const COMMAND_MS_MAX = 10_000;
 const EVENTS_MAX = 4096;
 
 interface Deps {
-  readonly scene: (source: string) => Scene;
+  readonly clusterView: (source: string) => SentinelContext;
   readonly work: WorkQueue;
 }
 
 /** One client connection to the agent's Redis Sentinel endpoint. */
-export class Caller {
+export class SentinelConnection {
   readonly #deps: Deps;
   readonly #socket: Socket;
   readonly #source: string;
   readonly #reader = new CommandReader();
-  readonly #events: News[] = [];
+  readonly #events: SentinelEvent[] = [];
   #session: Session;
   #isQueued = false;
   #deadline: NodeJS.Timeout | undefined;
@@ -34,10 +40,10 @@ export class Caller {
   constructor(deps: Deps, socket: Socket, session: Session) {
     this.#deps = deps;
     this.#socket = socket;
-    this.#source = sourceOfAddress(socket.remoteAddress ?? "");
+    this.#source = rateLimitKeyOf(socket.remoteAddress ?? "");
     this.#session = session;
     socket.setTimeout(IDLE_MS_MAX, () => {
-      if (!isListening(this.#session) || socket.writableLength > 0) socket.destroy();
+      if (!isSubscribed(this.#session) || socket.writableLength > 0) socket.destroy();
     });
     // Commands may still be queued when the client closes its side.
     socket.allowHalfOpen = true;
@@ -55,9 +61,9 @@ export class Caller {
   }
 
   /** Queues an event for a subscriber, and disconnects it if it falls too far behind. */
-  tell(news: News): void {
-    if (!isListening(this.#session)) return;
-    if (this.#events.push(news) > EVENTS_MAX) this.#socket.destroy();
+  publish(event: SentinelEvent): void {
+    if (!isSubscribed(this.#session)) return;
+    if (this.#events.push(event) > EVENTS_MAX) this.#socket.destroy();
     else this.#wake();
   }
 
@@ -73,7 +79,7 @@ export class Caller {
     if (!socket.writable) return false;
     const event = this.#events.shift();
     if (event === undefined) return !socket.writableNeedDrain && this.#runCommand();
-    this.#write(heard(this.#session, event));
+    this.#write(messagesFor(this.#session, event));
     if (socket.writableLength > SENTINEL_UNREAD_BYTES_MAX) socket.destroy();
     return true;
   }
@@ -86,12 +92,16 @@ export class Caller {
         return this.#awaitClient();
       }
       this.#clearDeadline();
-      const { session, replies, ends } = answer(this.#session, command, this.#deps.scene(this.#source));
+      const { session, replies, ends } = handleCommand(
+        this.#session,
+        command,
+        this.#deps.clusterView(this.#source),
+      );
       this.#session = session;
       this.#write(replies);
       if (ends !== true) return true;
     } catch (error) {
-      if (!(error instanceof Unreadable)) throw error;
+      if (!(error instanceof RespProtocolError)) throw error;
       this.#write([{ error: `ERR Protocol error: ${error.message}` }]);
     }
     this.#socket.end();

@@ -5,15 +5,15 @@ import type { SocketAddress } from "#agent/ports/listen.ts";
 import type { Log } from "#agent/ports/log.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
-import { Shares } from "#shared/lib/shares.ts";
-import { sourceOfAddress } from "#shared/lib/source.ts";
+import { FairShareLimiter } from "#shared/lib/shares.ts";
+import { rateLimitKeyOf } from "#shared/lib/source.ts";
 
 /** How long a new client may take to send its first byte. */
-const FIRST_MS_MAX = 10_000;
+const FIRST_BYTE_MS_MAX = 10_000;
 /** TCP keepalive interval for idle clients. */
 const KEEP_ALIVE_MS = 60_000;
 /** The first byte of a TLS handshake. No Redis command or HTTP request starts with it. */
-const HANDSHAKE = 0x16;
+const TLS_HANDSHAKE_BYTE = 0x16;
 
 export interface Certificate {
   readonly certificate: string;
@@ -30,27 +30,27 @@ interface Options {
   readonly listen: readonly SocketAddress[];
   readonly connectionsMax: number;
   /** The warning to log if a port cannot be bound. */
-  readonly missed: string;
+  readonly bindFailureMessage: string;
 }
 
 /** TCP ports that can be opened and closed at runtime. Each accepts both TLS and plaintext clients. */
-export class Door {
+export class DiscoveryListener {
   readonly #deps: Deps;
   readonly #options: Options;
   readonly #open = new Map<SocketAddress, Server>();
   readonly #sockets = new Set<Socket>();
-  readonly #places: Shares;
-  readonly #tls = createTlsServer({ minVersion: "TLSv1.2", handshakeTimeout: FIRST_MS_MAX });
+  readonly #connectionSlots: FairShareLimiter;
+  readonly #tls = createTlsServer({ minVersion: "TLSv1.2", handshakeTimeout: FIRST_BYTE_MS_MAX });
   #hasCertificate = false;
   /** Addresses that failed to bind. Each is logged once, because the conflict is probably permanent. */
   readonly #failed = new Set<SocketAddress>();
-  #isWanted = false;
+  #shouldListen = false;
 
   constructor(deps: Deps, options: Options) {
     this.#deps = deps;
     this.#options = options;
-    this.#places = new Shares(options.connectionsMax);
-    this.#tls.on("secureConnection", (socket) => this.#hand(socket));
+    this.#connectionSlots = new FairShareLimiter(options.connectionsMax);
+    this.#tls.on("secureConnection", (socket) => this.#dispatch(socket));
     this.#tls.on("tlsClientError", (_error, socket) => socket.destroy());
   }
 
@@ -61,19 +61,20 @@ export class Door {
   }
 
   /** The addresses currently bound. */
-  get places(): readonly SocketAddress[] {
+  get addresses(): readonly SocketAddress[] {
     return this.#options.listen.filter((at) => this.#open.has(at));
   }
 
   /** Binds any address that is not bound yet. Idempotent. */
   async open(): Promise<void> {
-    this.#isWanted = true;
-    for (const at of this.#options.listen) if (this.#isWanted && !this.#open.has(at)) await this.#openOne(at);
+    this.#shouldListen = true;
+    for (const at of this.#options.listen)
+      if (this.#shouldListen && !this.#open.has(at)) await this.#openOne(at);
   }
 
   /** Closes the ports and all connections, so that clients try another host. */
   close(): void {
-    this.#isWanted = false;
+    this.#shouldListen = false;
     for (const server of this.#open.values()) server.close();
     this.#open.clear();
     for (const socket of this.#sockets) socket.destroy();
@@ -87,22 +88,22 @@ export class Door {
     } catch (error) {
       const code = errorCode(error);
       // Do not warn on a host without IPv6.
-      const isSpare = at.address === "::" && (code === "EAFNOSUPPORT" || code === "EADDRNOTAVAIL");
-      if (!isSpare && !this.#failed.has(at)) {
-        const place = `${hostInUrl(at.address)}:${at.port}`;
+      const lacksIPv6 = at.address === "::" && (code === "EAFNOSUPPORT" || code === "EADDRNOTAVAIL");
+      if (!lacksIPv6 && !this.#failed.has(at)) {
+        const endpoint = `${hostInUrl(at.address)}:${at.port}`;
         const cause = code === "EADDRINUSE" ? "another program has the port" : String(code ?? error);
-        log.warn({ listen: place, cause }, this.#options.missed);
+        log.warn({ listen: endpoint, cause }, this.#options.bindFailureMessage);
       }
       this.#failed.add(at);
       return;
     }
     server.on("error", (err) => log.error({ err, listen: at }, "discovery listener error"));
-    if (this.#isWanted) this.#open.set(at, server);
+    if (this.#shouldListen) this.#open.set(at, server);
     else server.close();
   }
 
   #admit(socket: Socket): void {
-    const release = this.#places.take(sourceOfAddress(socket.remoteAddress ?? ""));
+    const release = this.#connectionSlots.take(rateLimitKeyOf(socket.remoteAddress ?? ""));
     if (release === null) {
       socket.destroy();
       return;
@@ -115,21 +116,21 @@ export class Door {
     socket.on("error", () => socket.destroy());
     socket.setNoDelay(true);
     socket.setKeepAlive(true, KEEP_ALIVE_MS);
-    const hangUp = (): void => void socket.destroy();
-    socket.setTimeout(FIRST_MS_MAX, hangUp);
+    const disconnect = (): void => void socket.destroy();
+    socket.setTimeout(FIRST_BYTE_MS_MAX, disconnect);
     socket.once("readable", () => {
       const first = socket.read() as Buffer | null;
       // The client closed the connection without sending data.
       if (first === null) return;
       socket.unshift(first);
-      socket.setTimeout(0, hangUp);
-      if (first[0] !== HANDSHAKE) this.#hand(socket);
+      socket.setTimeout(0, disconnect);
+      if (first[0] !== TLS_HANDSHAKE_BYTE) this.#dispatch(socket);
       else if (this.#hasCertificate) this.#tls.emit("connection", socket);
       else socket.destroy();
     });
   }
 
-  #hand(socket: Socket): void {
+  #dispatch(socket: Socket): void {
     socket.on("error", () => socket.destroy());
     this.#deps.serve(socket);
   }

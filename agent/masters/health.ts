@@ -1,32 +1,32 @@
 import { createServer, type IncomingMessage, type ServerResponse } from "node:http";
 
-import { fairlyScheduled } from "#agent/admission/http-requests.ts";
-import type { Beat, Clock } from "#agent/ports/clock.ts";
+import { withFairScheduling } from "#agent/admission/http-requests.ts";
+import type { IntervalTimer, Clock } from "#agent/ports/clock.ts";
 import type { EngineReports } from "#agent/ports/engines.ts";
 import type { SocketAddress } from "#agent/ports/listen.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { checkHealth, type Answer, type OwnDatabase } from "#shared/databases/health.ts";
+import { checkHealth, type HealthResponse, type LocalDatabaseStatus } from "#shared/databases/health.ts";
 import { confirmsAtPort } from "#shared/databases/port-users.ts";
-import { placesOf } from "#shared/databases/seats.ts";
+import { nodeLocationsOf } from "#shared/databases/seats.ts";
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { HEALTH_CONNECTIONS_MAX } from "#shared/lib/limits.ts";
 import { EngineKind, ENGINES } from "#shared/model/engine-kinds.ts";
 import type { EngineReport, EngineStatus } from "#shared/model/engines.ts";
 import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
-import { setCalled, watchedSets } from "#shared/sentinel/watched-sets.ts";
-import { Door, type Certificate } from "./door.ts";
+import { findSetByName, advertisedSets } from "#shared/sentinel/watched-sets.ts";
+import { DiscoveryListener, type Certificate } from "./door.ts";
 
 /** Interval between database polls while health checks are being requested. */
-const ASK_EVERY_MS = 500;
+const POLL_INTERVAL_MS = 500;
 /** How long a cached database status stays valid. */
-const COUNTS_MS = 3000;
+const STATUS_TTL_MS = 3000;
 /** Polling stops after this long without a health check request. */
-const WANTED_MS = 60_000;
+const POLL_IDLE_TIMEOUT_MS = 60_000;
 /** Interval between attempts to bind ports that were in use. */
-const OPEN_EVERY_MS = 30_000;
+const BIND_RETRY_MS = 30_000;
 /** Time and size limits of a health check request. */
 const REQUEST_MS_MAX = 10_000;
 const REQUEST_BYTES_MAX = 8192;
@@ -49,7 +49,7 @@ interface Deps {
  */
 export class HealthChecks implements AsyncDisposable {
   readonly #deps: Deps;
-  readonly #door: Door;
+  readonly #listener: DiscoveryListener;
   readonly #server = createServer({
     // Older probes, and probes to an IP address, send no Host header.
     requireHostHeader: false,
@@ -59,65 +59,69 @@ export class HealthChecks implements AsyncDisposable {
     connectionsCheckingInterval: REQUEST_MS_MAX,
   });
   readonly #stack = new DisposableStack();
-  #beat: Beat | null = null;
-  #wantedMs = -Infinity;
-  #lagWantedMs = -Infinity;
-  #known: { readonly statuses: readonly EngineStatus[]; readonly atMs: number } = {
+  #timer: IntervalTimer | null = null;
+  #lastRequestMs = -Infinity;
+  #lastLagRequestMs = -Infinity;
+  #cache: { readonly statuses: readonly EngineStatus[]; readonly atMs: number } = {
     statuses: [],
     atMs: -Infinity,
   };
   /** The last reported position of each replica set's primary. */
   readonly #positions = new Map<string, string>();
-  #asking: Promise<void> | null = null;
+  #pendingRefresh: Promise<void> | null = null;
 
   constructor(deps: Deps, { listen }: { readonly listen: readonly SocketAddress[] }) {
     this.#deps = deps;
-    this.#door = new Door(
+    this.#listener = new DiscoveryListener(
       { log: deps.log, serve: (socket) => void this.#server.emit("connection", socket) },
       {
         listen,
         connectionsMax: HEALTH_CONNECTIONS_MAX,
-        missed:
+        bindFailureMessage:
           "load balancers cannot ask here how databases are; free the port, or set database.health_listen",
       },
     );
   }
 
   secure(certificate: Certificate): void {
-    this.#door.secure(certificate);
+    this.#listener.secure(certificate);
   }
 
   async start(): Promise<void> {
     const { clock, registry } = this.#deps;
-    this.#beat = this.#stack.use(clock.every(ASK_EVERY_MS, () => this.#tick()));
-    this.#stack.use(clock.every(OPEN_EVERY_MS, () => void this.#door.open()));
+    this.#timer = this.#stack.use(clock.every(POLL_INTERVAL_MS, () => this.#tick()));
+    this.#stack.use(clock.every(BIND_RETRY_MS, () => void this.#listener.open()));
     this.#stack.use(registry.watch(["masters"], () => this.#tick()));
     this.#server.on(
       "request",
-      fairlyScheduled(clock, (request, response) => void this.#answer(request, response)),
+      withFairScheduling(clock, (request, response) => void this.#respond(request, response)),
     );
     this.#server.timeout = IDLE_MS_MAX;
     // Node enforces request deadlines only after this event, and this server is handed its connections instead of listening.
     this.#server.emit("listening");
-    await this.#door.open();
+    await this.#listener.open();
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
     this.#stack.dispose();
-    this.#door.close();
+    this.#listener.close();
     this.#server.close();
-    await this.#asking;
+    await this.#pendingRefresh;
   }
 
   #tick(): void {
-    if (this.#deps.clock.monotonicMs() - this.#wantedMs > WANTED_MS) this.#beat?.rest(WANTED_MS);
-    else void this.#ask();
+    if (this.#deps.clock.monotonicMs() - this.#lastRequestMs > POLL_IDLE_TIMEOUT_MS)
+      this.#timer?.pause(POLL_IDLE_TIMEOUT_MS);
+    else void this.#refresh();
   }
 
-  async #answer({ method = "", url = "" }: IncomingMessage, response: ServerResponse): Promise<void> {
+  async #respond({ method = "", url = "" }: IncomingMessage, response: ServerResponse): Promise<void> {
     const isRead = method === "GET" || method === "HEAD" || method === "OPTIONS";
     const { status, body } = isRead
-      ? await this.#judge(url).catch((): Answer => ({ status: 503, body: { error: "nothing is known yet" } }))
+      ? await this.#evaluate(url).catch((): HealthResponse => ({
+          status: 503,
+          body: { error: "nothing is known yet" },
+        }))
       : { status: 405, body: { error: "only GET, HEAD and OPTIONS" } };
     const text = method === "GET" ? `${JSON.stringify(body)}\n` : "";
     response.writeHead(status, {
@@ -129,7 +133,7 @@ export class HealthChecks implements AsyncDisposable {
     response.end(text);
   }
 
-  async #judge(url: string): Promise<Answer> {
+  async #evaluate(url: string): Promise<HealthResponse> {
     const parsed = URL.parse(url, "http://host");
     if (parsed === null) return { status: 400, body: { error: "the path cannot be read" } };
     const path = parsed.pathname
@@ -138,18 +142,18 @@ export class HealthChecks implements AsyncDisposable {
       .map(decode);
     if (path.at(-1) === "endpoints") return this.#endpoints(path.slice(0, -1));
     const now = this.#deps.clock.monotonicMs();
-    this.#wantedMs = now;
-    if (parsed.searchParams.has("lag")) this.#lagWantedMs = now;
-    this.#beat?.rouse();
-    if (now - this.#known.atMs > COUNTS_MS) await this.#ask();
+    this.#lastRequestMs = now;
+    if (parsed.searchParams.has("lag")) this.#lastLagRequestMs = now;
+    this.#timer?.resume();
+    if (now - this.#cache.atMs > STATUS_TTL_MS) await this.#refresh();
     return checkHealth(path, parsed.searchParams, this.#databases());
   }
 
   /** Returns the primary in the Cartridge discovery format that cartridge-java expects. */
-  #endpoints([name, ...more]: readonly string[]): Answer {
+  #endpoints([name, ...more]: readonly string[]): HealthResponse {
     const { registry, membership } = this.#deps;
-    const sets = watchedSets(registry.state, (peer) => membership.isAlive(peer), EngineKind.enum);
-    const set = name === undefined ? (sets.length === 1 ? sets[0] : undefined) : setCalled(sets, name);
+    const sets = advertisedSets(registry.state, (peer) => membership.isAlive(peer), EngineKind.enum);
+    const set = name === undefined ? (sets.length === 1 ? sets[0] : undefined) : findSetByName(sets, name);
     if (set === undefined || more.length > 0)
       return { status: 404, body: { error: "there is no such replica set; ask for /SET/endpoints" } };
     const { uuid, host, port } = set.master;
@@ -159,27 +163,27 @@ export class HealthChecks implements AsyncDisposable {
   }
 
   /** Refreshes the status cache. Concurrent calls share one refresh. Never rejects. */
-  #ask(): Promise<void> {
-    this.#asking ??= this.#askAll().finally(() => {
-      this.#asking = null;
+  #refresh(): Promise<void> {
+    this.#pendingRefresh ??= this.#pollAll().finally(() => {
+      this.#pendingRefresh = null;
     });
-    return this.#asking;
+    return this.#pendingRefresh;
   }
 
-  async #askAll(): Promise<void> {
+  async #pollAll(): Promise<void> {
     const { reports, self, clock } = this.#deps;
     // Poll the primaries first, so that writes made between the two polls do not count as replica lag.
-    if (clock.monotonicMs() - this.#lagWantedMs <= WANTED_MS) await this.#askMasters();
+    if (clock.monotonicMs() - this.#lastLagRequestMs <= POLL_IDLE_TIMEOUT_MS) await this.#pollPrimaries();
     const statuses = await reports.of(self).catch(() => []);
-    this.#known = { statuses, atMs: clock.monotonicMs() };
+    this.#cache = { statuses, atMs: clock.monotonicMs() };
   }
 
-  async #askMasters(): Promise<void> {
+  async #pollPrimaries(): Promise<void> {
     const { registry, reports } = this.#deps;
     const sets = new Set(this.#databases().map(({ replicaset }) => replicaset));
-    const masters = [...registry.state.masters.values()].filter(({ replicaset }) => sets.has(replicaset));
+    const primaries = [...registry.state.masters.values()].filter(({ replicaset }) => sets.has(replicaset));
     await Promise.all(
-      masters.map(async ({ replicaset, node, host }) => {
+      primaries.map(async ({ replicaset, node, host }) => {
         if (node === null || host === null) return;
         const statuses = await reports.of(host).catch(() => []);
         const position = statuses.find(({ uuid }) => uuid === node)?.report?.position;
@@ -188,18 +192,18 @@ export class HealthChecks implements AsyncDisposable {
     );
   }
 
-  #databases(): readonly OwnDatabase[] {
+  #databases(): readonly LocalDatabaseStatus[] {
     const { registry, self, clock } = this.#deps;
-    const isKnown = clock.monotonicMs() - this.#known.atMs <= COUNTS_MS;
-    const places = placesOf(registry.state);
+    const isFresh = clock.monotonicMs() - this.#cache.atMs <= STATUS_TTL_MS;
+    const placements = nodeLocationsOf(registry.state);
     const applied = appliedConfiguration(registry.state);
     if (applied === null) return [];
     return applied.replicaSets.flatMap((set) =>
-      set.nodes.flatMap(({ uuid, off }): OwnDatabase[] => {
-        const place = places.get(uuid);
-        if (place?.peer !== self) return [];
-        const { engine, inService } = place;
-        const status = isKnown ? this.#known.statuses.find((one) => one.uuid === uuid) : undefined;
+      set.nodes.flatMap(({ uuid, off }): LocalDatabaseStatus[] => {
+        const placement = placements.get(uuid);
+        if (placement?.peer !== self) return [];
+        const { engine, inService } = placement;
+        const status = isFresh ? this.#cache.statuses.find((one) => one.uuid === uuid) : undefined;
         const report = status?.report ?? null;
         const names = { replicaset: set.uuid, setName: set.name ?? set.uuid };
         const lag = this.#lagOf(engine, set.uuid, report);
@@ -220,10 +224,10 @@ export class HealthChecks implements AsyncDisposable {
   }
 
   #lagOf(engine: EngineKind, replicaset: string, report: EngineReport | null): number | null {
-    const master = this.#positions.get(replicaset);
-    if (master === undefined || report === null) return null;
+    const primary = this.#positions.get(replicaset);
+    if (primary === undefined || report === null) return null;
     const { progress } = ENGINES[engine].measure;
-    return Math.max(0, progress(master) - progress(report.position));
+    return Math.max(0, progress(primary) - progress(report.position));
   }
 }
 

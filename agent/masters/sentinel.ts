@@ -4,7 +4,7 @@ import { isIP } from "node:net";
 
 import { WorkQueue } from "#agent/admission/work-queue.ts";
 import { RefusedLogins } from "#agent/audit/refused-logins.ts";
-import type { Beat, Clock } from "#agent/ports/clock.ts";
+import type { IntervalTimer, Clock } from "#agent/ports/clock.ts";
 import type { EngineReports } from "#agent/ports/engines.ts";
 import type { SocketAddress } from "#agent/ports/listen.ts";
 import type { Log } from "#agent/ports/log.ts";
@@ -14,25 +14,25 @@ import type { LocalSentinel } from "#agent/ports/sentinel.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
 import { SENTINEL_CONNECTIONS_MAX } from "#shared/lib/limits.ts";
-import { textOf } from "#shared/lib/text-bytes.ts";
+import { decodeTextFile } from "#shared/lib/text-bytes.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 import type { Topic } from "#shared/registry/tables.ts";
-import { newsSince, type Told } from "#shared/sentinel/news.ts";
+import { eventsSince, type PublishedSets } from "#shared/sentinel/news.ts";
 import { PasswordThrottle, type Verdict } from "#shared/sentinel/password-throttle.ts";
 import type { SentinelNode } from "#shared/sentinel/sentinel-command.ts";
-import { newSession, type Scene } from "#shared/sentinel/session.ts";
-import { atPorts } from "#shared/sentinel/at-ports.ts";
-import { watchedSets, type WatchedSet } from "#shared/sentinel/watched-sets.ts";
-import { Caller } from "./caller.ts";
-import { Door, type Certificate } from "./door.ts";
-import { ReplicaConditions } from "./replica-conditions.ts";
+import { newSession, type SentinelContext } from "#shared/sentinel/session.ts";
+import { withProxyPorts } from "#shared/sentinel/at-ports.ts";
+import { advertisedSets, type AdvertisedSet } from "#shared/sentinel/watched-sets.ts";
+import { SentinelConnection } from "./caller.ts";
+import { DiscoveryListener, type Certificate } from "./door.ts";
+import { ReplicaStatusCache } from "./replica-conditions.ts";
 
 /** The registry topics that determine replica sets and their primaries. */
 const TOPICS: readonly Topic[] = ["configVersions", "masters", "members"];
 /** Interval between checks that this agent still has a quorum. */
-const LOOK_EVERY_MS = 1000;
+const CHECK_INTERVAL_MS = 1000;
 /** Check interval while there are no Redis replica sets. A registry change triggers a check earlier. */
-const REST_MS = 60_000;
+const IDLE_INTERVAL_MS = 60_000;
 /** If the local registry is staler than this, the agent is considered cut off from the cluster. */
 const AGE_MS_MAX = 10_000;
 /** A local registry staler than this is still catching up, so its changes are not published as events. */
@@ -62,52 +62,56 @@ interface Options {
 export class Sentinel implements LocalSentinel, AsyncDisposable {
   readonly #deps: Deps;
   readonly #options: Options;
-  readonly #door: Door;
-  readonly #callers = new Set<Caller>();
-  readonly #listeners = new Set<() => void>();
+  readonly #listener: DiscoveryListener;
+  readonly #connections = new Set<SentinelConnection>();
+  readonly #changeListeners = new Set<() => void>();
   readonly #stack = new DisposableStack();
-  readonly #conditions: ReplicaConditions;
+  readonly #conditions: ReplicaStatusCache;
   readonly #throttle = new PasswordThrottle();
   readonly #refusedLogins: RefusedLogins;
-  #beat: Beat | null = null;
+  #timer: IntervalTimer | null = null;
   /** Whether the registry or host liveness has changed since `#sets` was computed. */
   #hasChanged = true;
   #passwordDigest: Buffer | null = null;
-  #sets: readonly WatchedSet[] = [];
-  #told: Told = new Map();
+  #sets: readonly AdvertisedSet[] = [];
+  #published: PublishedSets = new Map();
   #nextId = 1;
   #address: string | null = null;
   #isDue = false;
-  #turn: Promise<unknown> = Promise.resolve();
+  #queue: Promise<unknown> = Promise.resolve();
   #isStopped = false;
 
   constructor(deps: Deps, options: Options) {
     this.#deps = deps;
     this.#options = options;
-    this.#conditions = new ReplicaConditions(deps);
+    this.#conditions = new ReplicaStatusCache(deps);
     this.#refusedLogins = this.#stack.use(new RefusedLogins(deps, { api: "sentinel" }));
-    const forCallers = { work: new WorkQueue(deps), scene: (source: string) => this.#sceneFor(source) };
-    this.#door = new Door(
+    const connectionDeps = {
+      work: new WorkQueue(deps),
+      clusterView: (source: string) => this.#clusterViewFor(source),
+    };
+    this.#listener = new DiscoveryListener(
       {
         log: deps.log,
         serve: (socket) => {
-          const caller = new Caller(forCallers, socket, newSession(this.#nextId));
+          const connection = new SentinelConnection(connectionDeps, socket, newSession(this.#nextId));
           this.#nextId += 1;
-          this.#callers.add(caller);
-          socket.once("close", () => this.#callers.delete(caller));
+          this.#connections.add(connection);
+          socket.once("close", () => this.#connections.delete(connection));
         },
       },
       {
         listen: options.listen,
         connectionsMax: SENTINEL_CONNECTIONS_MAX,
-        missed: "clients of Redis cannot ask here who takes writes; free the port, or set sentinel.listen",
+        bindFailureMessage:
+          "clients of Redis cannot ask here who takes writes; free the port, or set sentinel.listen",
       },
     );
   }
 
   /** Sets the certificate for TLS clients. */
   secure(certificate: Certificate): void {
-    this.#door.secure(certificate);
+    this.#listener.secure(certificate);
   }
 
   async start(): Promise<void> {
@@ -116,20 +120,20 @@ export class Sentinel implements LocalSentinel, AsyncDisposable {
     if (listen.length === 0) return;
     if (passwordFile !== null) {
       try {
-        this.#passwordDigest = hash("sha256", textOf(await readFile(passwordFile)).trim(), "buffer");
+        this.#passwordDigest = hash("sha256", decodeTextFile(await readFile(passwordFile)).trim(), "buffer");
       } catch (err) {
         log.error({ err }, "sentinel disabled: cannot read its password file");
         return;
       }
     }
-    const look = (): void => {
+    const invalidate = (): void => {
       this.#hasChanged = true;
-      this.#look();
+      this.#scheduleReconcile();
     };
-    this.#stack.use(registry.watch(TOPICS, look));
-    this.#stack.use(membership.onChange(look));
-    this.#beat = this.#stack.use(clock.every(LOOK_EVERY_MS, () => this.#look()));
-    look();
+    this.#stack.use(registry.watch(TOPICS, invalidate));
+    this.#stack.use(membership.onChange(invalidate));
+    this.#timer = this.#stack.use(clock.every(CHECK_INTERVAL_MS, () => this.#scheduleReconcile()));
+    invalidate();
   }
 
   get address(): string | null {
@@ -137,63 +141,63 @@ export class Sentinel implements LocalSentinel, AsyncDisposable {
   }
 
   onChange(listener: () => void): Disposable {
-    this.#listeners.add(listener);
-    return { [Symbol.dispose]: () => void this.#listeners.delete(listener) };
+    this.#changeListeners.add(listener);
+    return { [Symbol.dispose]: () => void this.#changeListeners.delete(listener) };
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
     this.#isStopped = true;
     this.#stack.dispose();
-    await this.#turn;
-    this.#door.close();
+    await this.#queue;
+    this.#listener.close();
   }
 
   /** Coalesces consecutive changes, so that superseded states are not published. */
-  #look(): void {
+  #scheduleReconcile(): void {
     if (this.#isDue) return;
     this.#isDue = true;
-    this.#turn = this.#turn
+    this.#queue = this.#queue
       .then(() => new Promise((resolve) => setImmediate(resolve)))
       .then(() => {
         this.#isDue = false;
-        return this.#isStopped ? undefined : this.#judge();
+        return this.#isStopped ? undefined : this.#reconcile();
       })
       .catch((err: unknown) => this.#deps.log.error({ err }, "failed to update sentinel state"));
   }
 
-  async #judge(): Promise<void> {
+  async #reconcile(): Promise<void> {
     const { registry, membership } = this.#deps;
     if (this.#hasChanged) {
-      const sets = watchedSets(registry.state, (peer) => membership.isAlive(peer));
-      this.#sets = atPorts(sets, registry.state);
+      const sets = advertisedSets(registry.state, (peer) => membership.isAlive(peer));
+      this.#sets = withProxyPorts(sets, registry.state);
     }
     this.#hasChanged = false;
-    if (this.#sets.length === 0) this.#beat?.rest(REST_MS);
-    else this.#beat?.rouse();
+    if (this.#sets.length === 0) this.#timer?.pause(IDLE_INTERVAL_MS);
+    else this.#timer?.resume();
     const status = registry.status();
-    if (this.#sets.length === 0 || !knowsMajority(status)) {
-      this.#door.close();
+    if (this.#sets.length === 0 || !hasRecentQuorum(status)) {
+      this.#listener.close();
       return;
     }
     if (status.ageMs !== null && status.ageMs <= FRESH_MS_MAX) {
-      const { news, told } = newsSince(this.#told, this.#sets);
-      this.#told = told;
-      for (const one of news) for (const caller of this.#callers) caller.tell(one);
+      const { events, published } = eventsSince(this.#published, this.#sets);
+      this.#published = published;
+      for (const one of events) for (const connection of this.#connections) connection.publish(one);
     }
-    await this.#door.open();
+    await this.#listener.open();
     this.#announce();
   }
 
   /** Publishes this Sentinel's address for other agents to list. It stays published while the port is closed. */
   #announce(): void {
-    const [place] = this.#door.places;
-    if (place === undefined) return;
-    const isEverywhere = place.address === "0.0.0.0" || /^[0:]+$/.test(place.address);
-    const host = isEverywhere ? this.#deps.reachedAt() : place.address;
-    const address = host === null ? null : `${hostInUrl(host)}:${place.port}`;
+    const [bound] = this.#listener.addresses;
+    if (bound === undefined) return;
+    const isWildcard = bound.address === "0.0.0.0" || /^[0:]+$/.test(bound.address);
+    const host = isWildcard ? this.#deps.reachedAt() : bound.address;
+    const address = host === null ? null : `${hostInUrl(host)}:${bound.port}`;
     if (address === this.#address) return;
     this.#address = address;
-    for (const listener of this.#listeners) listener();
+    for (const listener of this.#changeListeners) listener();
   }
 
   #checkPassword(text: string, expected: Buffer, source: string): Verdict {
@@ -204,7 +208,7 @@ export class Sentinel implements LocalSentinel, AsyncDisposable {
     return verdict;
   }
 
-  #sceneFor(source: string): Scene {
+  #clusterViewFor(source: string): SentinelContext {
     const expected = this.#passwordDigest;
     const { registry, membership, self } = this.#deps;
     const { members } = registry.state;
@@ -214,8 +218,8 @@ export class Sentinel implements LocalSentinel, AsyncDisposable {
       const node = address === undefined ? null : nodeAt(uuid, address);
       return node === null ? [] : [node];
     });
-    const [place] = this.#door.places;
-    const own = { host: place?.address ?? "", port: String(place?.port ?? 0) };
+    const [bound] = this.#listener.addresses;
+    const own = { host: bound?.address ?? "", port: String(bound?.port ?? 0) };
     return {
       sets: this.#sets,
       self: { id: members.get(self)?.uuid ?? self, ...own },
@@ -229,9 +233,9 @@ export class Sentinel implements LocalSentinel, AsyncDisposable {
 }
 
 /** A leader election counts as having a quorum, because no primary can change during it. */
-function knowsMajority({ quorum, electing, ageMs, halted, quarantined }: RegistryStatus): boolean {
-  const isKnown = ageMs !== null && ageMs <= AGE_MS_MAX;
-  return (quorum || electing) && isKnown && halted === null && !quarantined;
+function hasRecentQuorum({ quorum, electing, ageMs, halted, quarantined }: RegistryStatus): boolean {
+  const isRecent = ageMs !== null && ageMs <= AGE_MS_MAX;
+  return (quorum || electing) && isRecent && halted === null && !quarantined;
 }
 
 function nodeAt(id: string, address: string): SentinelNode | null {

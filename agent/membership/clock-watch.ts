@@ -10,12 +10,12 @@ import type { RoundTrip } from "./round-trips.ts";
  */
 const ALARM_MS = 250;
 /** Offset below which the clock alarm clears. The hysteresis prevents repeated warnings. */
-const CALM_MS = 200;
+const CLEAR_MS = 200;
 /** Samples required for a clock alarm, since one response queued for 500 ms appears as a 250 ms offset. */
 const SAMPLES_MIN = 3;
 
 /** Logs when the clock skew to a peer exceeds the threshold, and when it recovers. */
-export class ClockWatch {
+export class ClockSkewMonitor {
   readonly #log: Log;
   readonly #alarming = new Set<MemberId>();
 
@@ -27,13 +27,13 @@ export class ClockWatch {
     return this.#alarming.has(peer);
   }
 
-  look(
+  check(
     who: { readonly peer: MemberId; readonly member: string | undefined },
     { offsetMs, rttMs, samples }: RoundTrip,
   ): void {
     const fields = { ...who, offset_ms: Math.round(offsetMs), rtt_ms: Math.round(rttMs) };
     if (this.#alarming.has(who.peer)) {
-      if (Math.abs(offsetMs) >= CALM_MS) return;
+      if (Math.abs(offsetMs) >= CLEAR_MS) return;
       this.#alarming.delete(who.peer);
       this.#log.info(fields, "clock skew to a peer is back within the limit");
     } else if (samples >= SAMPLES_MIN && Math.abs(offsetMs) - rttMs / 2 >= ALARM_MS) {
@@ -42,7 +42,7 @@ export class ClockWatch {
     }
   }
 
-  keep(peers: ReadonlySet<MemberId>): void {
+  retainOnly(peers: ReadonlySet<MemberId>): void {
     for (const peer of this.#alarming) if (!peers.has(peer)) this.#alarming.delete(peer);
   }
 }

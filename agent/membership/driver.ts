@@ -1,16 +1,16 @@
-import type { Beat, Clock } from "#agent/ports/clock.ts";
+import type { IntervalTimer, Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { HostReport, HostView, Liveness, Membership, OwnHealth } from "#agent/ports/membership.ts";
 import type { Transport, Wire } from "#agent/ports/transport.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { SwimMessage } from "#shared/membership/messages.ts";
-import { Search } from "#shared/membership/search.ts";
+import { FallbackPeerSearch } from "#shared/membership/search.ts";
 import { Swim, TICK_MS, type MemberView, type SwimEvent } from "#shared/membership/swim.ts";
 
-import { ClockWatch } from "./clock-watch.ts";
+import { ClockSkewMonitor } from "./clock-watch.ts";
 import { FactsExchange } from "./facts.ts";
-import { LoopDelay } from "./loop-delay.ts";
-import { Newcomers } from "./newcomers.ts";
+import { EventLoopDelay } from "./loop-delay.ts";
+import { NewMemberGrace } from "./newcomers.ts";
 import { type RoundTrip, RoundTrips } from "./round-trips.ts";
 import { swimFrame, type SwimFrame } from "./wire.ts";
 
@@ -21,10 +21,10 @@ const INCARNATIONS_PER_START = 2 ** 20;
  * How long an idle agent may delay a probe to share a wake-up with other timers. The delay happens once, to align with
  * whole seconds; later probes are on time.
  */
-const COMPANY_MS = 500;
+const TIMER_SLACK_MS = 500;
 
 /** Number of registry sources dialed first after a join: the admitting member, then the voters. */
-const SOURCES_CALLED = 6;
+const INITIAL_SOURCES = 6;
 
 interface Deps {
   readonly transport: Transport;
@@ -40,20 +40,20 @@ export class MembershipDriver implements Membership {
   readonly #swim: Swim;
   readonly #facts: FactsExchange;
   readonly #roundTrips = new RoundTrips();
-  readonly #clockWatch: ClockWatch;
-  readonly #loopDelay = new LoopDelay();
-  readonly #newcomers = new Newcomers();
+  readonly #clockSkew: ClockSkewMonitor;
+  readonly #loopDelay = new EventLoopDelay();
+  readonly #newcomers = new NewMemberGrace();
   readonly #names = new Map<MemberId, string>();
   /** Peers that can supply the registry, and those dialed first. Null once the registry has arrived. */
   #sources: { readonly all: readonly MemberId[]; readonly first: ReadonlySet<MemberId> } | null = null;
   /** The peer set last passed to `transport.setLinks`. */
   #links: ReadonlySet<MemberId> | null = null;
-  readonly #search: Search;
+  readonly #search: FallbackPeerSearch;
   /** Monotonic time of the last message from any neighbor. */
-  #newsMs: number | null = null;
+  #neighborContactMs: number | null = null;
   readonly #listeners = new Set<(peer: MemberId) => void>();
   readonly #running = new DisposableStack();
-  #ticking: Beat | null = null;
+  #ticking: IntervalTimer | null = null;
   #stopped = false;
 
   /**
@@ -64,18 +64,18 @@ export class MembershipDriver implements Membership {
     this.#deps = deps;
     const { transport, random } = deps;
     const incarnation = options.starts * INCARNATIONS_PER_START;
-    const heardMsAgo = (peer: MemberId): number => transport.heardMsAgo(peer);
+    const heardMsAgo = (peer: MemberId): number => transport.lastReceivedMsAgo(peer);
     const mayAccuse = (peer: MemberId): boolean =>
       !this.#newcomers.has(peer, {
         nowMs: deps.clock.monotonicMs(),
         links: this.#links?.size ?? this.#names.size,
       });
     this.#swim = new Swim({ self: transport.self, incarnation, random, heardMsAgo, mayAccuse });
-    this.#search = new Search(random);
-    this.#clockWatch = new ClockWatch(deps);
+    this.#search = new FallbackPeerSearch(random);
+    this.#clockSkew = new ClockSkewMonitor(deps);
     this.#facts = new FactsExchange(deps, {
       starts: options.starts,
-      onNews: (peer) => this.#heardFacts(peer),
+      onUpdate: (peer) => this.#onFactsUpdated(peer),
       near: () => this.#swim.neighbourhood.near,
     });
   }
@@ -88,7 +88,7 @@ export class MembershipDriver implements Membership {
     this.#running.use(
       transport.onPeer((event) => {
         const { type, peer } = event;
-        if (type === "up") this.#connected(peer);
+        if (type === "up") this.#onConnected(peer);
         // A link closed as unused is no evidence that the peer has failed.
         else if (type !== "down" || event.reason !== "unused")
           this.#step({ type: "disconnected", peer, nowMs: clock.monotonicMs() });
@@ -97,9 +97,9 @@ export class MembershipDriver implements Membership {
     this.#ticking = this.#running.use(
       clock.every(TICK_MS, (lateMs) => {
         const nowMs = clock.monotonicMs();
-        this.#loopDelay.ticked(nowMs, lateMs);
+        this.#loopDelay.recordTick(nowMs, lateMs);
         this.#facts.tick(nowMs);
-        this.#keepLinks(nowMs);
+        this.#updateLinks(nowMs);
         this.#step({ type: "tick", nowMs, wallMs: clock.now(), lateMs });
       }),
     );
@@ -135,19 +135,19 @@ export class MembershipDriver implements Membership {
     for (const { peer, name } of members) this.#names.set(peer, name);
     const peers = new Set(this.#names.keys());
     const nowMs = this.#deps.clock.monotonicMs();
-    for (const peer of peers) if (!before.has(peer)) this.#newcomers.came(peer, nowMs);
-    this.#newcomers.keep(peers);
+    for (const peer of peers) if (!before.has(peer)) this.#newcomers.startGrace(peer, nowMs);
+    this.#newcomers.retainOnly(peers);
     this.#sources =
       peers.size === 0 && voters.length > 0
-        ? { all: voters, first: new Set(voters.slice(0, SOURCES_CALLED)) }
+        ? { all: voters, first: new Set(voters.slice(0, INITIAL_SOURCES)) }
         : null;
     this.#step({ type: "members", peers: [...peers], voters });
-    this.#keepLinks(nowMs);
+    this.#updateLinks(nowMs);
     this.#facts.setMembers(peers);
-    this.#roundTrips.keep(peers);
-    this.#clockWatch.keep(peers);
+    this.#roundTrips.retainOnly(peers);
+    this.#clockSkew.retainOnly(peers);
     for (const peer of this.#deps.transport.connected()) {
-      if (peers.has(peer) && !before.has(peer)) this.#connected(peer);
+      if (peers.has(peer) && !before.has(peer)) this.#onConnected(peer);
     }
   }
 
@@ -162,8 +162,8 @@ export class MembershipDriver implements Membership {
     const held = this.#swim.view(peer);
     const version = this.#facts.version(peer);
     const isSelf = peer === transport.self;
-    const roundTrip = isSelf ? { rttMs: 0, offsetMs: 0 } : this.#measured(peer);
-    const heardMs = isSelf ? clock.monotonicMs() : this.#heardMs(peer, held);
+    const roundTrip = isSelf ? { rttMs: 0, offsetMs: 0 } : this.#roundTripTo(peer);
+    const heardMs = isSelf ? clock.monotonicMs() : this.#lastContactMs(peer, held);
     return {
       report: this.#facts.report(peer),
       liveness: livenessOf(held),
@@ -171,7 +171,7 @@ export class MembershipDriver implements Membership {
       lastSeenMsAgo: heardMs === null ? null : Math.max(0, clock.monotonicMs() - heardMs),
       rttMs: roundTrip?.rttMs ?? null,
       clockOffsetMs: roundTrip?.offsetMs ?? null,
-      clockAlarm: this.#clockWatch.isAlarming(peer),
+      clockAlarm: this.#clockSkew.isAlarming(peer),
     };
   }
 
@@ -188,7 +188,7 @@ export class MembershipDriver implements Membership {
     return { [Symbol.dispose]: () => this.#listeners.delete(listener) };
   }
 
-  #isNear(peer: MemberId): boolean {
+  #isNeighbor(peer: MemberId): boolean {
     return this.#swim.neighbourhood.near?.has(peer) ?? true;
   }
 
@@ -196,32 +196,32 @@ export class MembershipDriver implements Membership {
    * Returns when the peer was last known alive. For a live non-neighbor, any neighbor's message counts, since a failure
    * would have been gossiped.
    */
-  #heardMs(peer: MemberId, held: MemberView | null): number | null {
+  #lastContactMs(peer: MemberId, held: MemberView | null): number | null {
     const heardMs = held?.heardMs ?? null;
-    if (held?.status !== "alive" || heardMs === null || this.#isNear(peer)) return heardMs;
-    return Math.max(heardMs, this.#newsMs ?? 0);
+    if (held?.status !== "alive" || heardMs === null || this.#isNeighbor(peer)) return heardMs;
+    return Math.max(heardMs, this.#neighborContactMs ?? 0);
   }
 
   /** Updates the set of peers to which the mesh maintains links. */
-  #keepLinks(nowMs: number): void {
+  #updateLinks(nowMs: number): void {
     const { transport } = this.#deps;
-    const wanted = this.#sources?.first ?? this.#swim.neighbourhood.links;
-    if (wanted === null && this.#links === null) return; // Still a full mesh, as in every small cluster.
+    const desired = this.#sources?.first ?? this.#swim.neighbourhood.links;
+    if (desired === null && this.#links === null) return; // Still a full mesh, as in every small cluster.
     const connected = new Set(transport.connected());
     const members = this.#sources?.all ?? this.#names.keys();
-    const links = wanted === null ? null : this.#search.links(wanted, { members, connected, nowMs });
+    const links = desired === null ? null : this.#search.links(desired, { members, connected, nowMs });
     if (links === this.#links) return;
     this.#links = links;
-    for (const peer of links ?? []) if (!connected.has(peer)) this.#newcomers.came(peer, nowMs);
+    for (const peer of links ?? []) if (!connected.has(peer)) this.#newcomers.startGrace(peer, nowMs);
     transport.setLinks(links);
   }
 
-  #connected(peer: MemberId): void {
+  #onConnected(peer: MemberId): void {
     // A peer not yet seen by any member may still be waiting for the registry, and ignores probes until then.
-    if (livenessOf(this.#swim.view(peer)) !== "unknown") this.#newcomers.met(peer);
+    if (livenessOf(this.#swim.view(peer)) !== "unknown") this.#newcomers.endGrace(peer);
     this.#roundTrips.forget(peer);
     this.#step({ type: "connected", peer, nowMs: this.#deps.clock.monotonicMs() });
-    if (this.#names.has(peer)) this.#facts.greet(peer, this.#deps.clock.monotonicMs());
+    if (this.#names.has(peer)) this.#facts.onPeerConnected(peer, this.#deps.clock.monotonicMs());
   }
 
   #receive(from: MemberId, body: Wire): void {
@@ -231,14 +231,14 @@ export class MembershipDriver implements Membership {
       return;
     }
     const nowMs = clock.monotonicMs();
-    this.#newcomers.met(from);
-    if (this.#isNear(from)) this.#newsMs = nowMs;
+    this.#newcomers.endGrace(from);
+    if (this.#isNeighbor(from)) this.#neighborContactMs = nowMs;
     const receivedMs = clock.now();
     const { message, clock: stamps, facts } = body;
     if (message.type === "ack" && stamps !== undefined) {
       const [peerReceivedMs, peerSentMs] = stamps;
-      const answer = { seq: message.seq, monotonicMs: nowMs, peerSentMs, peerReceivedMs };
-      if (this.#roundTrips.answered(from, answer)) this.#watchClock(from);
+      const response = { seq: message.seq, monotonicMs: nowMs, peerSentMs, peerReceivedMs };
+      if (this.#roundTrips.recordAck(from, response)) this.#watchClock(from);
     }
     this.#step({ type: "received", from, message, nowMs }, receivedMs);
     if (message.type === "ping" && facts !== undefined) this.#facts.compare(from, facts, nowMs);
@@ -252,12 +252,12 @@ export class MembershipDriver implements Membership {
     const { transport, clock } = this.#deps;
     for (const effect of this.#swim.step(event)) {
       if (effect.type === "changed") {
-        this.#tellChange(effect.peer);
+        this.#onLivenessChanged(effect.peer);
         continue;
       }
       const { to, message } = effect;
       if (message.type === "ping" && message.seq > 0) {
-        this.#roundTrips.asked(to, { seq: message.seq, monotonicMs: clock.monotonicMs() });
+        this.#roundTrips.recordPing(to, { seq: message.seq, monotonicMs: clock.monotonicMs() });
       }
       // Member table syncs are large, so they use the bulk lane and do not delay probes.
       transport.send(
@@ -267,51 +267,51 @@ export class MembershipDriver implements Membership {
         this.#frame(message, event, receivedMs),
       );
     }
-    this.#restWhileQuiet();
+    this.#skipIdleTicks();
   }
 
   /** Skips ticks that have no work, since an agent is idle most of the time. */
-  #restWhileQuiet(): void {
-    const restMs = this.#facts.quiet ? this.#swim.restMs : 0;
-    if (restMs > TICK_MS) this.#ticking?.rest(restMs + COMPANY_MS, COMPANY_MS);
-    else this.#ticking?.rouse();
+  #skipIdleTicks(): void {
+    const restMs = this.#facts.quiet ? this.#swim.idleMs : 0;
+    if (restMs > TICK_MS) this.#ticking?.pause(restMs + TIMER_SLACK_MS, TIMER_SLACK_MS);
+    else this.#ticking?.resume();
   }
 
   #frame(message: SwimMessage, event: SwimEvent, receivedMs: number | null): SwimFrame {
     if (message.type === "ping") return { message, facts: this.#facts.fingerprint };
-    const answers = message.type === "ack" && event.type === "received" && event.message.type === "ping";
-    if (!answers || receivedMs === null) return { message };
+    const acksPing = message.type === "ack" && event.type === "received" && event.message.type === "ping";
+    if (!acksPing || receivedMs === null) return { message };
     return { message, clock: [receivedMs, this.#deps.clock.now()] };
   }
 
-  #measured(peer: MemberId): RoundTrip | null {
+  #roundTripTo(peer: MemberId): RoundTrip | null {
     const { clock } = this.#deps;
     return this.#roundTrips.of(peer, { monotonicMs: clock.monotonicMs(), wallMs: clock.now() });
   }
 
   #watchClock(peer: MemberId): void {
-    const measured = this.#measured(peer);
-    if (measured !== null) this.#clockWatch.look({ peer, member: this.#names.get(peer) }, measured);
+    const measured = this.#roundTripTo(peer);
+    if (measured !== null) this.#clockSkew.check({ peer, member: this.#names.get(peer) }, measured);
   }
 
-  #tellChange(peer: MemberId): void {
+  #onLivenessChanged(peer: MemberId): void {
     const liveness = livenessOf(this.#swim.view(peer));
     const { transport, clock } = this.#deps;
     // Other members report the peer alive; allow time for this agent's link to it to come up.
     if (liveness === "alive" && !transport.connected().includes(peer)) {
-      this.#newcomers.came(peer, clock.monotonicMs());
+      this.#newcomers.startGrace(peer, clock.monotonicMs());
     }
     this.#deps.log.info({ peer, member: this.#names.get(peer), liveness }, "member liveness changed");
-    this.#changed(peer);
+    this.#notify(peer);
   }
 
   /** Handles a new local or remote host report by waking the ticker to gossip it. */
-  #heardFacts(peer: MemberId): void {
-    this.#ticking?.rouse();
-    this.#changed(peer);
+  #onFactsUpdated(peer: MemberId): void {
+    this.#ticking?.resume();
+    this.#notify(peer);
   }
 
-  #changed(peer: MemberId): void {
+  #notify(peer: MemberId): void {
     for (const listener of this.#listeners) listener(peer);
   }
 }

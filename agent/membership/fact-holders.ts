@@ -7,7 +7,7 @@ import type { Version } from "./wire.ts";
 export class FactHolders {
   readonly #held = new Map<MemberId, { readonly version: Version; readonly peers: Set<MemberId> }>();
 
-  said(peer: MemberId, host: MemberId, version: Version): void {
+  record(peer: MemberId, host: MemberId, version: Version): void {
     const held = this.#held.get(host);
     if (held === undefined || isNewer(version, held.version))
       this.#held.set(host, { version, peers: new Set([peer]) });

@@ -8,26 +8,26 @@ import type { Version } from "./wire.ts";
 
 const PULL_TIMEOUT_MS = 5000;
 
-interface Keeper {
+interface ReportStore {
   /** Returns whether this version of the host's report would be stored. */
-  wants(host: MemberId, version: Version): boolean;
+  needs(host: MemberId, version: Version): boolean;
   /** Stores the valid, newer reports from a response and returns their hosts. */
-  take(from: MemberId, answer: Wire): ReadonlySet<MemberId>;
+  accept(from: MemberId, response: Wire): ReadonlySet<MemberId>;
 }
 
 /** Fetches advertised host reports, with one request per peer at a time and no report from two peers at once. */
-export class FactPulls {
-  readonly #deps: { readonly transport: Transport; readonly log: Log; readonly keeper: Keeper };
+export class FactsFetcher {
+  readonly #deps: { readonly transport: Transport; readonly log: Log; readonly store: ReportStore };
   /** Report versions advertised by each peer. A peer has an entry while it is being fetched from. */
   readonly #offers = new Map<MemberId, Map<MemberId, Version>>();
   /** Reports being fetched, so that none is requested from two peers. */
-  readonly #coming = new Map<MemberId, Version>();
+  readonly #inFlight = new Map<MemberId, Version>();
 
-  constructor(deps: { readonly transport: Transport; readonly log: Log; readonly keeper: Keeper }) {
+  constructor(deps: { readonly transport: Transport; readonly log: Log; readonly store: ReportStore }) {
     this.#deps = deps;
   }
 
-  offered(from: MemberId, versions: Readonly<Record<MemberId, Version>>): void {
+  onOffer(from: MemberId, versions: Readonly<Record<MemberId, Version>>): void {
     const offers = this.#offers.get(from);
     if (offers !== undefined) {
       for (const [host, version] of Object.entries(versions)) offers.set(host, version);
@@ -40,28 +40,28 @@ export class FactPulls {
   /** Fetches until no advertised report is missing, including ones advertised meanwhile, or the peer returns none. */
   async #pullAll(from: MemberId): Promise<void> {
     for (;;) {
-      const wanted = [...(this.#offers.get(from) ?? [])].filter(([host, version]) =>
+      const missing = [...(this.#offers.get(from) ?? [])].filter(([host, version]) =>
         this.#lacks(host, version),
       );
-      if (wanted.length === 0) return;
-      for (const [host, version] of wanted) this.#coming.set(host, version);
+      if (missing.length === 0) return;
+      for (const [host, version] of missing) this.#inFlight.set(host, version);
       const got = await this.#pull(
         from,
-        wanted.map(([host]) => host),
+        missing.map(([host]) => host),
       );
-      for (const [host] of wanted) this.#coming.delete(host);
+      for (const [host] of missing) this.#inFlight.delete(host);
       if (got === 0) return;
     }
   }
 
   /** Fetches host reports and returns how many of the requested ones arrived. */
-  async #pull(from: MemberId, wanted: readonly MemberId[]): Promise<number> {
-    const { transport, log, keeper } = this.#deps;
+  async #pull(from: MemberId, missing: readonly MemberId[]): Promise<number> {
+    const { transport, log, store } = this.#deps;
     try {
       const options = { timeoutMs: PULL_TIMEOUT_MS };
-      const answer = await transport.request(from, "bulk", "facts.pull", { peers: wanted }, options);
-      const got = keeper.take(from, answer);
-      return wanted.filter((host) => got.has(host)).length;
+      const response = await transport.request(from, "bulk", "facts.pull", { peers: missing }, options);
+      const got = store.accept(from, response);
+      return missing.filter((host) => got.has(host)).length;
     } catch (error) {
       if (!(error instanceof AppError)) throw error;
       log.debug({ from, err: error }, "failed to pull host facts");
@@ -70,7 +70,7 @@ export class FactPulls {
   }
 
   #lacks(host: MemberId, version: Version): boolean {
-    const coming = this.#coming.get(host);
-    return this.#deps.keeper.wants(host, version) && (coming === undefined || isNewer(version, coming));
+    const inFlight = this.#inFlight.get(host);
+    return this.#deps.store.needs(host, version) && (inFlight === undefined || isNewer(version, inFlight));
   }
 }

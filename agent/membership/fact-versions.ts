@@ -5,6 +5,6 @@ export function isNewer(a: Version, b: Version): boolean {
   return a[0] === b[0] ? a[1] > b[1] : a[0] > b[0];
 }
 
-export function nextOf([starts, count]: Version): Version {
+export function nextVersion([starts, count]: Version): Version {
   return [starts, count + 1];
 }

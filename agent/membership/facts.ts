@@ -5,19 +5,19 @@ import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { HOST_FACTS_BYTES_MAX } from "#shared/lib/limits.ts";
 import { BucketHashes, bucketOf } from "#shared/membership/bucket-hashes.ts";
-import { Disagreement } from "#shared/membership/disagreement.ts";
-import { drawSome } from "#shared/membership/draw-set.ts";
+import { AntiEntropyTrigger } from "#shared/membership/disagreement.ts";
+import { randomSample } from "#shared/membership/draw-set.ts";
 
 import { FactHolders } from "./fact-holders.ts";
-import { FactPulls } from "./fact-pulls.ts";
-import { isNewer, nextOf } from "./fact-versions.ts";
+import { FactsFetcher } from "./fact-pulls.ts";
+import { isNewer, nextVersion } from "./fact-versions.ts";
 import {
   factsBatch,
   factsCompare,
   factsDigest,
   factsPull,
   factsRecord,
-  understood,
+  parseFactsRecord,
   type FactsDigest,
   type FactsRecord,
   type Version,
@@ -33,10 +33,10 @@ const ROUND_PERIOD_MS = 200;
 /** Maximum encoded size of the reports in one response. The rest needs another request. */
 const BATCH_BYTES_MAX = 1024 * 1024;
 
-interface Kept {
+interface StoredReport {
   readonly record: FactsRecord;
   /** The report as received, forwarded unchanged to peers that may understand more of its fields. */
-  readonly told: Wire;
+  readonly raw: Wire;
   readonly bytes: number;
 }
 
@@ -49,16 +49,16 @@ interface Kept {
 export class FactsExchange {
   readonly #deps: { readonly transport: Transport; readonly log: Log; readonly random: () => number };
   readonly #starts: number;
-  readonly #onNews: (peer: MemberId) => void;
-  readonly #near: () => ReadonlySet<MemberId> | null;
-  readonly #kept = new Map<MemberId, Kept>();
+  readonly #onUpdate: (peer: MemberId) => void;
+  readonly #neighbors: () => ReadonlySet<MemberId> | null;
+  readonly #reports = new Map<MemberId, StoredReport>();
   #members: ReadonlySet<MemberId> = new Set();
   /** Remaining gossip rounds for each host's newest report. */
-  readonly #news = new Map<MemberId, number>();
+  readonly #pendingRounds = new Map<MemberId, number>();
   readonly #holders = new FactHolders();
   readonly #hashes = new BucketHashes();
-  readonly #disagreement = new Disagreement();
-  readonly #pulls: FactPulls;
+  readonly #disagreement = new AntiEntropyTrigger();
+  readonly #pulls: FactsFetcher;
   #version: Version;
   #nextRoundMs = 0;
   #stopped = false;
@@ -67,21 +67,21 @@ export class FactsExchange {
     deps: { readonly transport: Transport; readonly log: Log; readonly random: () => number },
     options: {
       readonly starts: number;
-      readonly onNews: (peer: MemberId) => void;
+      readonly onUpdate: (peer: MemberId) => void;
       /** Returns the peers to gossip to, or null for any peer. */
       readonly near: () => ReadonlySet<MemberId> | null;
     },
   ) {
     this.#deps = deps;
     this.#starts = options.starts;
-    this.#onNews = options.onNews;
-    this.#near = options.near;
+    this.#onUpdate = options.onUpdate;
+    this.#neighbors = options.near;
     this.#version = [this.#starts, 0];
-    this.#pulls = new FactPulls({
+    this.#pulls = new FactsFetcher({
       ...deps,
-      keeper: {
-        wants: (host, version) => this.#wants(host, version),
-        take: (from, answer) => this.#take(from, answer),
+      store: {
+        needs: (host, version) => this.#needs(host, version),
+        accept: (from, response) => this.#accept(from, response),
       },
     });
   }
@@ -90,7 +90,7 @@ export class FactsExchange {
     const { transport } = this.#deps;
     transport.onMessage("facts.compare", (from, body) => this.#onCompare(from, body));
     transport.onMessage("facts.digest", (from, body) => this.#onDigest(from, body));
-    transport.onRequest("facts.pull", (_from, body) => Promise.resolve(this.#answerPull(body)));
+    transport.onRequest("facts.pull", (_from, body) => Promise.resolve(this.#handlePull(body)));
   }
 
   stop(): void {
@@ -99,28 +99,28 @@ export class FactsExchange {
 
   setMembers(members: ReadonlySet<MemberId>): void {
     this.#members = members;
-    for (const peer of this.#kept.keys()) {
+    for (const peer of this.#reports.keys()) {
       if (members.has(peer) || peer === this.#deps.transport.self) continue;
-      this.#kept.delete(peer);
+      this.#reports.delete(peer);
       this.#hashes.set(peer, null);
-      this.#news.delete(peer);
+      this.#pendingRounds.delete(peer);
       this.#holders.forget(peer);
     }
   }
 
   report(peer: MemberId): HostReport | null {
-    return this.#kept.get(peer)?.record.report ?? null;
+    return this.#reports.get(peer)?.record.report ?? null;
   }
 
   version(peer: MemberId): Version | null {
-    return this.#kept.get(peer)?.record.version ?? null;
+    return this.#reports.get(peer)?.record.version ?? null;
   }
 
   /** Publishes this host's report. A report that violates the wire schema is not sent, as all peers would drop it. */
   publish(report: HostReport): void {
     const { log, transport } = this.#deps;
     const record = {
-      version: nextOf(this.#version),
+      version: nextVersion(this.#version),
       report: structuredClone(report) as FactsRecord["report"],
     };
     const bytes = sizeOf(record);
@@ -132,21 +132,21 @@ export class FactsExchange {
       return;
     }
     this.#version = record.version;
-    this.#keep(transport.self, { record, told: record, bytes });
-    this.#tellNews();
-    this.#onNews(transport.self);
+    this.#store(transport.self, { record, raw: record, bytes });
+    this.#gossipUpdates();
+    this.#onUpdate(transport.self);
   }
 
   /** Whether no updates are waiting to be gossiped. */
   get quiet(): boolean {
-    return this.#news.size === 0;
+    return this.#pendingRounds.size === 0;
   }
 
   /** Gossips pending updates if a round is due. */
   tick(nowMs: number): void {
-    if (nowMs < this.#nextRoundMs || this.#news.size === 0) return;
+    if (nowMs < this.#nextRoundMs || this.#pendingRounds.size === 0) return;
     this.#nextRoundMs = nowMs + ROUND_PERIOD_MS;
-    this.#tellNews();
+    this.#gossipUpdates();
   }
 
   /** Hash of the versions of all stored host reports. */
@@ -157,15 +157,16 @@ export class FactsExchange {
   /** Compares a peer's report fingerprint with the local one, and starts a sync if they keep differing. */
   compare(peer: MemberId, fingerprint: number, nowMs: number): void {
     if (this.#stopped || !this.#members.has(peer)) return;
-    if (this.#disagreement.seen(fingerprint === this.#hashes.whole, nowMs)) this.#askToCompare(peer);
+    if (this.#disagreement.onComparison(fingerprint === this.#hashes.whole, nowMs))
+      this.#requestComparison(peer);
   }
 
   /** Starts a two-way sync of host reports with a peer that has connected or reconnected. */
-  greet(peer: MemberId, nowMs: number): void {
-    if (this.#disagreement.returned(nowMs)) this.#askToCompare(peer);
+  onPeerConnected(peer: MemberId, nowMs: number): void {
+    if (this.#disagreement.onPeerReturned(nowMs)) this.#requestComparison(peer);
   }
 
-  #askToCompare(peer: MemberId): void {
+  #requestComparison(peer: MemberId): void {
     this.#deps.transport.send(peer, "control", "facts.compare", { table: this.#hashes.buckets });
   }
 
@@ -184,28 +185,28 @@ export class FactsExchange {
   }
 
   #hostsIn(buckets: readonly number[]): MemberId[] {
-    const wanted = new Set(buckets);
-    return [...this.#kept.keys()].filter((host) => wanted.has(bucketOf(host)));
+    const desired = new Set(buckets);
+    return [...this.#reports.keys()].filter((host) => desired.has(bucketOf(host)));
   }
 
-  #keep(host: MemberId, kept: Kept): void {
-    this.#kept.set(host, kept);
-    this.#hashes.set(host, kept.record.version.join(" "));
-    this.#news.set(host, this.#near() === null ? ROUNDS : 1);
+  #store(host: MemberId, stored: StoredReport): void {
+    this.#reports.set(host, stored);
+    this.#hashes.set(host, stored.record.version.join(" "));
+    this.#pendingRounds.set(host, this.#neighbors() === null ? ROUNDS : 1);
   }
 
-  #tellNews(): void {
-    const hosts = [...this.#news.keys()];
-    for (const peer of this.#near() ?? this.#somePeers(FANOUT)) {
+  #gossipUpdates(): void {
+    const hosts = [...this.#pendingRounds.keys()];
+    for (const peer of this.#neighbors() ?? this.#randomPeers(FANOUT)) {
       const lacking = hosts.filter((host) => !this.#holds(peer, host));
       if (lacking.length > 0) this.#sendDigest(peer, lacking, []);
     }
-    for (const [host, rounds] of this.#news) {
+    for (const [host, rounds] of this.#pendingRounds) {
       if (rounds > 1) {
-        this.#news.set(host, rounds - 1);
+        this.#pendingRounds.set(host, rounds - 1);
         continue;
       }
-      this.#news.delete(host);
+      this.#pendingRounds.delete(host);
       this.#holders.forget(host);
     }
   }
@@ -232,10 +233,11 @@ export class FactsExchange {
       return;
     }
     const own = body.versions[this.#deps.transport.self];
-    if (own !== undefined) this.#outrank(own);
+    if (own !== undefined) this.#supersede(own);
     for (const [host, version] of Object.entries(body.versions))
-      if (this.#news.has(host) || this.#wants(host, version)) this.#holders.said(from, host, version);
-    this.#pulls.offered(from, body.versions);
+      if (this.#pendingRounds.has(host) || this.#needs(host, version))
+        this.#holders.record(from, host, version);
+    this.#pulls.onOffer(from, body.versions);
     const newer = this.#hostsIn(body.buckets).filter((host) => {
       const theirs = body.versions[host];
       const ours = this.version(host);
@@ -248,29 +250,29 @@ export class FactsExchange {
    * Republishes with a higher version if peers hold a newer report of this host, as after its start count was lost with
    * its disk.
    */
-  #outrank(seen: Version): void {
+  #supersede(seen: Version): void {
     if (!isNewer(seen, this.#version)) return;
     this.#version = seen;
     const report = this.report(this.#deps.transport.self);
     if (report !== null) this.publish(report);
   }
 
-  #wants(host: MemberId, version: Version): boolean {
+  #needs(host: MemberId, version: Version): boolean {
     if (host === this.#deps.transport.self || !this.#members.has(host)) return false;
     const held = this.version(host);
     return held === null || isNewer(version, held);
   }
 
   /** Stores the valid, newer reports from a response and returns their hosts. */
-  #take(from: MemberId, answer: Wire): ReadonlySet<MemberId> {
+  #accept(from: MemberId, response: Wire): ReadonlySet<MemberId> {
     const got = new Set<MemberId>();
-    if (!factsBatch.Check(answer)) {
+    if (!factsBatch.Check(response)) {
       this.#deps.log.warn({ from }, "dropped a malformed batch of host facts");
       return got;
     }
-    for (const told of answer.records as readonly Wire[]) {
-      const bytes = sizeOf(told);
-      const record = understood(told);
+    for (const raw of response.records as readonly Wire[]) {
+      const bytes = sizeOf(raw);
+      const record = parseFactsRecord(raw);
       if (record === null || bytes > HOST_FACTS_BYTES_MAX) {
         this.#deps.log.warn({ from, bytes }, "dropped malformed host facts");
         continue;
@@ -280,30 +282,30 @@ export class FactsExchange {
       const newer = held === null || isNewer(record.version, held);
       if (!newer || peer === this.#deps.transport.self || !this.#members.has(peer)) continue;
       got.add(peer);
-      this.#keep(peer, { record, told, bytes });
-      this.#onNews(peer);
+      this.#store(peer, { record, raw, bytes });
+      this.#onUpdate(peer);
     }
     return got;
   }
 
-  #answerPull(body: Wire): Wire {
+  #handlePull(body: Wire): Wire {
     if (!factsPull.Check(body))
       throw new AppError("bad_request", { field: "peers", rule: "must be a list of peer ids" });
     const records: Wire[] = [];
     let bytes = 0;
     for (const peer of body.peers) {
-      const kept = this.#kept.get(peer);
-      if (kept === undefined) continue;
-      if (records.length > 0 && bytes + kept.bytes > BATCH_BYTES_MAX) break;
-      bytes += kept.bytes;
-      records.push(kept.told);
+      const stored = this.#reports.get(peer);
+      if (stored === undefined) continue;
+      if (records.length > 0 && bytes + stored.bytes > BATCH_BYTES_MAX) break;
+      bytes += stored.bytes;
+      records.push(stored.raw);
     }
     return { records };
   }
 
-  #somePeers(count: number): readonly MemberId[] {
-    const able = this.#deps.transport.connected().filter((peer) => this.#members.has(peer));
-    return drawSome(count, able, this.#deps.random);
+  #randomPeers(count: number): readonly MemberId[] {
+    const candidates = this.#deps.transport.connected().filter((peer) => this.#members.has(peer));
+    return randomSample(count, candidates, this.#deps.random);
   }
 }
 

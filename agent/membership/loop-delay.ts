@@ -1,15 +1,15 @@
 /** Length of a measurement window. A delay is retained for one to two windows. */
-const REMEMBERED_MS = 10_000;
+const WINDOW_MS = 10_000;
 
 /** Measures event loop delay from how late a timer fires. */
-export class LoopDelay {
+export class EventLoopDelay {
   #windowEndMs = 0;
   #worstMs = 0;
   #worstBeforeMs = 0;
 
-  ticked(nowMs: number, lateMs: number): void {
+  recordTick(nowMs: number, lateMs: number): void {
     if (nowMs >= this.#windowEndMs) {
-      this.#windowEndMs = nowMs + REMEMBERED_MS;
+      this.#windowEndMs = nowMs + WINDOW_MS;
       this.#worstBeforeMs = this.#worstMs;
       this.#worstMs = 0;
     }

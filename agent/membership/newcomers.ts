@@ -9,17 +9,17 @@ const LINKS_MS_MAX = 30_000;
  * Temporarily exempts new or returning members from suspicion until first contact. When many join at once, links and
  * registry transfers are slow, and healthy members would otherwise be declared dead.
  */
-export class Newcomers {
+export class NewMemberGrace {
   /** Monotonic start time of each peer's grace period. */
   readonly #sinceMs = new Map<MemberId, number>();
 
   /** Starts the grace period for a peer that is reported or presumed alive but has no link yet. */
-  came(peer: MemberId, nowMs: number): void {
+  startGrace(peer: MemberId, nowMs: number): void {
     this.#sinceMs.set(peer, nowMs);
   }
 
   /** Ends the grace period: the peer sent a message, or is linked and has been seen by other members. */
-  met(peer: MemberId): void {
+  endGrace(peer: MemberId): void {
     this.#sinceMs.delete(peer);
   }
 
@@ -32,7 +32,7 @@ export class Newcomers {
     return false;
   }
 
-  keep(peers: ReadonlySet<MemberId>): void {
+  retainOnly(peers: ReadonlySet<MemberId>): void {
     for (const peer of this.#sinceMs.keys()) if (!peers.has(peer)) this.#sinceMs.delete(peer);
   }
 }

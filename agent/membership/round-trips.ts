@@ -16,7 +16,7 @@ export interface RoundTrip {
   readonly samples: number;
 }
 
-interface Question {
+interface Ping {
   readonly seq: number;
   readonly monotonicMs: number;
 }
@@ -26,28 +26,28 @@ interface Question {
  */
 export class RoundTrips {
   /** The latest ping to each peer. Acks of older pings are less accurate and are ignored. */
-  readonly #asked = new Map<MemberId, Question>();
+  readonly #pendingPings = new Map<MemberId, Ping>();
   readonly #samples = new Map<MemberId, Sample[]>();
 
   /**
    * Records a sent ping. A resend keeps the original time: streams are ordered, so the first ack is for the first ping.
    */
-  asked(peer: MemberId, question: Question): void {
-    if (this.#asked.get(peer)?.seq !== question.seq) this.#asked.set(peer, question);
+  recordPing(peer: MemberId, ping: Ping): void {
+    if (this.#pendingPings.get(peer)?.seq !== ping.seq) this.#pendingPings.set(peer, ping);
   }
 
   /** Records an ack and returns whether it was usable. `peerReceivedMs` and `peerSentMs` use the peer's wall clock. */
-  answered(
+  recordAck(
     peer: MemberId,
-    answer: Question & { readonly peerReceivedMs: number; readonly peerSentMs: number },
+    ack: Ping & { readonly peerReceivedMs: number; readonly peerSentMs: number },
   ): boolean {
-    const question = this.#asked.get(peer);
-    if (question?.seq !== answer.seq) return false;
-    this.#asked.delete(peer);
-    const away = answer.monotonicMs - question.monotonicMs;
+    const ping = this.#pendingPings.get(peer);
+    if (ping?.seq !== ack.seq) return false;
+    this.#pendingPings.delete(peer);
+    const elapsedMs = ack.monotonicMs - ping.monotonicMs;
     const sample = {
-      rttMs: Math.max(0, away - Math.max(0, answer.peerSentMs - answer.peerReceivedMs)),
-      aheadMs: (answer.peerReceivedMs - question.monotonicMs + (answer.peerSentMs - answer.monotonicMs)) / 2,
+      rttMs: Math.max(0, elapsedMs - Math.max(0, ack.peerSentMs - ack.peerReceivedMs)),
+      aheadMs: (ack.peerReceivedMs - ping.monotonicMs + (ack.peerSentMs - ack.monotonicMs)) / 2,
     };
     this.#samples.set(peer, [...(this.#samples.get(peer) ?? []), sample].slice(-SAMPLES));
     return true;
@@ -68,12 +68,12 @@ export class RoundTrips {
 
   /** Discards a peer's samples; after a reconnect its clock or network route may have changed. */
   forget(peer: MemberId): void {
-    this.#asked.delete(peer);
+    this.#pendingPings.delete(peer);
     this.#samples.delete(peer);
   }
 
-  keep(peers: ReadonlySet<MemberId>): void {
-    for (const map of [this.#asked, this.#samples]) {
+  retainOnly(peers: ReadonlySet<MemberId>): void {
+    for (const map of [this.#pendingPings, this.#samples]) {
       for (const peer of map.keys()) if (!peers.has(peer)) map.delete(peer);
     }
   }

@@ -1,7 +1,7 @@
 import { type Multiaddr, multiaddr } from "@multiformats/multiaddr";
 import { BlockList, isIP } from "node:net";
 import type { SocketAddress } from "#agent/ports/listen.ts";
-import { sourceOfAddress } from "#shared/lib/source.ts";
+import { rateLimitKeyOf } from "#shared/lib/source.ts";
 
 const loopback = new BlockList();
 loopback.addSubnet("127.0.0.0", 8, "ipv4");
@@ -42,13 +42,13 @@ export function reachableAddrs(bound: readonly string[], actual: readonly string
  * acceptable only for the wildcard on a host without IPv6.
  */
 export function notListening(bound: readonly string[], actual: readonly string[]): readonly string[] {
-  const there = new Set(actual.map(hostOf));
-  const wanted = bound.map((address) => hostOf(multiaddr(address).toString()));
-  return wanted.filter((host) => host !== "0.0.0.0" && host !== "::" && !there.has(host));
+  const listening = new Set(actual.map(hostOf));
+  const desired = bound.map((address) => hostOf(multiaddr(address).toString()));
+  return desired.filter((host) => host !== "0.0.0.0" && host !== "::" && !listening.has(host));
 }
 
 /** Returns the address and port of each non-loopback IPv4 multiaddr. */
-export function ipv4Places(
+export function ipv4Endpoints(
   actual: readonly string[],
 ): readonly { readonly address: string; readonly port: number }[] {
   return actual.flatMap((text) => {
@@ -57,10 +57,10 @@ export function ipv4Places(
   });
 }
 
-/** Returns the connection's source address as a rate-limit key; see `sourceOfAddress`. */
-export function sourceOfCaller({ remoteAddr }: { readonly remoteAddr: Multiaddr }): string {
+/** Returns the connection's source address as a rate-limit key; see `rateLimitKeyOf`. */
+export function sourceOfConnection({ remoteAddr }: { readonly remoteAddr: Multiaddr }): string {
   const text = remoteAddr.toString();
-  return sourceOfAddress(/\/ip[46]\/([^/]+)/.exec(text)?.[1] ?? text);
+  return rateLimitKeyOf(/\/ip[46]\/([^/]+)/.exec(text)?.[1] ?? text);
 }
 
 function hostOf(address: string): string {

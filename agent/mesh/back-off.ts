@@ -3,15 +3,15 @@ import type { Prng } from "#shared/lib/prng.ts";
 /** Initial and maximum delay after a failed dial. */
 const FIRST_MS = 50;
 const LONGEST_MS = 30_000;
-const SOON_MS = 10_000;
+const MEDIUM_MS = 10_000;
 /** Time that one peer of a pair waits for the other to dial first; many times the duration of a handshake. */
-const COURTESY_MS = 500;
+const HEAD_START_MS = 500;
 
 /**
  * Exponential backoff for dialing one member, jittered in the upper half so that many agents do not redial a lost peer
  * in lockstep. It never gives up.
  */
-export class BackOff {
+export class DialBackoff {
   readonly #prng: Prng;
   #failures = 0;
 
@@ -35,13 +35,13 @@ export class BackOff {
   }
 
   /** Returns the redial delay in ms after a refusal that ends as soon as its cause is noticed. */
-  soon(): number {
-    return this.#jitter(SOON_MS);
+  medium(): number {
+    return this.#jitter(MEDIUM_MS);
   }
 
   /** Returns how many ms to wait for the peer to dial first. */
-  courtesy(): number {
-    return this.#jitter(COURTESY_MS);
+  headStart(): number {
+    return this.#jitter(HEAD_START_MS);
   }
 
   /** Resets the backoff after contact with the peer. */

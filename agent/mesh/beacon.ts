@@ -1,7 +1,7 @@
 import type { Log } from "#agent/ports/log.ts";
-import { checkerOf } from "#shared/lib/checker.ts";
+import { lazyValidator } from "#shared/lib/checker.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import type { Search } from "./finder.ts";
+import type { DiscoveryMethod } from "./finder.ts";
 import { createSocket, type RemoteInfo, type Socket } from "node:dgram";
 import { once } from "node:events";
 import { Type } from "typebox";
@@ -11,10 +11,10 @@ const GROUP = "239.255.94.44";
 /** UDP port for discovery. It equals the default mesh port, regardless of the port actually configured. */
 const PORT = 9444;
 /** A TTL of 1 confines announcements to the local network segment. */
-const HOPS = 1;
+const MULTICAST_TTL = 1;
 const BYTES_MAX = 512;
 
-const telling = checkerOf(
+const announcementChecker = lazyValidator(
   Type.Object({
     muster: Type.Literal(1),
     peer: Type.String({ minLength: 1, maxLength: 128 }),
@@ -24,7 +24,7 @@ const telling = checkerOf(
 );
 
 /** An IPv4 address at which this agent's mesh listens. */
-export interface Place {
+export interface Ipv4Endpoint {
   readonly address: string;
   readonly port: number;
 }
@@ -33,9 +33,9 @@ interface Deps {
   readonly log: Log;
   readonly self: MemberId;
   /** Returns the current non-loopback listen addresses. */
-  readonly places: () => readonly Place[];
+  readonly endpoints: () => readonly Ipv4Endpoint[];
   /** Called with a peer's announced address, which is unauthenticated. */
-  readonly heard: (peer: MemberId, address: string) => void;
+  readonly onAnnouncement: (peer: MemberId, address: string) => void;
 }
 
 /**
@@ -43,9 +43,9 @@ interface Deps {
  * API gives them to joiners), and an announcement only adds an address to dial; the handshake authenticates the peer.
  * Without multicast it simply finds no peers.
  */
-export class Beacon implements Search {
+export class MulticastDiscovery implements DiscoveryMethod {
   readonly #deps: Deps;
-  #ear: Socket | null = null;
+  #receiver: Socket | null = null;
   /** Addresses of the interfaces that have joined the multicast group. */
   readonly #joined = new Set<string>();
 
@@ -53,26 +53,26 @@ export class Beacon implements Search {
     this.#deps = deps;
   }
 
-  async look(): Promise<void> {
-    const places = this.#deps.places();
-    if (places.length === 0) return;
-    await this.#listen(places);
-    for (const place of places) await this.#tell(place);
+  async discover(): Promise<void> {
+    const endpoints = this.#deps.endpoints();
+    if (endpoints.length === 0) return;
+    await this.#listen(endpoints);
+    for (const endpoint of endpoints) await this.#announce(endpoint);
   }
 
-  rest(): void {
-    this.#ear?.close();
-    this.#ear = null;
+  suspend(): void {
+    this.#receiver?.close();
+    this.#receiver = null;
     this.#joined.clear();
   }
 
-  async #listen(places: readonly Place[]): Promise<void> {
-    const ear = this.#ear ?? (await this.#open());
-    for (const { address } of places) {
+  async #listen(endpoints: readonly Ipv4Endpoint[]): Promise<void> {
+    const receiver = this.#receiver ?? (await this.#open());
+    for (const { address } of endpoints) {
       if (this.#joined.has(address)) continue;
       this.#joined.add(address);
       try {
-        ear.addMembership(GROUP, address);
+        receiver.addMembership(GROUP, address);
       } catch (error) {
         this.#deps.log.debug({ address, err: error }, "no multicast on this interface");
       }
@@ -81,48 +81,48 @@ export class Beacon implements Search {
 
   async #open(): Promise<Socket> {
     // `reuseAddr` lets several agents on one host listen. Binding to the group address excludes unicast datagrams.
-    const ear = createSocket({ type: "udp4", reuseAddr: true });
-    ear.on("message", (bytes, from) => this.#hear(bytes, from));
-    ear.bind({ address: GROUP, port: PORT });
+    const receiver = createSocket({ type: "udp4", reuseAddr: true });
+    receiver.on("message", (bytes, from) => this.#onDatagram(bytes, from));
+    receiver.bind({ address: GROUP, port: PORT });
     try {
-      await once(ear, "listening");
+      await once(receiver, "listening");
     } catch (error) {
-      ear.close();
+      receiver.close();
       throw error;
     }
-    ear.on("error", (error) => this.#deps.log.debug({ err: error }, "multicast socket error"));
-    ear.unref();
-    this.#ear = ear;
-    return ear;
+    receiver.on("error", (error) => this.#deps.log.debug({ err: error }, "multicast socket error"));
+    receiver.unref();
+    this.#receiver = receiver;
+    return receiver;
   }
 
-  async #tell({ address, port }: Place): Promise<void> {
-    const mouth = createSocket("udp4");
+  async #announce({ address, port }: Ipv4Endpoint): Promise<void> {
+    const sender = createSocket("udp4");
     try {
-      mouth.bind({ address, port: 0 });
-      await once(mouth, "listening");
-      mouth.setMulticastInterface(address);
-      mouth.setMulticastTTL(HOPS);
+      sender.bind({ address, port: 0 });
+      await once(sender, "listening");
+      sender.setMulticastInterface(address);
+      sender.setMulticastTTL(MULTICAST_TTL);
       const bytes = Buffer.from(JSON.stringify({ muster: 1, peer: this.#deps.self, port }));
       await new Promise<void>((resolve, reject) => {
-        mouth.send(bytes, PORT, GROUP, (error) => (error === null ? resolve() : reject(error)));
+        sender.send(bytes, PORT, GROUP, (error) => (error === null ? resolve() : reject(error)));
       });
     } catch (error) {
       this.#deps.log.debug({ address, err: error }, "failed to send a multicast announcement");
     } finally {
-      mouth.close();
+      sender.close();
     }
   }
 
-  #hear(bytes: Buffer, from: RemoteInfo): void {
+  #onDatagram(bytes: Buffer, from: RemoteInfo): void {
     if (bytes.length > BYTES_MAX) return;
-    let said: unknown;
+    let announcement: unknown;
     try {
-      said = JSON.parse(bytes.toString("utf8"));
+      announcement = JSON.parse(bytes.toString("utf8"));
     } catch {
       return;
     }
-    if (!telling.Check(said) || said.peer === this.#deps.self) return;
-    this.#deps.heard(said.peer, `/ip4/${from.address}/tcp/${said.port}`);
+    if (!announcementChecker.Check(announcement) || announcement.peer === this.#deps.self) return;
+    this.#deps.onAnnouncement(announcement.peer, `/ip4/${from.address}/tcp/${announcement.port}`);
   }
 }

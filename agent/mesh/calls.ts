@@ -1,25 +1,25 @@
 import type { Wire } from "#agent/ports/transport.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { Lane } from "./lane.ts";
-import type { Ticket } from "./outbox.ts";
+import type { QueuedFrame } from "./outbox.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { MESH_REQUESTS_MAX } from "#shared/lib/limits.ts";
 import { readRefusal } from "./wire.ts";
 
-interface Call {
+interface PendingRequest {
   readonly resolve: (body: Wire) => void;
   readonly reject: (reason: unknown) => void;
   readonly lane: Lane;
-  readonly ticket: Ticket;
+  readonly ticket: QueuedFrame;
 }
 
 /**
  * In-flight requests on one link. Each settles once: on response, timeout, abort (with the signal's reason) or link
  * closure. `peer_unreachable` guarantees that the request never reached the peer.
  */
-export class Calls {
+export class PendingRequests {
   readonly #peer: MemberId;
-  readonly #calls = new Map<number, Call>();
+  readonly #pending = new Map<number, PendingRequest>();
   #lastId = 0;
   #closed = false;
 
@@ -28,7 +28,7 @@ export class Calls {
   }
 
   get size(): number {
-    return this.#calls.size;
+    return this.#pending.size;
   }
 
   /** Sends a request on the given stream; behaves like `Transport.request`. */
@@ -41,54 +41,54 @@ export class Calls {
     const { signal, timeoutMs } = options;
     const peer = this.#peer;
     signal?.throwIfAborted();
-    if (this.#closed || this.#calls.size >= MESH_REQUESTS_MAX) {
+    if (this.#closed || this.#pending.size >= MESH_REQUESTS_MAX) {
       throw new AppError("peer_unreachable", { peer });
     }
     const id = (this.#lastId += 1);
     const ticket = lane.send({ q: id, m: method, b: body });
     if (ticket === null) throw new AppError("peer_unreachable", { peer });
-    const answer = Promise.withResolvers<Wire>();
-    this.#calls.set(id, { resolve: answer.resolve, reject: answer.reject, lane, ticket });
-    const timer = setTimeout(() => this.#giveUp(id), timeoutMs);
+    const response = Promise.withResolvers<Wire>();
+    this.#pending.set(id, { resolve: response.resolve, reject: response.reject, lane, ticket });
+    const timer = setTimeout(() => this.#cancel(id), timeoutMs);
     timer.unref();
-    const aborted = (): void => this.#giveUp(id, signal?.reason);
+    const aborted = (): void => this.#cancel(id, signal?.reason);
     signal?.addEventListener("abort", aborted, { once: true });
     try {
-      return await answer.promise;
+      return await response.promise;
     } finally {
       clearTimeout(timer);
       signal?.removeEventListener("abort", aborted);
-      this.#calls.delete(id);
+      this.#pending.delete(id);
     }
   }
 
   /** Settles a request with the peer's response. Drops the response if the request is no longer pending. */
   settle(
-    answer: { readonly a: number; readonly b: Wire } | { readonly a: number; readonly e: object },
+    response: { readonly a: number; readonly b: Wire } | { readonly a: number; readonly e: object },
   ): void {
-    const call = this.#calls.get(answer.a);
+    const call = this.#pending.get(response.a);
     if (call === undefined) return;
-    this.#calls.delete(answer.a);
-    if ("e" in answer) call.reject(readRefusal(this.#peer, answer.e));
-    else call.resolve(answer.b);
+    this.#pending.delete(response.a);
+    if ("e" in response) call.reject(readRefusal(this.#peer, response.e));
+    else call.resolve(response.b);
   }
 
   /** Rejects all pending requests when the link ends. Call before the lanes discard their unsent frames. */
   close(): void {
     this.#closed = true;
-    for (const call of this.#calls.values()) call.reject(this.#failure(call));
-    this.#calls.clear();
+    for (const call of this.#pending.values()) call.reject(this.#failure(call));
+    this.#pending.clear();
   }
 
-  #giveUp(id: number, reason?: unknown): void {
-    const call = this.#calls.get(id);
+  #cancel(id: number, reason?: unknown): void {
+    const call = this.#pending.get(id);
     if (call === undefined) return;
-    this.#calls.delete(id);
-    if (!call.lane.takeBack(call.ticket)) call.lane.send({ c: id });
+    this.#pending.delete(id);
+    if (!call.lane.cancel(call.ticket)) call.lane.send({ c: id });
     call.reject(reason ?? this.#failure(call));
   }
 
-  #failure({ ticket }: Call): AppError {
+  #failure({ ticket }: PendingRequest): AppError {
     return new AppError(ticket.sent ? "peer_timeout" : "peer_unreachable", { peer: this.#peer });
   }
 }

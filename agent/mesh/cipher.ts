@@ -24,19 +24,19 @@ export const meshCrypto: typeof defaultCrypto = {
   chaCha20Poly1305Encrypt(plaintext, nonce, ad, key) {
     const cipher = createCipheriv(ALGORITHM, keyObject(key), nonce, OPTIONS);
     if (ad.length > 0) cipher.setAAD(ad, { plaintextLength: plaintext.byteLength });
-    const sealed = cipher.update(plaintext.subarray());
+    const encrypted = cipher.update(plaintext.subarray());
     cipher.final(); // A stream cipher's `final` produces no output.
-    return new Uint8ArrayList(sealed, cipher.getAuthTag());
+    return new Uint8ArrayList(encrypted, cipher.getAuthTag());
   },
 
   /** Decrypts a message. Throws if it has been tampered with. */
   chaCha20Poly1305Decrypt(ciphertext, nonce, ad, key) {
-    const sealed = ciphertext.subarray();
-    const end = sealed.byteLength - TAG_BYTES;
+    const encrypted = ciphertext.subarray();
+    const end = encrypted.byteLength - TAG_BYTES;
     const decipher = createDecipheriv(ALGORITHM, keyObject(key), nonce, OPTIONS);
     if (ad.length > 0) decipher.setAAD(ad, { plaintextLength: end });
-    decipher.setAuthTag(sealed.subarray(end));
-    const plaintext = decipher.update(sealed.subarray(0, end));
+    decipher.setAuthTag(encrypted.subarray(end));
+    const plaintext = decipher.update(encrypted.subarray(0, end));
     decipher.final();
     return plaintext;
   },

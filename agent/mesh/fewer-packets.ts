@@ -9,7 +9,7 @@ import { StreamState, YamuxStream } from "@libp2p/yamux/stream";
 // test/mesh.
 
 /** Bytes read before sending a window update: half the minimum window, as in the reference yamux. */
-const WINDOW_NEWS_BYTES = 128 * 1024;
+const WINDOW_UPDATE_BYTES = 128 * 1024;
 
 /**
  * Receive window per stream. js-yamux starts at 256 KiB and grows it only when pings are enabled, which would limit WAN
@@ -18,14 +18,14 @@ const WINDOW_NEWS_BYTES = 128 * 1024;
 const WINDOW_BYTES = 2 * 1024 * 1024;
 
 /** Combines a Noise frame's length and body into one write; they would otherwise be sent as two packets. */
-export function inOnePiece<T>(encrypter: ConnectionEncrypter<T>): ConnectionEncrypter<T> {
+export function withCoalescedWrites<T>(encrypter: ConnectionEncrypter<T>): ConnectionEncrypter<T> {
   const { protocol } = encrypter;
   return {
     protocol,
     secureInbound: async (connection, options) =>
-      withoutErrors(await encrypter.secureInbound(joined(connection), options)),
+      avoidDecoderExceptions(await encrypter.secureInbound(coalesceWrites(connection), options)),
     secureOutbound: async (connection, options) =>
-      withoutErrors(await encrypter.secureOutbound(joined(connection), options)),
+      avoidDecoderExceptions(await encrypter.secureOutbound(coalesceWrites(connection), options)),
   };
 }
 
@@ -34,7 +34,7 @@ export function inOnePiece<T>(encrypter: ConnectionEncrypter<T>): ConnectionEncr
  * two-byte header has the same effect much faster. The decoder is a libp2p internal; if it is missing, nothing is
  * patched.
  */
-function withoutErrors<T>(secured: SecuredConnection<T>): SecuredConnection<T> {
+function avoidDecoderExceptions<T>(secured: SecuredConnection<T>): SecuredConnection<T> {
   const { decoder } = secured.connection as {
     decoder?: { lengthDecoder?: (data: Uint8ArrayList) => number };
   };
@@ -44,7 +44,7 @@ function withoutErrors<T>(secured: SecuredConnection<T>): SecuredConnection<T> {
   return secured;
 }
 
-function joined(connection: MessageStream): MessageStream {
+function coalesceWrites(connection: MessageStream): MessageStream {
   const send = connection.send.bind(connection);
   connection.send = (data) => send(data.subarray());
   return connection;
@@ -54,22 +54,22 @@ function joined(connection: MessageStream): MessageStream {
  * Sends a yamux window update only after `WINDOW_UPDATE_BYTES` have been read. js-yamux sends one per data frame, an
  * extra packet for every small message.
  */
-export function sparingOfWindowNews(stream: Stream): void {
+export function batchWindowUpdates(stream: Stream): void {
   if (!(stream instanceof YamuxStream)) return;
   const handleData = stream.handleData.bind(stream);
   const sendWindowUpdate = stream.sendWindowUpdate.bind(stream);
-  let untold = 0;
+  let unreportedBytes = 0;
   stream.handleData = (frame) => {
-    untold += frame.header.length;
+    unreportedBytes += frame.header.length;
     handleData(frame);
   };
   stream.sendWindowUpdate = () => {
     // In other stream states the window update also signals an open or a resume, so it must be sent.
-    if (stream.state === StreamState.Established && untold < WINDOW_NEWS_BYTES) return;
-    if (stream.state !== StreamState.Paused) untold = 0; // A paused stream withholds the window update.
+    if (stream.state === StreamState.Established && unreportedBytes < WINDOW_UPDATE_BYTES) return;
+    if (stream.state !== StreamState.Paused) unreportedBytes = 0; // A paused stream withholds the window update.
     sendWindowUpdate();
   };
-  widen(stream);
+  enlargeWindow(stream);
 }
 
 /**
@@ -77,7 +77,7 @@ export function sparingOfWindowNews(stream: Stream): void {
  * `initialStreamWindowSize` would assume the size for both sides, and an older agent would disconnect when its own
  * window is exceeded.
  */
-function widen(stream: YamuxStream): void {
+function enlargeWindow(stream: YamuxStream): void {
   const inner = stream as unknown as { recvWindow?: number };
   if (typeof inner.recvWindow !== "number" || inner.recvWindow >= WINDOW_BYTES) return;
   inner.recvWindow = WINDOW_BYTES;

@@ -1,21 +1,21 @@
-import type { Beat, Clock } from "#agent/ports/clock.ts";
+import type { IntervalTimer, Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Prng } from "#shared/lib/prng.ts";
 
 /** Interval between checks for disconnected members. */
-const WATCH_MS = 500;
+const POLL_INTERVAL_MS = 500;
 /** Fallback check interval while no member is reported disconnected. */
-const REST_MS = 10_000;
+const IDLE_POLL_INTERVAL_MS = 10_000;
 /** Bounds of the exponential backoff between discovery attempts. */
 const FIRST_MS = 1000;
 const LONGEST_MS = 30_000;
 
 /** A way to discover members at unknown addresses. */
-export interface Search {
+export interface DiscoveryMethod {
   /** Runs one discovery attempt. Results are reported through a callback, possibly later. */
-  look(): Promise<void>;
+  discover(): Promise<void>;
   /** Releases resources until the next attempt. Called when all members are connected. */
-  rest(): void;
+  suspend(): void;
 }
 
 interface Deps {
@@ -23,30 +23,30 @@ interface Deps {
   readonly log: Log;
   readonly prng: Prng;
   /** Whether any member that should have a persistent link is disconnected. */
-  readonly isAnybodyMissing: () => boolean;
+  readonly hasMissingPeers: () => boolean;
 }
 
 /**
  * Searches for disconnected members, which may have restarted at new addresses. A newly started agent searches often
  * and then backs off, since peers that start later will find it.
  */
-export class Finder implements Disposable {
+export class PeerDiscovery implements Disposable {
   readonly #deps: Deps;
-  readonly #searches: readonly Search[];
+  readonly #searches: readonly DiscoveryMethod[];
   readonly #stop = new AbortController();
-  #watching: Beat | null = null;
+  #timer: IntervalTimer | null = null;
   #searching = false;
 
-  constructor(deps: Deps, options: { readonly searches: readonly Search[] }) {
+  constructor(deps: Deps, options: { readonly searches: readonly DiscoveryMethod[] }) {
     this.#deps = deps;
     this.#searches = options.searches;
   }
 
   start(): void {
-    this.#watching = this.#deps.clock.every(WATCH_MS, () => {
+    this.#timer = this.#deps.clock.every(POLL_INTERVAL_MS, () => {
       if (this.#searching) return;
-      if (!this.#deps.isAnybodyMissing()) {
-        this.#watching?.rest(REST_MS, REST_MS / 2);
+      if (!this.#deps.hasMissingPeers()) {
+        this.#timer?.pause(IDLE_POLL_INTERVAL_MS, IDLE_POLL_INTERVAL_MS / 2);
         return;
       }
       this.#searching = true;
@@ -57,37 +57,37 @@ export class Finder implements Disposable {
   }
 
   /** Resumes frequent checks because a member may have disconnected. */
-  rouse(): void {
-    this.#watching?.rouse();
+  wake(): void {
+    this.#timer?.resume();
   }
 
   [Symbol.dispose](): void {
-    this.#watching?.[Symbol.dispose]();
+    this.#timer?.[Symbol.dispose]();
     this.#stop.abort();
-    for (const search of this.#searches) search.rest();
+    for (const search of this.#searches) search.suspend();
   }
 
   /** Repeats discovery until no member is missing. Never rejects. */
   async #search(): Promise<void> {
-    const { clock, prng, isAnybodyMissing } = this.#deps;
+    const { clock, prng, hasMissingPeers } = this.#deps;
     const { signal } = this.#stop;
     // Jitter prevents hosts that power on together from announcing at the same time.
-    await clock.sleep(prng.next() * WATCH_MS, signal).catch(() => undefined);
-    for (let waitMs = FIRST_MS; isAnybodyMissing();) {
+    await clock.sleep(prng.next() * POLL_INTERVAL_MS, signal).catch(() => undefined);
+    for (let waitMs = FIRST_MS; hasMissingPeers();) {
       if (signal.aborted) return;
-      for (const search of this.#searches) await this.#look(search);
+      for (const search of this.#searches) await this.#runMethod(search);
       waitMs = Math.min(2 * waitMs, LONGEST_MS);
       await clock.sleep(waitMs / 2 + (prng.next() * waitMs) / 2, signal).catch(() => undefined);
     }
-    for (const search of this.#searches) search.rest();
+    for (const search of this.#searches) search.suspend();
   }
 
-  async #look(search: Search): Promise<void> {
+  async #runMethod(search: DiscoveryMethod): Promise<void> {
     try {
-      await search.look();
+      await search.discover();
     } catch (error) {
       this.#deps.log.debug({ err: error }, "discovery of missing members failed");
     }
-    if (this.#stop.signal.aborted) search.rest();
+    if (this.#stop.signal.aborted) search.suspend();
   }
 }

@@ -47,24 +47,25 @@ export class FrameDecoder {
   /** Throws FrameViolation for a frame that is too large or no JSON; after that the decoder must not be used. */
   push(data: Uint8Array | Uint8ArrayList): void {
     if (data instanceof Uint8Array) {
-      this.#take(Buffer.from(data.buffer, data.byteOffset, data.byteLength));
+      this.#decodeChunk(Buffer.from(data.buffer, data.byteOffset, data.byteLength));
       return;
     }
-    for (const piece of data) this.#take(Buffer.from(piece.buffer, piece.byteOffset, piece.byteLength));
+    for (const chunk of data)
+      this.#decodeChunk(Buffer.from(chunk.buffer, chunk.byteOffset, chunk.byteLength));
   }
 
-  #take(piece: Buffer): void {
+  #decodeChunk(chunk: Buffer): void {
     let at = 0;
-    while (at < piece.length) {
+    while (at < chunk.length) {
       if (this.#body !== null) {
-        at = this.#fillBody(this.#body, piece, at);
+        at = this.#fillBody(this.#body, chunk, at);
         continue;
       }
-      if (this.#headerFilled === 0 && piece.length - at >= FRAME_HEADER_BYTES) {
-        const length = this.#checked(piece.readUInt32BE(at));
+      if (this.#headerFilled === 0 && chunk.length - at >= FRAME_HEADER_BYTES) {
+        const length = this.#checkLength(chunk.readUInt32BE(at));
         const end = at + FRAME_HEADER_BYTES + length;
-        if (end <= piece.length) {
-          this.#emit(piece, at + FRAME_HEADER_BYTES, end);
+        if (end <= chunk.length) {
+          this.#emit(chunk, at + FRAME_HEADER_BYTES, end);
           at = end;
           continue;
         }
@@ -72,10 +73,11 @@ export class FrameDecoder {
         at += FRAME_HEADER_BYTES;
         continue;
       }
-      this.#header[this.#headerFilled] = piece[at] ?? 0;
+      this.#header[this.#headerFilled] = chunk[at] ?? 0;
       this.#headerFilled += 1;
       at += 1;
-      if (this.#headerFilled === FRAME_HEADER_BYTES) this.#begin(this.#checked(this.#header.readUInt32BE(0)));
+      if (this.#headerFilled === FRAME_HEADER_BYTES)
+        this.#begin(this.#checkLength(this.#header.readUInt32BE(0)));
     }
   }
 
@@ -86,8 +88,8 @@ export class FrameDecoder {
     this.#bodyFilled = 0;
   }
 
-  #fillBody(body: Buffer, piece: Buffer, at: number): number {
-    const copied = piece.copy(body, this.#bodyFilled, at);
+  #fillBody(body: Buffer, chunk: Buffer, at: number): number {
+    const copied = chunk.copy(body, this.#bodyFilled, at);
     this.#bodyFilled += copied;
     if (this.#bodyFilled === body.length) {
       this.#body = null;
@@ -107,7 +109,7 @@ export class FrameDecoder {
     this.#onValue(value);
   }
 
-  #checked(length: number): number {
+  #checkLength(length: number): number {
     if (length + FRAME_HEADER_BYTES > this.#bytesMax) {
       throw new FrameViolation(`the frame has ${length} bytes; at most ${this.#bytesMax} are allowed`);
     }

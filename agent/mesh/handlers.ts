@@ -10,7 +10,7 @@ type MessageHandler = (from: MemberId, body: Wire) => void;
 type RequestHandler = (from: MemberId, body: Wire, signal: AbortSignal) => Promise<Wire>;
 
 /** Maps mesh topics and methods to their handlers. One instance serves all links. */
-export class Handlers {
+export class MeshHandlers {
   readonly #log: Log;
   readonly #self: MemberId;
   readonly #topics = new Map<string, MessageHandler>();
@@ -46,7 +46,7 @@ export class Handlers {
   }
 
   /** Dispatches a request. Never rejects: a handler's exception becomes an error response. */
-  async answer(
+  async handleRequest(
     from: MemberId,
     method: string,
     body: Wire,

@@ -6,7 +6,7 @@ import { peerIdFromPrivateKey } from "@libp2p/peer-id";
 import { join } from "node:path";
 import { Type } from "typebox";
 import { Value } from "typebox/value";
-import { writeWhole } from "#agent/files/whole-file.ts";
+import { writeFileAtomic } from "#agent/files/whole-file.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 
@@ -20,9 +20,9 @@ const FILE = "peer-key.json";
 /** File that receives the key of a peer permanently removed from its cluster; that key grants no access. */
 const RETIRED_FILE = "peer-key.retired.json";
 /** Never advise replacing only the key: the rest of the data directory is tied to its peer id. */
-const ANEW = "or move the whole data folder away and join anew";
+const REJOIN_ADVICE = "or move the whole data folder away and join anew";
 const MODE = 0o600;
-const OTHERS = 0o077;
+const GROUP_OTHER_BITS = 0o077;
 
 const KeyFile = Type.Object({
   version: Type.Literal(1),
@@ -49,15 +49,15 @@ export async function loadIdentity(
     await rename(path, join(dir, RETIRED_FILE));
     found = null;
   }
-  if (found === null && owner !== null) throw foreign(path, owner, "missing");
-  const privateKey = found ?? (await makeKey(path));
+  if (found === null && owner !== null) throw wrongKeyError(path, owner, "missing");
+  const privateKey = found ?? (await createKey(path));
   const peerId = peerIdFromPrivateKey(privateKey).toString();
-  if (owner !== null && peerId !== owner) throw foreign(path, owner, `the key of peer ${peerId}`);
+  if (owner !== null && peerId !== owner) throw wrongKeyError(path, owner, `the key of peer ${peerId}`);
   return { peerId, privateKey };
 }
 
-function foreign(path: string, owner: MemberId, what: string): AppError {
-  const cause = `${what}, but this data folder belongs to peer ${owner}; restore its peer-key.json, ${ANEW}`;
+function wrongKeyError(path: string, owner: MemberId, what: string): AppError {
+  const cause = `${what}, but this data folder belongs to peer ${owner}; restore its peer-key.json, ${REJOIN_ADVICE}`;
   return new AppError("path_error", { path, cause });
 }
 
@@ -71,7 +71,7 @@ async function readKey(path: string): Promise<PrivateKey | null> {
   }
   try {
     const { mode } = await file.stat();
-    if ((mode & OTHERS) !== 0) {
+    if ((mode & GROUP_OTHER_BITS) !== 0) {
       const octal = (mode & 0o777).toString(8).padStart(4, "0");
       throw new AppError("path_error", {
         path,
@@ -94,17 +94,17 @@ function decodeKey(path: string, text: string): PrivateKey {
   }
   throw new AppError("path_error", {
     path,
-    cause: `not a key file of this version; restore it from a backup, ${ANEW}`,
+    cause: `not a key file of this version; restore it from a backup, ${REJOIN_ADVICE}`,
   });
 }
 
-async function makeKey(path: string): Promise<PrivateKey> {
+async function createKey(path: string): Promise<PrivateKey> {
   const key = await generateKeyPair("Ed25519");
   const stored = {
     version: 1,
     type: "Ed25519",
     private_key: Buffer.from(privateKeyToProtobuf(key)).toString("base64"),
   };
-  await writeWhole(path, `${JSON.stringify(stored)}\n`, MODE);
+  await writeFileAtomic(path, `${JSON.stringify(stored)}\n`, MODE);
   return key;
 }

@@ -1,9 +1,9 @@
 import type { Connection, Stream } from "@libp2p/interface";
-import type { StrangerChannel, Wire } from "#agent/ports/transport.ts";
+import type { NonMemberChannel, Wire } from "#agent/ports/transport.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { JOIN_CONVERSATION_MS_MAX, JOIN_FRAME_BYTES_MAX } from "#shared/lib/limits.ts";
-import { sourceOfCaller } from "./addresses.ts";
+import { JOIN_EXCHANGE_MS_MAX, JOIN_FRAME_BYTES_MAX } from "#shared/lib/limits.ts";
+import { sourceOfConnection } from "./addresses.ts";
 import { encodeFrame, FrameDecoder } from "./frames.ts";
 
 /** Maximum unread messages. The protocol alternates request and response, so a backlog indicates an attack. */
@@ -12,7 +12,7 @@ const UNREAD_MAX = 16;
 const CLOSE_MS_MAX = 2000;
 
 /** One join protocol exchange, on a dedicated connection. */
-export class JoinChannel implements StrangerChannel {
+export class JoinChannel implements NonMemberChannel {
   readonly remote: MemberId;
   readonly source: string;
   readonly #connection: Connection;
@@ -25,9 +25,9 @@ export class JoinChannel implements StrangerChannel {
     this.#connection = deps.connection;
     this.#stream = deps.stream;
     this.remote = deps.connection.remotePeer.toString();
-    this.source = sourceOfCaller(deps.connection);
+    this.source = sourceOfConnection(deps.connection);
     const decoder = new FrameDecoder(
-      { onValue: (value) => this.#take(value as Wire) },
+      { onValue: (value) => this.#enqueue(value as Wire) },
       { bytesMax: JOIN_FRAME_BYTES_MAX },
     );
     this.#stream.addEventListener("message", ({ data }) => {
@@ -48,7 +48,7 @@ export class JoinChannel implements StrangerChannel {
     const frame = encodeFrame(JSON.stringify(body), JOIN_FRAME_BYTES_MAX);
     try {
       if (!this.#stream.send(frame)) {
-        await this.#stream.onDrain({ signal: AbortSignal.timeout(JOIN_CONVERSATION_MS_MAX) });
+        await this.#stream.onDrain({ signal: AbortSignal.timeout(JOIN_EXCHANGE_MS_MAX) });
       }
     } catch {
       throw new AppError("peer_unreachable", { peer: this.remote });
@@ -89,7 +89,7 @@ export class JoinChannel implements StrangerChannel {
     }
   }
 
-  #take(value: Wire): void {
+  #enqueue(value: Wire): void {
     if (this.#unread.length >= UNREAD_MAX) throw new Error("too much at once");
     this.#unread.push(value);
     this.#reader?.();

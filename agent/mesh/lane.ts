@@ -1,8 +1,8 @@
 import type { Stream } from "@libp2p/interface";
 import { type Envelope, readEnvelope } from "./wire.ts";
-import { type Ticket, Outbox } from "./outbox.ts";
+import { type QueuedFrame, SendQueue } from "./outbox.ts";
 import { MESH_FRAME_BYTES_MAX, MESH_SEND_BUFFER_BYTES_MAX } from "#shared/lib/limits.ts";
-import { sparingOfWindowNews } from "./fewer-packets.ts";
+import { batchWindowUpdates } from "./fewer-packets.ts";
 import { encodeFrame, FrameDecoder, FrameViolation, heartbeatFrame } from "./frames.ts";
 
 const HEARTBEAT = heartbeatFrame();
@@ -10,7 +10,7 @@ const HEARTBEAT = heartbeatFrame();
 interface LaneEvents {
   readonly onEnvelope: (envelope: Envelope) => void;
   /** Called whenever bytes arrive, including heartbeats. */
-  readonly onHeard: () => void;
+  readonly onData: () => void;
   /** The stream has ended, or the peer broke the protocol on it. Called at most once. */
   readonly onEnd: (why: { readonly violation: string | null }) => void;
 }
@@ -20,19 +20,19 @@ export class Lane {
   readonly #stream: Stream;
   readonly #events: LaneEvents;
   readonly #decoder: FrameDecoder;
-  readonly #outbox: Outbox;
+  readonly #outbox: SendQueue;
   #ended = false;
-  #spoke = false;
+  #hasSent = false;
 
   constructor(deps: { readonly stream: Stream; readonly events: LaneEvents }) {
     this.#stream = deps.stream;
-    sparingOfWindowNews(deps.stream);
+    batchWindowUpdates(deps.stream);
     this.#events = deps.events;
     this.#decoder = new FrameDecoder(
       { onValue: (value) => this.#receive(value) },
       { bytesMax: MESH_FRAME_BYTES_MAX },
     );
-    this.#outbox = new Outbox({ stream: deps.stream }, { bytesMax: MESH_SEND_BUFFER_BYTES_MAX });
+    this.#outbox = new SendQueue({ stream: deps.stream }, { bytesMax: MESH_SEND_BUFFER_BYTES_MAX });
     this.#stream.addEventListener("close", () => this.#end(null));
     this.#stream.addEventListener("remoteCloseWrite", () => this.#end(null));
   }
@@ -41,7 +41,7 @@ export class Lane {
   open(): void {
     this.#stream.addEventListener("message", ({ data }) => {
       if (this.#ended) return;
-      this.#events.onHeard();
+      this.#events.onData();
       try {
         this.#decoder.push(data);
       } catch (error) {
@@ -61,25 +61,25 @@ export class Lane {
   }
 
   /** Queues an envelope. Returns null if the buffer is full or the stream is closed. Throws `too_large`. */
-  send(envelope: Envelope): Ticket | null {
-    this.#spoke = true;
+  send(envelope: Envelope): QueuedFrame | null {
+    this.#hasSent = true;
     return this.#outbox.push(encodeFrame(JSON.stringify(envelope), MESH_FRAME_BYTES_MAX));
   }
 
-  takeBack(ticket: Ticket): boolean {
-    return this.#outbox.takeBack(ticket);
+  cancel(ticket: QueuedFrame): boolean {
+    return this.#outbox.cancel(ticket);
   }
 
   /** Sends a heartbeat so that the stream does not appear idle, unless other data is queued. */
-  beat(): void {
+  sendHeartbeat(): void {
     if (this.#outbox.waitingBytes === 0) this.#outbox.push(HEARTBEAT);
   }
 
   /** Returns whether anything other than heartbeats was queued since the previous call. */
-  spokeSinceAsked(): boolean {
-    const spoke = this.#spoke;
-    this.#spoke = false;
-    return spoke;
+  sentSinceLastCheck(): boolean {
+    const hasSent = this.#hasSent;
+    this.#hasSent = false;
+    return hasSent;
   }
 
   flush(): void {

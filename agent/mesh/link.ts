@@ -3,11 +3,11 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Hello, StreamClass, Wire } from "#agent/ports/transport.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import type { Handlers } from "./handlers.ts";
+import type { MeshHandlers } from "./handlers.ts";
 import { type ByeReason, type Envelope, type WireHello, toHello } from "./wire.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { MESH_FRAME_BYTES_MAX, MESH_REQUESTS_MAX } from "#shared/lib/limits.ts";
-import { Calls } from "./calls.ts";
+import { PendingRequests } from "./calls.ts";
 import { Lane } from "./lane.ts";
 import { HANDSHAKE_MS_MAX } from "./node.ts";
 
@@ -18,20 +18,20 @@ const CLOSE_MS_MAX = 1000;
  * well below firewall timeouts. Only the control stream is used: both share a connection, streams may idle for a day,
  * and the cost grows with the peer count. Dead peers are detected sooner elsewhere (`Transport.doubt`).
  */
-const BEAT_MS = 30_000;
+const HEARTBEAT_INTERVAL_MS = 30_000;
 /**
  * Heartbeat intervals without data before the connection is dropped, to avoid waiting out TCP backoff after a partition
  * heals. Counts timer ticks, not time, so a paused process can read pending data first.
  */
-const SILENT_BEATS_MAX = 3;
+const MISSED_HEARTBEATS_MAX = 3;
 
 export interface LinkOwner {
   /** Called when the peer's hello arrives. The owner must accept or end the link. */
-  heard(link: Link, hello: WireHello): void;
+  onHello(link: Link, hello: WireHello): void;
   /** Called when both hellos have been exchanged and both streams are open. */
-  up(link: Link): void;
+  onUp(link: Link): void;
   /** Called once when the link ends, even if it never came up. `byPeer` is true if the peer sent a `bye`. */
-  ended(link: Link, reason: string, told: boolean): void;
+  onEnded(link: Link, reason: string, byPeer: boolean): void;
 }
 
 interface LinkOptions {
@@ -39,7 +39,7 @@ interface LinkOptions {
   /** Whether this side dialed. The dialer opens the streams and sends the first hello. */
   readonly dialed: boolean;
   /** Whether this side chooses among duplicate links to the peer. If so, its hello signals acceptance. */
-  readonly judge: boolean;
+  readonly isArbiter: boolean;
 }
 
 /**
@@ -50,26 +50,26 @@ export class Link {
   readonly peer: MemberId;
   readonly dialed: boolean;
   readonly remoteAddr: string;
-  readonly #judge: boolean;
+  readonly #isArbiter: boolean;
   readonly #connection: Connection;
   readonly #owner: LinkOwner;
-  readonly #handlers: Handlers;
+  readonly #handlers: MeshHandlers;
   readonly #clock: Clock;
   readonly #log: Log;
-  readonly #calls: Calls;
+  readonly #requests: PendingRequests;
   readonly #serving = new Map<number, AbortController>();
   readonly #probes = new Map<number, (alive: boolean) => void>();
   readonly #deadline: NodeJS.Timeout;
   #lanes: { control: Lane | null; bulk: Lane | null } = { control: null, bulk: null };
   #state: "handshake" | "accepted" | "up" | "ended" = "handshake";
-  #goHeard = false;
+  #goReceived = false;
   /** Envelopes received after the peer finished the handshake but before this side did. */
   #early: Envelope[] = [];
   #hello: { readonly wire: WireHello; readonly hello: Hello } | null = null;
-  #beat: Disposable | null = null;
-  #silentBeats = 0;
+  #heartbeat: Disposable | null = null;
+  #missedHeartbeats = 0;
   /** Monotonic time at which data last arrived. */
-  #heardMs = -Infinity;
+  #receivedMs = -Infinity;
   /** Monotonic time of the last traffic other than heartbeats and pings. */
   #usedMs: number;
   readonly #sinceMs: number;
@@ -80,7 +80,7 @@ export class Link {
     deps: {
       readonly connection: Connection;
       readonly owner: LinkOwner;
-      readonly handlers: Handlers;
+      readonly handlers: MeshHandlers;
       readonly clock: Clock;
       readonly log: Log;
     },
@@ -88,7 +88,7 @@ export class Link {
   ) {
     this.peer = options.peer;
     this.dialed = options.dialed;
-    this.#judge = options.judge;
+    this.#isArbiter = options.isArbiter;
     this.#connection = deps.connection;
     this.remoteAddr = deps.connection.remoteAddr.toString();
     this.#owner = deps.owner;
@@ -97,7 +97,7 @@ export class Link {
     this.#sinceMs = deps.clock.monotonicMs();
     this.#usedMs = this.#sinceMs;
     this.#log = deps.log;
-    this.#calls = new Calls({ peer: options.peer });
+    this.#requests = new PendingRequests({ peer: options.peer });
     this.#deadline = setTimeout(() => this.abort("no hello in time"), HANDSHAKE_MS_MAX);
     this.#deadline.unref();
     this.#connection.addEventListener("close", () => this.abort("connection lost"));
@@ -125,12 +125,12 @@ export class Link {
 
   /** Time since data last arrived, or Infinity if none has. */
   get heardMsAgo(): number {
-    return this.#clock.monotonicMs() - this.#heardMs;
+    return this.#clock.monotonicMs() - this.#receivedMs;
   }
 
   /** Time since the link last carried traffic; 0 while requests are in flight. */
   get idleMs(): number {
-    return this.#serving.size + this.#calls.size > 0 ? 0 : this.#clock.monotonicMs() - this.#usedMs;
+    return this.#serving.size + this.#requests.size > 0 ? 0 : this.#clock.monotonicMs() - this.#usedMs;
   }
 
   /** Takes a stream that was opened on the connection. A second one of the same class breaks the protocol. */
@@ -143,9 +143,9 @@ export class Link {
       stream,
       events: {
         onEnvelope: (envelope) => this.#receive(kind, lane, envelope),
-        onHeard: () => {
-          this.#silentBeats = 0;
-          this.#heardMs = this.#clock.monotonicMs();
+        onData: () => {
+          this.#missedHeartbeats = 0;
+          this.#receivedMs = this.#clock.monotonicMs();
         },
         onEnd: ({ violation }) => this.#laneEnded(kind, violation),
       },
@@ -157,7 +157,7 @@ export class Link {
   }
 
   /** Sends this side's hello: immediately as the dialer, otherwise on accepting the link. */
-  greet(hello: WireHello): void {
+  sendHello(hello: WireHello): void {
     this.#lanes.control?.send({ hello });
   }
 
@@ -165,7 +165,7 @@ export class Link {
   accept(hello: WireHello): void {
     if (this.#state !== "handshake") return;
     if (this.dialed) this.#lanes.control?.send({ go: 1 });
-    else this.greet(hello);
+    else this.sendHello(hello);
     this.#state = "accepted";
     this.#maybeUp();
   }
@@ -194,7 +194,7 @@ export class Link {
     const lane = this.#lanes[kind];
     if (this.#state !== "up" || lane === null) throw new AppError("peer_unreachable", { peer: this.peer });
     this.#usedMs = this.#clock.monotonicMs();
-    return this.#calls.start(lane, method, body, options);
+    return this.#requests.start(lane, method, body, options);
   }
 
   /** Pings the peer to test an existing link. Returns whether it responded in time. */
@@ -236,11 +236,11 @@ export class Link {
 
   #maybeUp(): void {
     if (this.#state !== "accepted" || this.#lanes.bulk === null) return;
-    if (!this.dialed && !this.#judge && !this.#goHeard) return;
+    if (!this.dialed && !this.#isArbiter && !this.#goReceived) return;
     this.#state = "up";
     clearTimeout(this.#deadline);
-    this.#beat = this.#clock.every(BEAT_MS, () => this.#onBeat());
-    this.#owner.up(this);
+    this.#heartbeat = this.#clock.every(HEARTBEAT_INTERVAL_MS, () => this.#onHeartbeat());
+    this.#owner.onUp(this);
     this.#settled.resolve(null);
     const early = this.#early;
     this.#early = [];
@@ -250,15 +250,15 @@ export class Link {
     bulk.open();
   }
 
-  #onBeat(): void {
-    this.#silentBeats += 1;
-    if (this.#silentBeats > SILENT_BEATS_MAX) {
+  #onHeartbeat(): void {
+    this.#missedHeartbeats += 1;
+    if (this.#missedHeartbeats > MISSED_HEARTBEATS_MAX) {
       this.abort("silent");
       return;
     }
     const { control, bulk } = this.#lanes;
-    const spoke = [control, bulk].filter((lane) => lane?.spokeSinceAsked());
-    if (spoke.length === 0) control?.beat();
+    const activeLanes = [control, bulk].filter((lane) => lane?.sentSinceLastCheck());
+    if (activeLanes.length === 0) control?.sendHeartbeat();
   }
 
   #receive(kind: StreamClass, lane: Lane, envelope: Envelope): void {
@@ -267,11 +267,11 @@ export class Link {
       if (isTraffic(envelope)) this.#usedMs = this.#clock.monotonicMs();
       if ("t" in envelope) return this.#handlers.deliver(this.peer, envelope.t, envelope.b);
       if ("q" in envelope) return void this.#serve(lane, envelope);
-      if ("a" in envelope) return this.#calls.settle(envelope);
+      if ("a" in envelope) return this.#requests.settle(envelope);
       if ("c" in envelope) return this.#serving.get(envelope.c)?.abort();
     }
     if (kind === "control") return this.#handshake(lane, envelope);
-    this.#violated(kind, "this frame does not belong here");
+    this.#onViolation(kind, "this frame does not belong here");
   }
 
   /**
@@ -279,16 +279,16 @@ export class Link {
    * this side has accepted the link and has both streams.
    */
   get #peerMayBeUp(): boolean {
-    return this.#state !== "up" && this.#hello !== null && (this.dialed || this.#goHeard);
+    return this.#state !== "up" && this.#hello !== null && (this.dialed || this.#goReceived);
   }
 
   #handshake(lane: Lane, envelope: Envelope): void {
     if ("hello" in envelope && this.#hello === null) {
       const heardAt = this.#clock.now();
       this.#hello = { wire: envelope.hello, hello: toHello(envelope.hello, heardAt) };
-      this.#owner.heard(this, envelope.hello);
+      this.#owner.onHello(this, envelope.hello);
     } else if ("go" in envelope && !this.dialed && this.#state !== "handshake") {
-      this.#goHeard = true;
+      this.#goReceived = true;
       this.#maybeUp();
     } else if ("bye" in envelope) {
       this.#finish(envelope.bye, true);
@@ -303,7 +303,7 @@ export class Link {
       this.#early.push(envelope);
       lane.pause();
     } else {
-      this.#violated("control", "this frame does not belong here");
+      this.#onViolation("control", "this frame does not belong here");
     }
   }
 
@@ -318,11 +318,11 @@ export class Link {
     }
     const controller = new AbortController();
     this.#serving.set(id, controller);
-    const answer = await this.#handlers.answer(this.peer, method, body, controller.signal);
+    const response = await this.#handlers.handleRequest(this.peer, method, body, controller.signal);
     this.#serving.delete(id);
     if (controller.signal.aborted) return;
     try {
-      if (lane.send({ a: id, ...answer }) === null) {
+      if (lane.send({ a: id, ...response }) === null) {
         this.#log.warn({ peer: this.peer, method }, "dropped a response because the peer is not reading");
       }
     } catch (error) {
@@ -335,10 +335,10 @@ export class Link {
 
   #laneEnded(kind: StreamClass, violation: string | null): void {
     if (violation === null) this.abort("connection lost");
-    else this.#violated(kind, violation);
+    else this.#onViolation(kind, violation);
   }
 
-  #violated(kind: StreamClass, rule: string): void {
+  #onViolation(kind: StreamClass, rule: string): void {
     this.#log.warn(
       { peer: this.peer, remote: this.remoteAddr, stream: kind, rule },
       "peer broke the protocol",
@@ -346,17 +346,17 @@ export class Link {
     this.end("violation");
   }
 
-  #finish(reason: string, told: boolean): void {
+  #finish(reason: string, byPeer: boolean): void {
     this.#state = "ended";
     clearTimeout(this.#deadline);
-    this.#beat?.[Symbol.dispose]();
-    this.#calls.close();
+    this.#heartbeat?.[Symbol.dispose]();
+    this.#requests.close();
     this.#lanes.control?.close();
     this.#lanes.bulk?.close();
     for (const resolve of this.#probes.values()) resolve(false);
     for (const controller of this.#serving.values()) controller.abort(new Error(reason));
     this.#settled.resolve(reason);
-    this.#owner.ended(this, reason, told);
+    this.#owner.onEnded(this, reason, byPeer);
   }
 }
 

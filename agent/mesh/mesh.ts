@@ -6,8 +6,8 @@ import type { Log } from "#agent/ports/log.ts";
 import type {
   PeerAddresses,
   PeerEvent,
-  StrangerChannel,
-  StrangerTransport,
+  NonMemberChannel,
+  JoinTransport,
   StreamClass,
   Transport,
   Wire,
@@ -24,18 +24,18 @@ import { HOST_ADDRESSES_MAX, MESH_HANDSHAKES_MAX } from "#shared/lib/limits.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import { MESH_PROTOCOL_VERSION } from "#shared/lib/version.ts";
 import { dialMultiaddr, listenMultiaddr, notListening, reachableAddrs } from "./addresses.ts";
-import { CallLine } from "./call-line.ts";
-import { Finder } from "./finder.ts";
-import { Handlers } from "./handlers.ts";
+import { DialQueue } from "./call-line.ts";
+import { PeerDiscovery } from "./finder.ts";
+import { MeshHandlers } from "./handlers.ts";
 import { JoinChannel } from "./join-channel.ts";
-import { Lobby } from "./lobby.ts";
-import { createNode, type MeshNode } from "./node.ts";
-import { searchesOf, type SearchOptions } from "./searches.ts";
-import { unreachable } from "./unreachable.ts";
+import { InboundLimiter } from "./lobby.ts";
+import { createLibp2pNode, type MeshNode } from "./node.ts";
+import { createDiscoveryMethods, type DiscoveryOptions } from "./searches.ts";
+import { peerUnreachableError } from "./unreachable.ts";
 
 /** Addresses of one peer that a single dial tries. */
 const DIAL_ADDRESSES_MAX = 16;
-const ANSWER_MS_MAX = 3000;
+const CONNECT_TIMEOUT_MS = 3000;
 /** Total timeout for dialing all of a peer's addresses, including time in libp2p's queue. */
 const DIAL_MS_MAX = 30_000;
 
@@ -50,7 +50,7 @@ interface MeshDeps {
   readonly identity: MeshIdentity;
 }
 
-interface MeshOptions extends SearchOptions {
+interface MeshOptions extends DiscoveryOptions {
   readonly listen: readonly SocketAddress[];
   /** Addresses advertised instead of the listen addresses, for hosts behind NAT. */
   readonly advertise?: readonly SocketAddress[];
@@ -64,13 +64,13 @@ interface MeshOptions extends SearchOptions {
  * The libp2p mesh transport. One instance lasts for the whole process; while the host is not in a cluster it has no
  * members and serves only the join protocol.
  */
-export class Mesh implements Transport, StrangerTransport {
+export class Mesh implements Transport, JoinTransport {
   readonly self: MemberId;
   readonly #deps: MeshDeps;
   readonly #options: MeshOptions;
-  readonly #handlers: Handlers;
+  readonly #handlers: MeshHandlers;
   readonly #peerDeps: PeerDeps;
-  readonly #lobby = new Lobby();
+  readonly #inbound = new InboundLimiter();
   readonly #peers = new Map<MemberId, Peer>();
   readonly #listeners = new Set<(event: PeerEvent) => void>();
   readonly #boot = randomUUID();
@@ -78,26 +78,26 @@ export class Mesh implements Transport, StrangerTransport {
   readonly #dialled = new WeakSet<Connection>();
   #bound: readonly string[] = [];
   #node: MeshNode | null = null;
-  #finder: Finder | null = null;
+  #discovery: PeerDiscovery | null = null;
   #cluster: Parameters<Transport["setCluster"]>[0] = null;
   /** Peers with a persistent link; null means all members. */
-  #kept: ReadonlySet<MemberId> | null = null;
-  #joinHandler: ((channel: StrangerChannel) => Promise<void>) | null = null;
+  #persistentPeers: ReadonlySet<MemberId> | null = null;
+  #joinHandler: ((channel: NonMemberChannel) => Promise<void>) | null = null;
 
   constructor(deps: MeshDeps, options: MeshOptions) {
     this.#deps = deps;
     this.#options = options;
     this.self = deps.identity.peerId;
-    this.#handlers = new Handlers({ log: deps.log }, { self: this.self });
+    this.#handlers = new MeshHandlers({ log: deps.log }, { self: this.self });
     this.#peerDeps = {
       self: this.self,
       clock: deps.clock,
       log: deps.log,
       prng: new Prng(randomInt(2 ** 32)),
       handlers: this.#handlers,
-      line: new CallLine(deps),
+      dialQueue: new DialQueue(deps),
       hello: () => this.#hello(),
-      dial: (peer, addresses, signal, onAnswer) => this.#dial(peer, addresses, signal, onAnswer),
+      dial: (peer, addresses, signal, onConnected) => this.#dial(peer, addresses, signal, onConnected),
       openStream: (connection, kind) => connection.newStream(PROTOCOLS[kind]),
       emit: (event) => this.#emit(event),
     };
@@ -107,12 +107,12 @@ export class Mesh implements Transport, StrangerTransport {
   async start(): Promise<void> {
     assert(this.#node === null, "a mesh is started once");
     this.#bound = this.#options.listen.map(listenMultiaddr);
-    const node = await createNode({
+    const node = await createLibp2pNode({
       identity: this.#deps.identity,
       listen: this.#bound,
       handshakesMax: this.#options.handshakesMax ?? MESH_HANDSHAKES_MAX,
       isMember: (peer) => this.#peers.has(peer),
-      refuses: (peer, source) => !this.#lobby.hasRoom(source) && !this.#peers.has(peer),
+      refuses: (peer, source) => !this.#inbound.hasCapacity(source) && !this.#peers.has(peer),
     });
     node.addEventListener("connection:open", ({ detail }) => this.#connectionOpened(detail));
     node.addEventListener("connection:close", ({ detail }) => this.#connectionClosed(detail));
@@ -148,18 +148,18 @@ export class Mesh implements Transport, StrangerTransport {
     }
     this.#node = node;
     this.#deps.log.info({ peer: this.self, addresses: this.listenAddrs() }, "mesh is listening");
-    for (const peer of this.#peers.values()) peer.kick();
-    this.#finder = this.#lookForMissing();
+    for (const peer of this.#peers.values()) peer.scheduleDial();
+    this.#discovery = this.#startDiscovery();
   }
 
   /** Sends a `bye` to all members and stops listening. */
   async close(): Promise<void> {
     const node = this.#node;
     this.#node = null;
-    this.#finder?.[Symbol.dispose]();
+    this.#discovery?.[Symbol.dispose]();
     for (const peer of this.#peers.values()) peer.close("stopping");
     this.#peers.clear();
-    this.#lobby.close();
+    this.#inbound.close();
     await node?.stop();
   }
 
@@ -180,7 +180,7 @@ export class Mesh implements Transport, StrangerTransport {
   ): Promise<Wire> {
     options.signal?.throwIfAborted();
     const endMs = this.#deps.clock.monotonicMs() + options.timeoutMs;
-    const link = this.#peers.get(to)?.link ?? (await this.#reach(to, options));
+    const link = this.#peers.get(to)?.link ?? (await this.#openTemporaryLink(to, options));
     if (link === null) throw new AppError("peer_unreachable", { peer: to });
     const timeoutMs = Math.max(0, endMs - this.#deps.clock.monotonicMs());
     return link.request(stream, method, body, { ...options, timeoutMs });
@@ -201,16 +201,16 @@ export class Mesh implements Transport, StrangerTransport {
     return [...this.#peers.values()].filter(({ isRefusing }) => isRefusing).map(({ id }) => id);
   }
 
-  heardMsAgo(peer: MemberId): number {
+  lastReceivedMsAgo(peer: MemberId): number {
     return this.#peers.get(peer)?.link?.heardMsAgo ?? Infinity;
   }
 
-  async answers(peer: MemberId): Promise<boolean> {
-    return (await this.#peers.get(peer)?.answers()) ?? false;
+  async isResponsive(peer: MemberId): Promise<boolean> {
+    return (await this.#peers.get(peer)?.isResponsive()) ?? false;
   }
 
-  doubt(peer: MemberId): void {
-    void this.#peers.get(peer)?.doubt();
+  dropIfUnresponsive(peer: MemberId): void {
+    void this.#peers.get(peer)?.dropIfUnresponsive();
   }
 
   onPeer(listener: (event: PeerEvent) => void): Disposable {
@@ -219,28 +219,28 @@ export class Mesh implements Transport, StrangerTransport {
   }
 
   setMembers(members: readonly PeerAddresses[]): void {
-    const wanted = new Map(members.map((member) => [member.peer, member.meshAddrs]));
-    wanted.delete(this.self);
+    const desired = new Map(members.map((member) => [member.peer, member.meshAddrs]));
+    desired.delete(this.self);
     for (const [id, peer] of this.#peers) {
-      if (wanted.has(id)) continue;
+      if (desired.has(id)) continue;
       this.#peers.delete(id);
       peer.close("not_a_member");
     }
-    for (const [id, addresses] of wanted) {
+    for (const [id, addresses] of desired) {
       let peer = this.#peers.get(id);
       if (peer === undefined) {
-        peer = new Peer(this.#peerDeps, { id, isKept: this.#kept?.has(id) ?? true });
+        peer = new Peer(this.#peerDeps, { id, isPersistent: this.#persistentPeers?.has(id) ?? true });
         this.#peers.set(id, peer);
       }
       peer.setAddresses(addresses);
     }
-    this.#finder?.rouse();
+    this.#discovery?.wake();
   }
 
   setLinks(peers: ReadonlySet<MemberId> | null): void {
-    this.#kept = peers;
-    for (const peer of this.#peers.values()) peer.keep(peers?.has(peer.id) ?? true);
-    this.#finder?.rouse();
+    this.#persistentPeers = peers;
+    for (const peer of this.#peers.values()) peer.setPersistent(peers?.has(peer.id) ?? true);
+    this.#discovery?.wake();
   }
 
   setCluster(cluster: Parameters<Transport["setCluster"]>[0]): void {
@@ -254,7 +254,7 @@ export class Mesh implements Transport, StrangerTransport {
     for (const peer of this.#peers.values()) peer.restart("cluster_changed");
   }
 
-  async openJoin(target: PeerAddresses, signal: AbortSignal): Promise<StrangerChannel> {
+  async openJoin(target: PeerAddresses, signal: AbortSignal): Promise<NonMemberChannel> {
     try {
       const connection = await this.#dial(target.peer, target.meshAddrs, signal);
       try {
@@ -269,11 +269,11 @@ export class Mesh implements Transport, StrangerTransport {
         { peer: target.peer, addresses: target.meshAddrs, err: error },
         "failed to open a join channel",
       );
-      throw unreachable(target.peer, error);
+      throw peerUnreachableError(target.peer, error);
     }
   }
 
-  onJoin(handler: (channel: StrangerChannel) => Promise<void>): void {
+  onJoin(handler: (channel: NonMemberChannel) => Promise<void>): void {
     assert(this.#joinHandler === null, "one handler of the join protocol");
     this.#joinHandler = handler;
   }
@@ -303,7 +303,7 @@ export class Mesh implements Transport, StrangerTransport {
    * Opens a temporary link to a member that has no persistent one. Returns null on failure or timeout; rejects on
    * abort.
    */
-  async #reach(
+  async #openTemporaryLink(
     to: MemberId,
     { timeoutMs, signal }: { readonly timeoutMs: number; readonly signal?: AbortSignal },
   ): Promise<Link | null> {
@@ -317,7 +317,7 @@ export class Mesh implements Transport, StrangerTransport {
       () => undefined,
     );
     try {
-      return await Promise.race([peer.reach(), givenUp]);
+      return await Promise.race([peer.connectIfNeeded(), givenUp]);
     } finally {
       over.abort();
     }
@@ -328,7 +328,7 @@ export class Mesh implements Transport, StrangerTransport {
     peer: MemberId,
     addresses: readonly string[],
     signal: AbortSignal,
-    onAnswer?: () => void,
+    onConnected?: () => void,
   ): Promise<Connection> {
     const node = this.#node;
     const targets = addresses
@@ -340,7 +340,7 @@ export class Mesh implements Transport, StrangerTransport {
     let failure: unknown;
     for (const target of targets) {
       try {
-        return await this.#dialOne(node, target, deadline, onAnswer);
+        return await this.#dialOne(node, target, deadline, onConnected);
       } catch (error) {
         failure = error;
         if (deadline.aborted) break;
@@ -354,20 +354,23 @@ export class Mesh implements Transport, StrangerTransport {
     node: MeshNode,
     target: Multiaddr,
     deadline: AbortSignal,
-    onAnswer?: () => void,
+    onConnected?: () => void,
   ): Promise<Connection> {
     for (;;) {
-      const silence = new AbortController();
-      const timer = setTimeout(() => silence.abort(new Error("no machine answers there")), ANSWER_MS_MAX);
+      const timeout = new AbortController();
+      const timer = setTimeout(
+        () => timeout.abort(new Error("no machine answers there")),
+        CONNECT_TIMEOUT_MS,
+      );
       timer.unref();
       try {
         const connection = await node.dial(target, {
           force: true,
-          signal: AbortSignal.any([deadline, silence.signal]),
+          signal: AbortSignal.any([deadline, timeout.signal]),
           onProgress: ({ type }) => {
             if (type !== "upgrader:encrypt-outbound-connection") return;
             clearTimeout(timer);
-            onAnswer?.();
+            onConnected?.();
           },
         });
         // libp2p shares one connection among concurrent dials to a peer, and the first user to finish would close it
@@ -381,17 +384,17 @@ export class Mesh implements Transport, StrangerTransport {
     }
   }
 
-  #lookForMissing(): Finder {
+  #startDiscovery(): PeerDiscovery {
     const { log, clock } = this.#deps;
-    const finder = new Finder(
+    const discovery = new PeerDiscovery(
       {
         log,
         clock,
         prng: this.#peerDeps.prng,
-        isAnybodyMissing: () => [...this.#peers.values()].some(({ isMissing }) => isMissing),
+        hasMissingPeers: () => [...this.#peers.values()].some(({ isMissing }) => isMissing),
       },
       {
-        searches: searchesOf(
+        searches: createDiscoveryMethods(
           {
             log,
             self: this.self,
@@ -400,24 +403,24 @@ export class Mesh implements Transport, StrangerTransport {
               const peer = this.#peers.get(id);
               peer?.hint(address);
               // With no links at all, connect to any member found: it has the addresses of the others.
-              if (this.connected().length === 0) void peer?.reach();
+              if (this.connected().length === 0) void peer?.connectIfNeeded();
             },
           },
           this.#options,
         ),
       },
     );
-    finder.start();
-    return finder;
+    discovery.start();
+    return discovery;
   }
 
   #connectionOpened(connection: Connection): void {
     if (connection.direction !== "inbound") return;
-    this.#lobby.enter(connection, !this.#peers.has(connection.remotePeer.toString()));
+    this.#inbound.track(connection, !this.#peers.has(connection.remotePeer.toString()));
   }
 
   #connectionClosed(connection: Connection): void {
-    this.#lobby.leave(connection);
+    this.#inbound.untrack(connection);
     const { remotePeer } = connection;
     if (this.#peers.has(remotePeer.toString())) return;
     // libp2p would otherwise retain every non-member that ever connected.
@@ -432,7 +435,7 @@ export class Mesh implements Transport, StrangerTransport {
       connection.abort(new Error("not a member"));
       return;
     }
-    this.#lobby.leave(connection);
+    this.#inbound.untrack(connection);
     peer.takeStream(connection, kind, stream);
   }
 
@@ -442,7 +445,7 @@ export class Mesh implements Transport, StrangerTransport {
       connection.abort(new Error("nobody may join here now"));
       return;
     }
-    this.#lobby.converse(connection);
+    this.#inbound.startJoin(connection);
     await using channel = new JoinChannel({ connection, stream });
     try {
       await handler(channel);
@@ -452,7 +455,7 @@ export class Mesh implements Transport, StrangerTransport {
   }
 
   #emit(event: PeerEvent): void {
-    if (event.type === "down") this.#finder?.rouse();
+    if (event.type === "down") this.#discovery?.wake();
     for (const listener of this.#listeners) {
       try {
         listener(event);

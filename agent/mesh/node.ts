@@ -6,10 +6,10 @@ import { tcp } from "@libp2p/tcp";
 import { yamux } from "@libp2p/yamux";
 import { MEMBERS_MAX } from "#shared/lib/limits.ts";
 import { meshCrypto } from "./cipher.ts";
-import { sourceOfCaller } from "./addresses.ts";
-import { Handshakes } from "./handshakes.ts";
-import { inOnePiece } from "./fewer-packets.ts";
-import { limitStranger } from "./stranger-budget.ts";
+import { sourceOfConnection } from "./addresses.ts";
+import { HandshakeLimiter } from "./handshakes.ts";
+import { withCoalescedWrites } from "./fewer-packets.ts";
+import { limitNonMemberTraffic } from "./stranger-budget.ts";
 
 const DAY_MS = 86_400_000;
 
@@ -27,11 +27,11 @@ export const HANDSHAKE_MS_MAX = 15_000;
  * libp2p creates loggers per connection and stream and calls them about 20 times per message, even when disabled. The
  * mesh logs the relevant connection events itself.
  */
-const SILENT: Logger = Object.assign(() => undefined, {
+const NOOP_LOGGER: Logger = Object.assign(() => undefined, {
   enabled: false,
   error: () => undefined,
   trace: () => undefined,
-  newScope: () => SILENT,
+  newScope: () => NOOP_LOGGER,
 });
 
 /** A libp2p node with the extra service that the mesh needs. */
@@ -47,20 +47,20 @@ export type MeshNode = Libp2p<{
  * Creates the libp2p node without starting it. Overrides the defaults that would close, limit or delay long-lived
  * streams from few addresses: only the membership protocol decides whether a peer is alive.
  */
-export async function createNode(options: {
+export async function createLibp2pNode(options: {
   readonly identity: MeshIdentity;
   /** Multiaddrs to listen on. */
   readonly listen: readonly string[];
   readonly handshakesMax: number;
   readonly isMember: (peer: string) => boolean;
-  /** Called once an inbound peer is authenticated; true rejects the connection. For `source`, see `sourceOfAddress`. */
+  /** Called once an inbound peer is authenticated; true rejects the connection. For `source`, see `rateLimitKeyOf`. */
   readonly refuses: (peer: string, source: string) => boolean;
 }): Promise<MeshNode> {
-  const handshakes = new Handshakes(options.handshakesMax);
+  const handshakes = new HandshakeLimiter(options.handshakesMax);
   const peers = new WeakMap<MultiaddrConnection, string>();
   return createLibp2p({
     start: false,
-    logger: { forComponent: () => SILENT },
+    logger: { forComponent: () => NOOP_LOGGER },
     privateKey: options.identity.privateKey,
     addresses: { listen: [...options.listen] },
     services: {
@@ -71,7 +71,7 @@ export async function createNode(options: {
     },
     transports: [tcp({ inboundSocketInactivityTimeout: DAY_MS, outboundSocketInactivityTimeout: DAY_MS })],
     connectionEncrypters: [
-      (components: NoiseComponents) => inOnePiece(noise({ crypto: meshCrypto })(components)),
+      (components: NoiseComponents) => withCoalescedWrites(noise({ crypto: meshCrypto })(components)),
     ],
     streamMuxers: [
       yamux({
@@ -102,15 +102,15 @@ export async function createNode(options: {
     },
     connectionGater: {
       denyDialMultiaddr: () => false,
-      denyInboundConnection: (caller) => {
-        limitStranger(caller, () => options.isMember(peers.get(caller) ?? ""));
-        return !handshakes.begin(caller);
+      denyInboundConnection: (connection) => {
+        limitNonMemberTraffic(connection, () => options.isMember(peers.get(connection) ?? ""));
+        return !handshakes.begin(connection);
       },
-      denyInboundEncryptedConnection: (peer, caller) =>
-        options.refuses(peer.toString(), sourceOfCaller(caller)),
-      denyInboundUpgradedConnection: (peer, caller) => {
-        peers.set(caller, peer.toString());
-        handshakes.end(caller);
+      denyInboundEncryptedConnection: (peer, connection) =>
+        options.refuses(peer.toString(), sourceOfConnection(connection)),
+      denyInboundUpgradedConnection: (peer, connection) => {
+        peers.set(connection, peer.toString());
+        handshakes.end(connection);
         return false;
       },
     },

@@ -4,7 +4,7 @@ import type { Stream } from "@libp2p/interface";
 const CHUNK_BYTES = 65_000;
 
 /** A queued frame. `sent` becomes true when its first byte is written, after which the peer may receive it. */
-export interface Ticket {
+export interface QueuedFrame {
   readonly bytes: Uint8Array;
   sent: boolean;
 }
@@ -13,10 +13,10 @@ export interface Ticket {
  * Write queue for one stream. Batches frames because encryption cost is mostly per write. Honors backpressure
  * (`send() === false`), so pending frames stay here, where they can be counted, refused and known to be unsent.
  */
-export class Outbox {
+export class SendQueue {
   readonly #stream: Stream;
   readonly #bytesMax: number;
-  #queue: Ticket[] = [];
+  #queue: QueuedFrame[] = [];
   #bytes = 0;
   /** Unwritten remainder of a large frame. */
   #rest: Uint8Array | null = null;
@@ -30,22 +30,22 @@ export class Outbox {
   }
 
   /** Queues a frame; null when the buffer is full or the stream is gone. */
-  push(frame: Uint8Array): Ticket | null {
+  push(frame: Uint8Array): QueuedFrame | null {
     if (this.#closed || this.waitingBytes + frame.byteLength > this.#bytesMax) return null;
-    const ticket: Ticket = { bytes: frame, sent: false };
-    this.#queue.push(ticket);
+    const queued: QueuedFrame = { bytes: frame, sent: false };
+    this.#queue.push(queued);
     this.#bytes += frame.byteLength;
     this.#schedule();
-    return ticket;
+    return queued;
   }
 
   /** Removes a frame from the queue. Returns false if it has already been sent. */
-  takeBack(ticket: Ticket): boolean {
-    if (ticket.sent) return false;
-    const at = this.#queue.indexOf(ticket);
+  cancel(queued: QueuedFrame): boolean {
+    if (queued.sent) return false;
+    const at = this.#queue.indexOf(queued);
     if (at >= 0) {
       this.#queue.splice(at, 1);
-      this.#bytes -= ticket.bytes.byteLength;
+      this.#bytes -= queued.bytes.byteLength;
     }
     return true;
   }
@@ -75,17 +75,17 @@ export class Outbox {
   #schedule(): void {
     if (this.#scheduled || this.#closed || !this.#hasWork()) return;
     this.#scheduled = true;
-    queueMicrotask(() => this.#turn());
+    queueMicrotask(() => this.#pump());
   }
 
   /** Writes one chunk per event loop iteration, so that a large frame does not delay other streams. */
-  #turn(): void {
+  #pump(): void {
     this.#scheduled = false;
     if (this.#closed || !this.#hasWork() || this.#stream.writableNeedsDrain) return;
     this.#sendChunk();
     if (!this.#hasWork()) return;
     this.#scheduled = true;
-    setImmediate(() => this.#turn());
+    setImmediate(() => this.#pump());
   }
 
   #sendChunk(): void {
@@ -102,11 +102,11 @@ export class Outbox {
     if (this.#rest !== null) size = this.#add(parts, size, this.#rest);
     let taken = 0;
     while (this.#rest === null && taken < this.#queue.length && size < CHUNK_BYTES) {
-      const ticket = this.#queue[taken];
+      const queued = this.#queue[taken];
       taken += 1;
-      if (ticket === undefined) break;
-      ticket.sent = true;
-      size = this.#add(parts, size, ticket.bytes);
+      if (queued === undefined) break;
+      queued.sent = true;
+      size = this.#add(parts, size, queued.bytes);
     }
     this.#queue.splice(0, taken);
     this.#bytes -= size;
@@ -115,9 +115,9 @@ export class Outbox {
   }
 
   #add(parts: Uint8Array[], size: number, bytes: Uint8Array): number {
-    const room = CHUNK_BYTES - size;
-    parts.push(bytes.byteLength <= room ? bytes : bytes.subarray(0, room));
-    this.#rest = bytes.byteLength <= room ? null : bytes.subarray(room);
-    return size + Math.min(room, bytes.byteLength);
+    const freeBytes = CHUNK_BYTES - size;
+    parts.push(bytes.byteLength <= freeBytes ? bytes : bytes.subarray(0, freeBytes));
+    this.#rest = bytes.byteLength <= freeBytes ? null : bytes.subarray(freeBytes);
+    return size + Math.min(freeBytes, bytes.byteLength);
   }
 }

@@ -4,36 +4,36 @@ import type { Log } from "#agent/ports/log.ts";
 import type { PeerEvent, StreamClass } from "#agent/ports/transport.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { Prng } from "#shared/lib/prng.ts";
-import type { Handlers } from "./handlers.ts";
+import type { MeshHandlers } from "./handlers.ts";
 import { type LinkOwner, Link } from "./link.ts";
 import type { ByeReason, WireHello } from "./wire.ts";
 import { HOST_ADDRESSES_MAX } from "#shared/lib/limits.ts";
 import { byText } from "#shared/lib/order.ts";
-import { BackOff } from "./back-off.ts";
-import { type CallLine, callsFirst, type Turn } from "./call-line.ts";
-import { mismatch } from "./mismatch.ts";
-import { isLasting, Refusals } from "./refusals.ts";
-import { type Twin, Twins } from "./twins.ts";
+import { DialBackoff } from "./back-off.ts";
+import { type DialQueue, dialsFirst, type DialSlot } from "./call-line.ts";
+import { helloMismatch } from "./mismatch.ts";
+import { isPersistentRefusal, LinkRefusals } from "./refusals.ts";
+import { type KeyHolder, DuplicateIdentities } from "./twins.ts";
 
 /** Ping timeout when testing an existing link, e.g. because a second connection arrived. */
 const PROBE_MS = 1000;
 /** Ping timeout for the link of a peer declared dead; shorter than redialing takes. */
-const DOUBT_MS = 3000;
+const DEAD_PEER_PROBE_MS = 3000;
 /** Timeout for dialing another host that has the peer's key. Shorter than the connecting peer's handshake timeout. */
-const LOOK_MS_MAX = 2000;
+const DUPLICATE_CHECK_TIMEOUT_MS = 2000;
 /** Number of discovered addresses retained, and the minimum interval between the dials they trigger. */
 const HINTS_MAX = 4;
 const HINT_MS = 1000;
 /** How long an idle temporary link stays open for reuse. */
-const UNUSED_MS = 30_000;
+const IDLE_TIMEOUT_MS = 30_000;
 
 export interface PeerDeps {
   readonly self: MemberId;
   readonly clock: Clock;
   readonly log: Log;
   readonly prng: Prng;
-  readonly handlers: Handlers;
-  readonly line: CallLine;
+  readonly handlers: MeshHandlers;
+  readonly dialQueue: DialQueue;
   /** This agent's hello now; null while it belongs to no cluster. */
   readonly hello: () => WireHello | null;
   /** Opens a dedicated connection to one of the addresses, or rejects. Calls `onConnected` when TCP connects. */
@@ -41,7 +41,7 @@ export interface PeerDeps {
     peer: MemberId,
     addresses: readonly string[],
     signal: AbortSignal,
-    onAnswer?: () => void,
+    onConnected?: () => void,
   ) => Promise<Connection>;
   readonly openStream: (connection: Connection, kind: StreamClass) => Promise<Stream>;
   readonly emit: (event: PeerEvent) => void;
@@ -60,16 +60,16 @@ export interface PeerDeps {
 export class Peer implements LinkOwner {
   readonly id: MemberId;
   readonly #deps: PeerDeps;
-  readonly #judge: boolean;
-  readonly #callsFirst: boolean;
-  readonly #backOff: BackOff;
-  readonly #refusals: Refusals;
+  readonly #isArbiter: boolean;
+  readonly #dialsFirst: boolean;
+  readonly #backOff: DialBackoff;
+  readonly #refusals: LinkRefusals;
   #closed = false;
-  #isKept: boolean;
+  #isPersistent: boolean;
   #isRefusing = false;
-  #reaching: Promise<void> | null = null;
+  #temporaryLinkDial: Promise<void> | null = null;
   /** The link scheduled to be closed when idle. */
-  #loose: Link | null = null;
+  #temporaryLink: Link | null = null;
   readonly #candidates = new Map<string, Link>();
   #addresses: readonly string[] = [];
   #learnt: readonly string[] = [];
@@ -79,21 +79,24 @@ export class Peer implements LinkOwner {
   /** The most recently accepted link, which may not be up yet. Only the side that arbitrates duplicates uses it. */
   #chosen: Link | null = null;
   /** The link currently being pinged because its peer was declared dead. */
-  #doubted: Link | null = null;
-  #call: AbortController | null = null;
+  #probedLink: Link | null = null;
+  #activeDial: AbortController | null = null;
   #wait: AbortController | null = null;
   #admitting: Promise<void> = Promise.resolve();
-  readonly #twins: Twins;
+  readonly #duplicates: DuplicateIdentities;
 
-  constructor(deps: PeerDeps, options: { readonly id: MemberId; readonly isKept: boolean }) {
+  constructor(deps: PeerDeps, options: { readonly id: MemberId; readonly isPersistent: boolean }) {
     this.id = options.id;
-    this.#isKept = options.isKept;
+    this.#isPersistent = options.isPersistent;
     this.#deps = deps;
-    this.#judge = byText(deps.self, options.id) < 0;
-    this.#callsFirst = callsFirst(deps.self, options.id);
-    this.#backOff = new BackOff({ prng: deps.prng });
-    this.#refusals = new Refusals(deps, { peer: options.id });
-    this.#twins = new Twins({ clock: deps.clock, isAt: (addresses) => this.#isAt(addresses) });
+    this.#isArbiter = byText(deps.self, options.id) < 0;
+    this.#dialsFirst = dialsFirst(deps.self, options.id);
+    this.#backOff = new DialBackoff({ prng: deps.prng });
+    this.#refusals = new LinkRefusals(deps, { peer: options.id });
+    this.#duplicates = new DuplicateIdentities({
+      clock: deps.clock,
+      isAt: (addresses) => this.#isAt(addresses),
+    });
   }
 
   /** The link in use; null while there is none. */
@@ -103,7 +106,7 @@ export class Peer implements LinkOwner {
 
   /** Whether the peer should have a persistent link but is disconnected. */
   get isMissing(): boolean {
-    return this.#isKept && this.#link === null;
+    return this.#isPersistent && this.#link === null;
   }
 
   /** Whether the peer was reachable on the last dial but refused the link. Timeouts do not count. */
@@ -111,18 +114,18 @@ export class Peer implements LinkOwner {
     return this.#isRefusing && this.#link === null;
   }
 
-  keep(isKept: boolean): void {
-    if (isKept === this.#isKept) return;
-    this.#isKept = isKept;
-    if (!isKept) this.#letGoOnceUnused();
-    else if (this.#link === null) this.kick();
+  setPersistent(isPersistent: boolean): void {
+    if (isPersistent === this.#isPersistent) return;
+    this.#isPersistent = isPersistent;
+    if (!isPersistent) this.#closeWhenIdle();
+    else if (this.#link === null) this.scheduleDial();
   }
 
   /** Returns the link, dialing first if it is not a persistent one. Returns null if no link is up. */
-  async reach(): Promise<Link | null> {
-    const isIdle = this.#link === null && this.#call === null && !this.#isKept && !this.#closed;
-    if (isIdle) this.#reaching = this.#dial().finally(() => (this.#reaching = null));
-    await this.#reaching;
+  async connectIfNeeded(): Promise<Link | null> {
+    const isIdle = this.#link === null && this.#activeDial === null && !this.#isPersistent && !this.#closed;
+    if (isIdle) this.#temporaryLinkDial = this.#dial().finally(() => (this.#temporaryLinkDial = null));
+    await this.#temporaryLinkDial;
     return this.#link;
   }
 
@@ -133,7 +136,7 @@ export class Peer implements LinkOwner {
     }
     this.#addresses = addresses;
     this.#backOff.reset();
-    this.kick();
+    this.scheduleDial();
   }
 
   /** Adds a discovered address, unverified until the handshake, and dials it if the peer has no link. */
@@ -143,32 +146,32 @@ export class Peer implements LinkOwner {
     this.#nextHintMs = nowMs + HINT_MS;
     this.#hinted = [...new Set([address, ...this.#hinted])].slice(0, HINTS_MAX);
     this.#backOff.reset();
-    this.kick();
+    this.scheduleDial();
   }
 
   /**
    * Dials now, or after a delay if the peer dials first. Does nothing if linked, already dialing or not in a cluster.
    */
-  kick(): void {
+  scheduleDial(): void {
     this.#cancelWait();
-    if (this.#callsFirst) this.#dialUnlessLinked();
-    else if (this.#call === null) this.#dialIn(this.#backOff.courtesy());
+    if (this.#dialsFirst) this.#dialUnlessLinked();
+    else if (this.#activeDial === null) this.#dialIn(this.#backOff.headStart());
   }
 
   /** Returns whether the peer responds to a ping. */
-  async answers(): Promise<boolean> {
-    return (await (await this.reach())?.probe(PROBE_MS)) ?? false;
+  async isResponsive(): Promise<boolean> {
+    return (await (await this.connectIfNeeded())?.probe(PROBE_MS)) ?? false;
   }
 
   /**
    * Pings a peer declared dead and drops the link on timeout, to avoid waiting out TCP backoff after a partition heals.
    */
-  async doubt(): Promise<void> {
+  async dropIfUnresponsive(): Promise<void> {
     const link = this.#link;
-    if (link === null || this.#doubted === link) return;
-    this.#doubted = link;
-    if (!(await link.probe(DOUBT_MS))) link.abort("silent");
-    if (this.#doubted === link) this.#doubted = null;
+    if (link === null || this.#probedLink === link) return;
+    this.#probedLink = link;
+    if (!(await link.probe(DEAD_PEER_PROBE_MS))) link.abort("silent");
+    if (this.#probedLink === link) this.#probedLink = null;
   }
 
   /** Attaches a stream that the peer opened on an inbound connection. */
@@ -184,18 +187,18 @@ export class Peer implements LinkOwner {
     this.#endAll(reason);
     this.#refusals.clear();
     this.#backOff.reset();
-    this.kick();
+    this.scheduleDial();
   }
 
   /** Ends all links permanently, when the peer is removed or the mesh stops. */
   close(reason: ByeReason): void {
     this.#closed = true;
-    this.#call?.abort();
+    this.#activeDial?.abort();
     this.#cancelWait();
     this.#endAll(reason);
   }
 
-  heard(link: Link, hello: WireHello): void {
+  onHello(link: Link, hello: WireHello): void {
     this.#admitting = this.#admitting
       .then(() => this.#admit(link, hello))
       .catch((error: unknown) => {
@@ -204,7 +207,7 @@ export class Peer implements LinkOwner {
       });
   }
 
-  up(link: Link): void {
+  onUp(link: Link): void {
     const old = this.#link;
     const { hello } = link;
     if (hello === null) return;
@@ -218,7 +221,7 @@ export class Peer implements LinkOwner {
     const restarted = old !== null && old.boot !== link.boot;
     if (restarted) this.#deps.emit({ type: "down", peer: this.id, reason: "restarted" });
     old?.end("replaced");
-    this.#letGoOnceUnused();
+    this.#closeWhenIdle();
     if (old === null || restarted) {
       this.#deps.log.info(
         { peer: this.id, remote: link.remoteAddr, dialed: link.dialed, software: hello.software },
@@ -228,26 +231,26 @@ export class Peer implements LinkOwner {
     }
   }
 
-  ended(link: Link, reason: string, told: boolean): void {
+  onEnded(link: Link, reason: string, byPeer: boolean): void {
     for (const [connection, candidate] of this.#candidates) {
       if (candidate === link) this.#candidates.delete(connection);
     }
     if (this.#chosen === link) this.#chosen = null;
-    if (told) this.#refusals.heard(link, reason);
+    if (byPeer) this.#refusals.onRefusedByPeer(link, reason);
     const wasUp = this.#link === link;
     if (wasUp) {
       this.#link = null;
       this.#deps.log[reason === "unused" ? "debug" : "info"]({ peer: this.id, reason }, "peer down");
       this.#deps.emit({ type: "down", peer: this.id, reason });
     }
-    if (this.#call === null) this.#retry(reason, wasUp ? 0 : link.ageMs);
+    if (this.#activeDial === null) this.#retry(reason, wasUp ? 0 : link.ageMs);
   }
 
   #candidate(connection: Connection, dialed: boolean): Link {
     const { handlers, clock, log } = this.#deps;
     const link = new Link(
       { connection, owner: this, handlers, clock, log },
-      { peer: this.id, dialed, judge: this.#judge },
+      { peer: this.id, dialed, isArbiter: this.#isArbiter },
     );
     this.#candidates.set(connection.id, link);
     return link;
@@ -260,7 +263,7 @@ export class Peer implements LinkOwner {
       link.end("not_a_member");
       return;
     }
-    const reason = mismatch(ours, theirs);
+    const reason = helloMismatch(ours, theirs);
     if (reason !== null) {
       this.#refusals.refuse(link, reason, ours, theirs);
       return;
@@ -276,11 +279,12 @@ export class Peer implements LinkOwner {
 
   /** Decides whether a candidate link replaces the existing one or is refused. */
   async #compare(candidate: Link): Promise<"take" | "duplicate" | "identity_in_use"> {
-    if (this.#twins.areKnown && (await this.#twins.hasOther(twinAt(candidate)))) return "identity_in_use";
-    const current = this.#judge ? this.#chosen : this.#link;
+    if (this.#duplicates.areKnown && (await this.#duplicates.hasOther(keyHolderOf(candidate))))
+      return "identity_in_use";
+    const current = this.#isArbiter ? this.#chosen : this.#link;
     if (current === null) return "take";
     const sameBoot = current.boot === candidate.boot;
-    if (sameBoot && !this.#judge) return "take";
+    if (sameBoot && !this.#isArbiter) return "take";
     if (!(await current.probe(PROBE_MS))) {
       if (current !== this.#link) current.end("replaced"); // An active link is closed only once its replacement is up.
       return "take";
@@ -291,8 +295,8 @@ export class Peer implements LinkOwner {
   }
 
   #refuseBoth(current: Link, candidate: Link): void {
-    const both = [twinAt(current), twinAt(candidate)];
-    for (const twin of both) this.#twins.add(twin);
+    const both = [keyHolderOf(current), keyHolderOf(candidate)];
+    for (const holder of both) this.#duplicates.add(holder);
     const hosts = both.map(({ meshAddrs, remoteAddr }) => [remoteAddr, ...meshAddrs]);
     this.#deps.log.error(
       { peer: this.id, hosts },
@@ -305,7 +309,11 @@ export class Peer implements LinkOwner {
   /** Returns whether a host with the peer's key responds at one of the addresses. */
   async #isAt(addresses: readonly string[]): Promise<boolean> {
     try {
-      const connection = await this.#deps.dial(this.id, addresses, AbortSignal.timeout(LOOK_MS_MAX));
+      const connection = await this.#deps.dial(
+        this.id,
+        addresses,
+        AbortSignal.timeout(DUPLICATE_CHECK_TIMEOUT_MS),
+      );
       connection.abort(new Error("only asked who is there"));
       return true;
     } catch {
@@ -315,36 +323,36 @@ export class Peer implements LinkOwner {
 
   #dialUnlessLinked(): void {
     this.#cancelWait();
-    if (this.#closed || !this.isMissing || this.#call !== null) return;
+    if (this.#closed || !this.isMissing || this.#activeDial !== null) return;
     if (this.#deps.hello() === null) return;
     void this.#dial();
   }
 
   async #dial(): Promise<void> {
-    const { line, log } = this.#deps;
-    const call = new AbortController();
-    this.#call = call;
+    const { dialQueue, log } = this.#deps;
+    const controller = new AbortController();
+    this.#activeDial = controller;
     this.#isRefusing = false;
     let reason: string | null = null;
-    using turn = await line.enter(this.#callsFirst);
+    using slot = await dialQueue.acquire(this.#dialsFirst);
     try {
       // While the dial was queued, the peer may have connected or the link may have become unnecessary.
-      const isCalled = this.#link !== null || this.#candidates.size > 0;
-      const isWanted = this.#isKept || this.#reaching !== null;
-      if (isWanted && !isCalled) reason = await this.#callOnce(turn, call.signal);
+      const hasConnection = this.#link !== null || this.#candidates.size > 0;
+      const isNeeded = this.#isPersistent || this.#temporaryLinkDial !== null;
+      if (isNeeded && !hasConnection) reason = await this.#dialOnce(slot, controller.signal);
       if (reason !== null) log.debug({ peer: this.id, reason }, "dial failed");
     } catch (error) {
       log.debug({ peer: this.id, err: error }, "dial failed");
     }
-    this.#call = null;
-    this.#retry(reason ?? "", turn.busyMs);
+    this.#activeDial = null;
+    this.#retry(reason ?? "", slot.busyMs);
   }
 
   /** Dials, opens both streams and sends the hello. Returns null on success, otherwise the failure reason. */
-  async #callOnce(turn: Turn, signal: AbortSignal): Promise<string | null> {
+  async #dialOnce(slot: DialSlot, signal: AbortSignal): Promise<string | null> {
     signal.throwIfAborted();
     const addresses = [...new Set([...this.#hinted, ...this.#addresses, ...this.#learnt])];
-    const connection = await this.#deps.dial(this.id, addresses, signal, () => turn.answered());
+    const connection = await this.#deps.dial(this.id, addresses, signal, () => slot.markConnected());
     const hello = this.#deps.hello();
     if (signal.aborted || hello === null) {
       connection.abort(new Error("no longer wanted"));
@@ -360,10 +368,10 @@ export class Peer implements LinkOwner {
       link.attach("bulk", bulk);
     } catch (error) {
       link.abort("streams refused");
-      this.#isRefusing = !isLate(error);
+      this.#isRefusing = !isTimeout(error);
       throw error;
     }
-    link.greet(hello);
+    link.sendHello(hello);
     const reason = await link.settled;
     this.#isRefusing = reason !== null && reason !== "silent";
     return reason;
@@ -372,7 +380,7 @@ export class Peer implements LinkOwner {
   /** Schedules the next dial. `busyMs` is how long the peer was connected without completing the handshake. */
   #retry(reason: string, busyMs: number): void {
     if (this.#wait !== null) return;
-    this.#dialIn(this.#waitAfter(reason, busyMs) + (this.#callsFirst ? 0 : this.#backOff.courtesy()));
+    this.#dialIn(this.#waitAfter(reason, busyMs) + (this.#dialsFirst ? 0 : this.#backOff.headStart()));
   }
 
   #dialIn(ms: number): void {
@@ -386,8 +394,8 @@ export class Peer implements LinkOwner {
   }
 
   #waitAfter(reason: string, busyMs: number): number {
-    if (reason === "identity_in_use") return this.#backOff.soon();
-    return isLasting(reason) ? this.#backOff.longest() : this.#backOff.next(busyMs);
+    if (reason === "identity_in_use") return this.#backOff.medium();
+    return isPersistentRefusal(reason) ? this.#backOff.longest() : this.#backOff.next(busyMs);
   }
 
   #cancelWait(): void {
@@ -396,17 +404,17 @@ export class Peer implements LinkOwner {
   }
 
   /** Closes a temporary link once it is idle. Only the dialer does so, or a link persistent on one side would flap. */
-  #letGoOnceUnused(): void {
+  #closeWhenIdle(): void {
     const link = this.#link;
-    if (this.#isKept || link === null || !link.dialed || this.#loose === link) return;
-    this.#loose = link;
-    const look = (): void => {
-      if (this.#isKept || this.#link !== link) {
-        if (this.#loose === link) this.#loose = null;
-      } else if (link.idleMs >= UNUSED_MS) link.end("unused");
-      else void this.#deps.clock.sleep(UNUSED_MS - link.idleMs).then(look);
+    if (this.#isPersistent || link === null || !link.dialed || this.#temporaryLink === link) return;
+    this.#temporaryLink = link;
+    const check = (): void => {
+      if (this.#isPersistent || this.#link !== link) {
+        if (this.#temporaryLink === link) this.#temporaryLink = null;
+      } else if (link.idleMs >= IDLE_TIMEOUT_MS) link.end("unused");
+      else void this.#deps.clock.sleep(IDLE_TIMEOUT_MS - link.idleMs).then(check);
     };
-    look();
+    check();
   }
 
   #endAll(reason: ByeReason): void {
@@ -414,10 +422,10 @@ export class Peer implements LinkOwner {
   }
 }
 
-function twinAt({ boot, hello, remoteAddr }: Link): Twin {
+function keyHolderOf({ boot, hello, remoteAddr }: Link): KeyHolder {
   return { boot: boot ?? "", meshAddrs: hello?.meshAddrs ?? [], remoteAddr };
 }
 
-function isLate(error: unknown): boolean {
+function isTimeout(error: unknown): boolean {
   return error instanceof Error && /^(Abort|Timeout)Error$/.test(error.name);
 }

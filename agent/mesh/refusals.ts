@@ -5,7 +5,7 @@ import type { PeerEvent } from "#agent/ports/transport.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
 /** Refusal reasons that rarely resolve themselves, so a quick redial is pointless. */
-const LASTING: readonly string[] = [
+const PERSISTENT_REASONS: readonly string[] = [
   "other_cluster",
   "other_incarnation",
   "other_lineage",
@@ -14,8 +14,8 @@ const LASTING: readonly string[] = [
   "violation",
 ];
 
-export function isLasting(reason: string): boolean {
-  return LASTING.includes(reason);
+export function isPersistentRefusal(reason: string): boolean {
+  return PERSISTENT_REASONS.includes(reason);
 }
 
 interface Deps {
@@ -28,10 +28,10 @@ interface Deps {
  * Reports refused links to one peer. Refusals repeat on every dial, so each reason is logged once until `clear`; events
  * are emitted every time.
  */
-export class Refusals {
+export class LinkRefusals {
   readonly #deps: Deps;
   readonly #peer: MemberId;
-  readonly #told = new Set<string>();
+  readonly #logged = new Set<string>();
 
   constructor(deps: Deps, options: { readonly peer: MemberId }) {
     this.#deps = deps;
@@ -40,7 +40,7 @@ export class Refusals {
 
   /** Resets log deduplication, so the next refusal is logged again. */
   clear(): void {
-    this.#told.clear();
+    this.#logged.clear();
   }
 
   /**
@@ -50,37 +50,37 @@ export class Refusals {
   refuse(link: Link, reason: ByeReason, ours: WireHello, theirs: WireHello): void {
     const { log, emit } = this.#deps;
     const peer = this.#peer;
-    const anotherLife = reason === "other_incarnation" || reason === "other_lineage";
-    if (anotherLife && !link.dialed) link.greet(ours);
+    const isOtherIncarnation = reason === "other_incarnation" || reason === "other_lineage";
+    if (isOtherIncarnation && !link.dialed) link.sendHello(ours);
     link.end(reason);
     const { incarnation } = theirs;
     const fields = { peer, remote: link.remoteAddr, reason, incarnation };
     if (reason === "other_incarnation" && incarnation < ours.incarnation) {
-      this.#once(reason, () => log.info(fields, "a member is still in an earlier incarnation"));
+      this.#logOnce(reason, () => log.info(fields, "a member is still in an earlier incarnation"));
       return;
     }
-    this.#once(reason, () => log.warn(fields, "member refused"));
+    this.#logOnce(reason, () => log.warn(fields, "member refused"));
     if (reason === "other_incarnation") emit({ type: "outlived", peer, incarnation });
     if (reason === "other_lineage") emit({ type: "apart", peer, incarnation });
   }
 
   /** Handles the peer refusing or ending a link. */
-  heard(link: Link, reason: string): void {
+  onRefusedByPeer(link: Link, reason: string): void {
     const { log, self } = this.#deps;
     const fields = { peer: this.#peer, remote: link.remoteAddr, reason };
     if (reason === "identity_in_use") {
       const text = "refused: another live host has this agent's key (a cloned disk?)";
-      this.#once(reason, () => log.error({ ...fields, self }, text));
-    } else if (isLasting(reason)) {
+      this.#logOnce(reason, () => log.error({ ...fields, self }, text));
+    } else if (isPersistentRefusal(reason)) {
       // If the peer's hello arrived, this side refuses the link too and logs more detail.
       if (link.hello !== null && reason !== "violation") return;
-      this.#once(reason, () => log.warn(fields, "refused by a member"));
+      this.#logOnce(reason, () => log.warn(fields, "refused by a member"));
     }
   }
 
-  #once(reason: string, tell: () => void): void {
-    if (this.#told.has(reason)) return;
-    this.#told.add(reason);
-    tell();
+  #logOnce(reason: string, writeLog: () => void): void {
+    if (this.#logged.has(reason)) return;
+    this.#logged.add(reason);
+    writeLog();
   }
 }

@@ -1,13 +1,13 @@
 import type { Log } from "#agent/ports/log.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import type { Search } from "./finder.ts";
+import type { DiscoveryMethod } from "./finder.ts";
 import type { MeshNode } from "./node.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { ipv4Places } from "./addresses.ts";
-import { Beacon } from "./beacon.ts";
-import { Seeds, type Seed } from "./seeds.ts";
+import { ipv4Endpoints } from "./addresses.ts";
+import { MulticastDiscovery } from "./beacon.ts";
+import { SeedDiscovery, type Seed } from "./seeds.ts";
 
-export interface SearchOptions {
+export interface DiscoveryOptions {
   /** Seed addresses for finding members whose address has changed. */
   readonly seeds?: readonly Seed[];
   /** Whether to use multicast discovery on the local network while members are missing. */
@@ -23,20 +23,24 @@ interface Deps {
   readonly hint: (peer: MemberId, address: string) => void;
 }
 
-export function searchesOf({ log, self, node, hint }: Deps, options: SearchOptions): readonly Search[] {
+export function createDiscoveryMethods(
+  { log, self, node, hint }: Deps,
+  options: DiscoveryOptions,
+): readonly DiscoveryMethod[] {
   const { seeds = [], beacon = false } = options;
-  const searches: Search[] = [];
+  const searches: DiscoveryMethod[] = [];
   if (seeds.length > 0) {
-    const dial: ConstructorParameters<typeof Seeds>[0]["dial"] = async (address, signal) => {
+    const dial: ConstructorParameters<typeof SeedDiscovery>[0]["dial"] = async (address, signal) => {
       const running = node();
       if (running === null) throw new AppError("peer_unreachable", { peer: address.toString() });
       return running.dial(address, { force: true, signal });
     };
-    searches.push(new Seeds({ log, dial, found: hint }, { seeds }));
+    searches.push(new SeedDiscovery({ log, dial, onFound: hint }, { seeds }));
   }
   if (beacon) {
-    const places = (): ReturnType<typeof ipv4Places> => ipv4Places(node()?.services.listening() ?? []);
-    searches.push(new Beacon({ log, self, places, heard: hint }));
+    const endpoints = (): ReturnType<typeof ipv4Endpoints> =>
+      ipv4Endpoints(node()?.services.listening() ?? []);
+    searches.push(new MulticastDiscovery({ log, self, endpoints, onAnnouncement: hint }));
   }
   return searches;
 }

@@ -2,13 +2,13 @@ import type { Connection } from "@libp2p/interface";
 import { type Multiaddr, multiaddr } from "@multiformats/multiaddr";
 import type { Log } from "#agent/ports/log.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import type { Search } from "./finder.ts";
+import type { DiscoveryMethod } from "./finder.ts";
 import { lookup } from "node:dns/promises";
 
 /** Maximum IP addresses tried per seed name. */
 const ADDRESSES_MAX = 4;
 /** Timeout for connecting to and authenticating one seed address. */
-const ANSWER_MS_MAX = 5000;
+const DIAL_TIMEOUT_MS = 5000;
 
 /** Host name or IP address, and port, at which a member may be found. */
 export interface Seed {
@@ -21,14 +21,14 @@ interface Deps {
   /** Connects to the address, accepting any peer id. */
   readonly dial: (address: Multiaddr, signal: AbortSignal) => Promise<Connection>;
   /** Called with the peer that authenticated at an address. */
-  readonly found: (peer: MemberId, address: string) => void;
+  readonly onFound: (peer: MemberId, address: string) => void;
 }
 
 /**
  * Identifies the peers at operator-configured seed addresses. Names are resolved on every attempt, so dynamic DNS
  * works. The connection is closed as soon as the handshake has authenticated the peer id.
  */
-export class Seeds implements Search {
+export class SeedDiscovery implements DiscoveryMethod {
   readonly #deps: Deps;
   readonly #seeds: readonly Seed[];
 
@@ -38,13 +38,13 @@ export class Seeds implements Search {
   }
 
   /** Tries the seeds sequentially, because DNS lookups share a small thread pool with disk I/O. */
-  async look(): Promise<void> {
+  async discover(): Promise<void> {
     for (const seed of this.#seeds) {
-      for (const address of await this.#resolve(seed)) await this.#ask(address);
+      for (const address of await this.#resolve(seed)) await this.#identify(address);
     }
   }
 
-  rest(): void {
+  suspend(): void {
     // Nothing stays open between discovery attempts.
   }
 
@@ -60,12 +60,12 @@ export class Seeds implements Search {
     }
   }
 
-  async #ask(address: string): Promise<void> {
+  async #identify(address: string): Promise<void> {
     try {
-      const connection = await this.#deps.dial(multiaddr(address), AbortSignal.timeout(ANSWER_MS_MAX));
+      const connection = await this.#deps.dial(multiaddr(address), AbortSignal.timeout(DIAL_TIMEOUT_MS));
       const peer = connection.remotePeer.toString();
       connection.abort(new Error("only asked who is there"));
-      this.#deps.found(peer, address);
+      this.#deps.onFound(peer, address);
     } catch (error) {
       this.#deps.log.debug({ address, err: error }, "mesh seed is unreachable");
     }

@@ -16,7 +16,7 @@ interface Receiver {
  * Closes an inbound connection that causes too much work, unless it is a member's. libp2p replies to every negotiation line and every ping,
  * and one packet can hold thousands. Each KiB sent earns a unit, so a host that has proven its right to a registry snapshot can fetch all of it.
  */
-export function limitStranger(connection: MultiaddrConnection, isMember: () => boolean): void {
+export function limitNonMemberTraffic(connection: MultiaddrConnection, isMember: () => boolean): void {
   const receiver = connection as unknown as Receiver;
   const [send, onData] = [connection.send.bind(connection), receiver.onData.bind(connection)];
   let left = UNITS_MAX;

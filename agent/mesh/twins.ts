@@ -1,10 +1,10 @@
 import type { Clock } from "#agent/ports/clock.ts";
 
 /** Time without contact after which a host counts as gone; longer than any agent version's redial interval. */
-const SILENCE_MS_MAX = 35_000;
+const EXPIRY_MS = 35_000;
 
 /** One of several live hosts that share a peer key. */
-export interface Twin {
+export interface KeyHolder {
   /** Random id of the host's current agent run. */
   readonly boot: string;
   /** The host's advertised listen addresses. */
@@ -23,9 +23,9 @@ interface Deps {
  * Tracks live hosts that share one peer key. The original cannot be identified, so all are refused until only one
  * remains. Whenever one connects, the others are probed at their advertised addresses.
  */
-export class Twins {
+export class DuplicateIdentities {
   readonly #deps: Deps;
-  readonly #known = new Map<string, Twin & { readonly heardMs: number }>();
+  readonly #known = new Map<string, KeyHolder & { readonly heardMs: number }>();
 
   constructor(deps: Deps) {
     this.#deps = deps;
@@ -37,15 +37,16 @@ export class Twins {
   }
 
   /** Records a host as alive. */
-  add(twin: Twin): void {
-    const { boot, meshAddrs, remoteAddr } = twin;
+  add(holder: KeyHolder): void {
+    const { boot, meshAddrs, remoteAddr } = holder;
     this.#known.set(boot, { boot, meshAddrs, remoteAddr, heardMs: this.#deps.clock.monotonicMs() });
   }
 
   /** Returns whether a host other than `caller` still uses the key. Removes the hosts that are gone. */
-  async hasOther(caller: Twin): Promise<boolean> {
-    for (const twin of this.#known.values()) {
-      if (twin.boot !== caller.boot && !(await this.#isThere(twin, caller))) this.#known.delete(twin.boot);
+  async hasOther(caller: KeyHolder): Promise<boolean> {
+    for (const holder of this.#known.values()) {
+      if (holder.boot !== caller.boot && !(await this.#isAlive(holder, caller)))
+        this.#known.delete(holder.boot);
     }
     const others = [...this.#known.keys()].filter((boot) => boot !== caller.boot);
     if (others.length > 0) this.add(caller);
@@ -53,15 +54,15 @@ export class Twins {
     return others.length > 0;
   }
 
-  async #isThere(twin: Twin & { readonly heardMs: number }, caller: Twin): Promise<boolean> {
-    if (this.#deps.clock.monotonicMs() - twin.heardMs >= SILENCE_MS_MAX) return false;
-    const elsewhere = twin.meshAddrs.filter((address) => !caller.meshAddrs.includes(address));
+  async #isAlive(holder: KeyHolder & { readonly heardMs: number }, caller: KeyHolder): Promise<boolean> {
+    if (this.#deps.clock.monotonicMs() - holder.heardMs >= EXPIRY_MS) return false;
+    const elsewhere = holder.meshAddrs.filter((address) => !caller.meshAddrs.includes(address));
     if (elsewhere.length > 0) return this.#deps.isAt(elsewhere);
     // Identical addresses from the same host mean that the agent merely restarted.
-    return hostOf(twin) !== hostOf(caller);
+    return hostOf(holder) !== hostOf(caller);
   }
 }
 
-function hostOf({ remoteAddr }: Twin): string | undefined {
+function hostOf({ remoteAddr }: KeyHolder): string | undefined {
   return remoteAddr.split("/")[2];
 }

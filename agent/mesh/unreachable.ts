@@ -6,21 +6,21 @@ import type { MemberId } from "#shared/lib/ids.ts";
 const OTHER_KEY = /does not match expected remote identity key/;
 
 /** Converts a libp2p dial error to `peer_unreachable`, with a readable cause if one is known. */
-export function unreachable(peer: MemberId, error: unknown): AppError<"peer_unreachable"> {
+export function peerUnreachableError(peer: MemberId, error: unknown): AppError<"peer_unreachable"> {
   // If several addresses failed, reaching the wrong agent is the most informative cause.
   const causes: unknown[] = error instanceof AggregateError ? error.errors : [error];
-  const why = causes.map(wordsFor);
-  const told = why.find((one) => one === ANOTHER) ?? why.find((one) => one !== null);
-  return told === undefined || told === null
+  const reasons = causes.map(describeDialError);
+  const reason = reasons.find((one) => one === WRONG_PEER) ?? reasons.find((one) => one !== null);
+  return reason === undefined || reason === null
     ? new AppError("peer_unreachable", { peer })
-    : new AppError("peer_unreachable", { peer }, `${peer} cannot be reached: ${told}`);
+    : new AppError("peer_unreachable", { peer }, `${peer} cannot be reached: ${reason}`);
 }
 
-const ANOTHER = "another agent answers there";
+const WRONG_PEER = "another agent answers there";
 
-function wordsFor(error: unknown): string | null {
+function describeDialError(error: unknown): string | null {
   if (!(error instanceof Error)) return null;
-  if (OTHER_KEY.test(error.message)) return ANOTHER;
+  if (OTHER_KEY.test(error.message)) return WRONG_PEER;
   if (errorCode(error) === "ECONNREFUSED") return "the connection was refused";
   return /^(Abort|Timeout)Error$/.test(error.name) ? "no answer in time" : null;
 }

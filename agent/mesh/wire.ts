@@ -1,6 +1,6 @@
 import { type Static, Type } from "typebox";
 import type { Hello, Wire } from "#agent/ports/transport.ts";
-import { checkerOf } from "#shared/lib/checker.ts";
+import { lazyValidator } from "#shared/lib/checker.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import { AppError, isErrorKind } from "#shared/errors/app-error.ts";
 import { HOST_ADDRESSES_MAX } from "#shared/lib/limits.ts";
@@ -64,7 +64,7 @@ export type Envelope =
   /** Cancels the request with this id. */
   | { readonly c: number };
 
-const Handshake = checkerOf(
+const Handshake = lazyValidator(
   Type.Union([
     Type.Object({ hello: WireHello }),
     Type.Object({ go: Type.Literal(1) }),

@@ -2,25 +2,25 @@ import { Counter, Gauge, Histogram, Registry as PromRegistry, type Metric } from
 
 import type { BackupHealth } from "#agent/ports/backup.ts";
 import type { Bootstrap } from "#agent/ports/bootstrap.ts";
-import type { DatabaseBackups, SetBackupTold } from "#agent/ports/database-backups.ts";
+import type { DatabaseBackups, SetBackupStatus } from "#agent/ports/database-backups.ts";
 import type { ServedCertificate } from "#agent/ports/credentials.ts";
 import type { Membership } from "#agent/ports/membership.ts";
-import type { AnsweredRequest, Metrics } from "#agent/ports/metrics.ts";
+import type { CompletedRequest, Metrics } from "#agent/ports/metrics.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { Transport } from "#agent/ports/transport.ts";
 import type { Split } from "#shared/bootstrap/split.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
-import { LEVEL_KNOWN } from "#shared/registry/level.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/level.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
-import { heldBackBy } from "#shared/registry/queries/level.ts";
+import { membersBlockingLevel } from "#shared/registry/queries/level.ts";
 
 /** Request latency buckets. Most reads take under 1 ms, most writes under 10 ms. */
 const SECONDS_BUCKETS = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10];
 /** Per-route histograms use few buckets, because there are hundreds of routes. */
 const ROUTE_BUCKETS = [0.005, 0.025, 0.1, 0.5, 2.5];
 /** Number of completed requests buffered before the metrics are updated. */
-const ANSWERED_MAX = 100;
+const REQUEST_BATCH_SIZE = 100;
 const BOOTSTRAP_STATES = ["idle", "initiated", "running", "error", "completed"] as const;
 const JOB_STATUSES = ["queued", "waiting", "running", "canceling"] as const;
 const LIVENESS = ["alive", "suspect", "dead", "left", "unknown"] as const;
@@ -31,7 +31,7 @@ interface Deps {
   readonly bootstrap: Pick<Bootstrap, "state">;
   readonly transport: Pick<Transport, "self" | "connected">;
   readonly backups: BackupHealth;
-  readonly databaseBackups: Pick<DatabaseBackups, "told">;
+  readonly databaseBackups: Pick<DatabaseBackups, "statuses">;
   readonly certificate: ServedCertificate;
   readonly split: { readonly current: Split | null };
   /** Metrics maintained by other components. */
@@ -61,7 +61,7 @@ export class AgentMetrics implements Metrics {
     registers: [this.#all],
   });
   /** Completed requests not yet counted. Counting in batches is much cheaper than one at a time. */
-  #answered: AnsweredRequest[] = [];
+  #uncounted: CompletedRequest[] = [];
 
   constructor(deps: Deps, options: { readonly version: string }) {
     this.#deps = deps;
@@ -102,24 +102,24 @@ export class AgentMetrics implements Metrics {
   }
 
   render(): Promise<string> {
-    this.#count();
+    this.#flushRequests();
     return this.#all.metrics();
   }
 
-  answered(request: AnsweredRequest): void {
-    this.#answered.push(request);
-    if (this.#answered.length >= ANSWERED_MAX) this.#count();
+  recordRequest(request: CompletedRequest): void {
+    this.#uncounted.push(request);
+    if (this.#uncounted.length >= REQUEST_BATCH_SIZE) this.#flushRequests();
   }
 
-  #count(): void {
-    for (const { dialect, method, route, status, seconds } of this.#answered) {
+  #flushRequests(): void {
+    for (const { dialect, method, route, status, seconds } of this.#uncounted) {
       this.#requests.inc({ dialect, method, status: String(status) });
       this.#seconds.observe({ dialect }, seconds);
       if (route === undefined) continue;
       this.#routeSeconds.observe({ method, route }, seconds);
       if (status >= 400) this.#routeErrors.inc({ method, route, class: status < 500 ? "4xx" : "5xx" });
     }
-    this.#answered = [];
+    this.#uncounted = [];
   }
 
   #gauge(name: string, help: string, value: () => number | null): void {
@@ -237,8 +237,9 @@ export class AgentMetrics implements Metrics {
         collect() {
           this.reset();
           const { state } = registry;
-          if (state.level >= LEVEL_KNOWN) return;
-          for (const { name } of heldBackBy(state, state.level + 1, state.at)) this.set({ member: name }, 1);
+          if (state.level >= SUPPORTED_LEVEL) return;
+          for (const { name } of membersBlockingLevel(state, state.level + 1, state.at))
+            this.set({ member: name }, 1);
         },
       }),
     );
@@ -267,7 +268,7 @@ export class AgentMetrics implements Metrics {
   /** Registers backup gauges for each replica set on this host that has backups enabled. */
   #databaseBackups(): void {
     const { databaseBackups } = this.#deps;
-    const each = (name: string, help: string, value: (told: SetBackupTold) => number | null): void =>
+    const each = (name: string, help: string, value: (status: SetBackupStatus) => number | null): void =>
       this.#all.registerMetric(
         new Gauge({
           name: `muster_database_backup_${name}`,
@@ -276,8 +277,8 @@ export class AgentMetrics implements Metrics {
           registers: [],
           collect() {
             this.reset();
-            for (const [replicaset, told] of databaseBackups.told) {
-              const now = value(told);
+            for (const [replicaset, status] of databaseBackups.statuses) {
+              const now = value(status);
               if (now !== null) this.set({ replicaset }, now);
             }
           },

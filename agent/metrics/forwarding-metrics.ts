@@ -3,7 +3,7 @@ import { Counter, Gauge, type Metric } from "prom-client";
 import type { LocalPorts } from "#agent/ports/forwarding.ts";
 
 /** Returns traffic metrics for replica set ports, as last reported by the proxy. A proxy restart resets them. */
-export function forwardingMetrics(local: Pick<LocalPorts, "ports">): readonly Metric[] {
+export function proxyMetrics(local: Pick<LocalPorts, "ports">): readonly Metric[] {
   const labelNames = ["replicaset", "port"] as const;
   const now = new Gauge({
     name: "muster_forwarded_connections",
@@ -23,7 +23,8 @@ export function forwardingMetrics(local: Pick<LocalPorts, "ports">): readonly Me
       registers: [],
       collect() {
         this.reset();
-        for (const { replicaset, port, ...told } of local.ports) this.inc({ replicaset, port }, told[of]);
+        for (const { replicaset, port, ...counters } of local.ports)
+          this.inc({ replicaset, port }, counters[of]);
       },
     });
   return [

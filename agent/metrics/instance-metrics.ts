@@ -2,9 +2,9 @@ import { Counter, Gauge, type Metric } from "prom-client";
 
 import type { InstanceUsage } from "#agent/ports/instances.ts";
 
-type Figure = Exclude<keyof InstanceUsage, "uuid">;
+type UsageField = Exclude<keyof InstanceUsage, "uuid">;
 
-const METRICS: Readonly<Record<Figure, readonly [name: string, help: string]>> = {
+const METRICS: Readonly<Record<UsageField, readonly [name: string, help: string]>> = {
   memory: ["muster_instance_memory_bytes", "What an instance of this host has in memory."],
   processor: ["muster_instance_cpu_seconds_total", "Processor time that it has taken since its start."],
   stored: ["muster_instance_disk_used_bytes", "What its disks take, unless hosts share them."],
@@ -21,12 +21,12 @@ const METRICS: Readonly<Record<Figure, readonly [name: string, help: string]>> =
 export function instanceMetrics(
   usage: () => readonly (InstanceUsage & { readonly name: string })[],
 ): readonly Metric[] {
-  return Object.entries(METRICS).map(([figure, [name, help]]) => {
+  return Object.entries(METRICS).map(([field, [name, help]]) => {
     const own = { name, help, labelNames: ["name"], registers: [], collect };
     const metric = name.endsWith("_total") ? new Counter(own) : new Gauge(own);
     function collect(): void {
       metric.reset();
-      for (const { name: instance, [figure as Figure]: value } of usage())
+      for (const { name: instance, [field as UsageField]: value } of usage())
         if (value !== undefined) metric.inc({ name: instance }, value);
     }
     return metric;

@@ -14,8 +14,29 @@ const CALL_BUCKETS = [0.01, 0.1, 0.5, 1, 5, 30, 120];
 /** Write latency buckets, from a sub-millisecond fsync to the write timeout of a few seconds. */
 const WRITE_BUCKETS = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5];
 
+/** Values of the public `call` label that differ from the name of the driver's method. */
+const CALL_LABELS: Readonly<Record<string, string>> = {
+  clearState: "forget",
+  disconnectWriters: "dismissWriters",
+  diskUsageBytes: "taken",
+  fenceWrites: "seal",
+  finishMigration: "conclude",
+  flush: "writeOut",
+  hotPlug: "adjust",
+  inspect: "see",
+  killAndKeepStopped: "end",
+  list: "known",
+  readOutput: "printed",
+  renewLease: "prolong",
+  requestStop: "ask",
+  resetDataState: "forget",
+  setLimits: "limit",
+  validateOptions: "judge",
+  waitForIncomingMigration: "untilArrived",
+};
+
 /** Duration metrics for writes, jobs, controllers, and database and instance drivers. */
-export class WorkMetrics implements Timings {
+export class TimingMetrics implements Timings {
   readonly #commits = histogram({
     name: "muster_registry_commit_duration_seconds",
     help: "Time from when this agent submits a command until it is applied here, or given up.",
@@ -104,23 +125,24 @@ export class WorkMetrics implements Timings {
     };
   }
 
-  committed(outcome: string, seconds: number): void {
+  recordCommit(outcome: string, seconds: number): void {
     this.#commits.observe({ outcome }, seconds);
   }
 
-  ran(duty: string, seconds: number): void {
-    this.#runs.observe({ duty }, seconds);
+  recordControllerRun(controller: string, seconds: number): void {
+    this.#runs.observe({ duty: controller }, seconds);
   }
 
-  changed(duty: string, seconds: number): void {
-    this.#changes.observe({ duty }, seconds);
+  recordControllerChange(controller: string, seconds: number): void {
+    this.#changes.observe({ duty: controller }, seconds);
   }
 
-  called(
+  recordDriverCall(
     driver: string,
-    call: string,
+    method: string,
     { seconds, ok }: { readonly seconds: number; readonly ok: boolean },
   ): void {
+    const call = CALL_LABELS[method] ?? method;
     this.#calls.observe({ driver, call }, seconds);
     if (!ok) this.#failures.inc({ driver, call });
   }

@@ -18,9 +18,9 @@ interface Deps {
 }
 
 /** Extracts a metric value. Undefined means unknown, and the series is omitted. */
-type Figure = (status: EngineStatus) => number | boolean | undefined;
+type MetricReader = (status: EngineStatus) => number | boolean | undefined;
 
-const OF_DATABASES: readonly (readonly [name: string, help: string, figure: Figure])[] = [
+const DATABASE_METRICS: readonly (readonly [name: string, help: string, read: MetricReader])[] = [
   ["up", "1 while a database of this host answers.", ({ report }) => report !== null],
   ["takes_writes", "1 while it takes the writes of its replica set.", ({ report }) => report?.takesWrites],
   ["data_bytes", "Memory that its data takes.", ({ report }) => report?.dataBytes],
@@ -108,21 +108,21 @@ function databaseMetrics({ registry, databases }: Deps): readonly Metric[] {
     return { database: set?.name ?? set?.uuid ?? "", replicaset: set?.uuid ?? "", node };
   };
   // All metrics of a scrape are collected together and share one database query.
-  let asked: Promise<readonly (readonly [ReturnType<typeof labelsOf>, EngineStatus])[]> | null = null;
-  const ask = () =>
-    (asked ??= databases().then((all) => {
-      asked = null;
+  let pendingQuery: Promise<readonly (readonly [ReturnType<typeof labelsOf>, EngineStatus])[]> | null = null;
+  const query = () =>
+    (pendingQuery ??= databases().then((all) => {
+      pendingQuery = null;
       return all.map((status) => [labelsOf(status.uuid), status] as const);
     }));
-  return OF_DATABASES.map(([name, help, figure]) => {
+  return DATABASE_METRICS.map(([name, help, read]) => {
     const labelNames = ["database", "replicaset", "node"];
     const own = { name: `muster_database_${name}`, help, labelNames, registers: [], collect };
     const metric = name.endsWith("_total") ? new Counter(own) : new Gauge(own);
     async function collect(): Promise<void> {
-      const all = await ask();
+      const all = await query();
       metric.reset();
       for (const [labels, status] of all) {
-        const value = figure(status);
+        const value = read(status);
         if (value !== undefined) metric.inc(labels, Number(value));
       }
     }

@@ -4,8 +4,8 @@ import { pipeline, type Readable } from "node:stream";
 import { createBrotliDecompress, createUnzip } from "node:zlib";
 
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
-import { ClosedAddress, guardedLookup } from "./guard.ts";
-import { openAddresses } from "./open-addresses.ts";
+import { BlockedAddressError, guardedLookup } from "./guard.ts";
+import { outboundAddressFilter } from "./open-addresses.ts";
 
 const REDIRECTS = new Set([301, 302, 303, 307, 308]);
 const REDIRECTS_MAX = 20;
@@ -33,7 +33,7 @@ export async function download(source: string, signal: AbortSignal): Promise<Dow
   let url = new URL(source);
   let response = await get(url, { signal });
   const first = response.socket.remoteAddress;
-  const isOpen = openAddresses([]);
+  const isAllowed = outboundAddressFilter([]);
   for (let count = 0; REDIRECTS.has(response.statusCode ?? 0); count += 1) {
     response.destroy();
     if (count === REDIRECTS_MAX) throw new Error(`its server redirects more than ${REDIRECTS_MAX} times`);
@@ -41,10 +41,10 @@ export async function download(source: string, signal: AbortSignal): Promise<Dow
     try {
       response = await get(url, {
         signal,
-        lookup: guardedLookup(url, (one) => one === first || isOpen(one)),
+        lookup: guardedLookup(url, (one) => one === first || isAllowed(one)),
       });
     } catch (error) {
-      if (!(error instanceof ClosedAddress)) throw error;
+      if (!(error instanceof BlockedAddressError)) throw error;
       const remedy = "if that is intended, name the final URL in the settings";
       throw new Error(`its server redirects to ${url.host}, a local or reserved address; ${remedy}`, {
         cause: error,

@@ -11,7 +11,7 @@ export interface Network {
  * Ranges blocked for outbound requests: loopback, link-local and other special-purpose addresses (RFC 6890), IPv6
  * ranges that embed IPv4, and cloud metadata endpoints.
  */
-const CLOSED: readonly (readonly [address: string, prefixLength: number])[] = [
+const BLOCKED_RANGES: readonly (readonly [address: string, prefixLength: number])[] = [
   ["0.0.0.0", 8],
   ["127.0.0.0", 8],
   ["169.254.0.0", 16],
@@ -31,19 +31,19 @@ const CLOSED: readonly (readonly [address: string, prefixLength: number])[] = [
   ["fd20:ce::254", 128],
 ];
 
-const closed = listOf(
-  CLOSED.map(([address, prefixLength]) => ({ family: familyOf(address), address, prefixLength })),
+const blockList = listOf(
+  BLOCKED_RANGES.map(([address, prefixLength]) => ({ family: familyOf(address), address, prefixLength })),
 );
 
 /**
  * Returns a predicate for whether the agent may connect to an address chosen by an untrusted party. `allowed` lists the
  * operator's exceptions to the blocked ranges.
  */
-export function openAddresses(allowed: readonly Network[]): (address: string) => boolean {
-  const open = listOf(allowed);
+export function outboundAddressFilter(allowed: readonly Network[]): (address: string) => boolean {
+  const allowList = listOf(allowed);
   return (address) => {
     const family = familyOf(address);
-    return open.check(address, family) || !closed.check(address, family);
+    return allowList.check(address, family) || !blockList.check(address, family);
   };
 }
 

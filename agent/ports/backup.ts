@@ -1,12 +1,12 @@
 import type { ClusterIdentity } from "#agent/ports/store.ts";
-import type { BackupHead } from "#shared/contract/backup.ts";
+import type { BackupHeader } from "#shared/contract/backup.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /** A registry backup on this host's disk. */
 export interface BackupFile {
   readonly path: string;
-  readonly head: BackupHead;
+  readonly head: BackupHeader;
 }
 
 /** Status of this agent's registry backups. */
@@ -23,7 +23,7 @@ export interface BackupHealth {
 export interface Backups {
   /**
    * Writes the state to a new file (mode 0600, synced) and verifies it by reading it back. Then prunes the
-   * incarnation's oldest backups beyond `BACKUPS_KEPT`. Rejects with `path_error`.
+   * incarnation's oldest backups beyond `BACKUPS_RETAINED`. Rejects with `path_error`.
    */
   save(state: Readonly<RegistryState>, identity: ClusterIdentity): Promise<BackupFile>;
   /**
@@ -33,5 +33,5 @@ export interface Backups {
    */
   read(
     path: string,
-  ): Promise<{ readonly head: BackupHead; readonly path: string; readonly state: RegistryState }>;
+  ): Promise<{ readonly head: BackupHeader; readonly path: string; readonly state: RegistryState }>;
 }

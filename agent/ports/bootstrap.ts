@@ -38,7 +38,7 @@ export interface Bootstrap {
 }
 
 /** Result of dissolving a cluster incarnation in favour of another. */
-export interface Yielded {
+export interface YieldResult {
   /** The surviving incarnation. */
   readonly to: number;
   /** Hosts that left, each with its backup path and the changes that the survivor lacks (null if unknown). */
@@ -72,5 +72,5 @@ export interface Departure {
    * host is `idle`. Rejects without changes with `change_refused` if no other live incarnation is known, or
    * `path_error` if this host cannot write a backup.
    */
-  giveWay(): Promise<Yielded>;
+  yieldIncarnation(): Promise<YieldResult>;
 }

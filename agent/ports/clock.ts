@@ -9,16 +9,16 @@ export interface Clock {
   /** Resolves after `ms`, or rejects with the signal's reason. Does not keep the process alive. */
   sleep(ms: number, signal?: AbortSignal): Promise<void>;
   /** Calls back every `ms` until disposed, passing how late the tick is. Does not keep the process alive. */
-  every(ms: number, callback: (lateMs: number) => void): Beat;
+  every(ms: number, callback: (lateMs: number) => void): IntervalTimer;
 }
 
 /** A running interval. Pause it when there is nothing to do, since wake-ups dominate an idle agent's cost. */
-export interface Beat extends Disposable {
+export interface IntervalTimer extends Disposable {
   /**
    * Suspends callbacks for `ms`, rounded up to the period, or until `resume`. The next callback may come up to
    * `slackMs` early if the process is awake anyway.
    */
-  rest(ms: number, slackMs?: number): void;
+  pause(ms: number, slackMs?: number): void;
   /** Ends a pause and returns to the regular schedule. */
-  rouse(): void;
+  resume(): void;
 }

@@ -24,7 +24,7 @@ export interface FileUsers {
 
 /**
  * Password hashing. Hashes run one at a time, because the log shares the thread pool (docs/DECISIONS.md). Both methods
- * reject with `overloaded` if the queue is full. `caller` selects whose share of the queue is used (see `Shares`) and
+ * reject with `overloaded` if the queue is full. `caller` selects whose share of the queue is used (see `FairShareLimiter`) and
  * defaults to the agent's.
  */
 export interface Passwords {
@@ -89,28 +89,28 @@ export interface Scram {
 }
 
 /** A source of login attempts. `free` failures are allowed before its attempts are delayed. */
-export interface Guesser {
+export interface AttemptSource {
   readonly name: string;
   readonly free: number;
 }
 
 /** Slows down brute-force attacks without locking out callers who have the right secret. */
-export interface GuessLimit {
+export interface LoginThrottle {
   /** Returns whether the source has failed often enough to be delayed. */
-  slows(guesser: Guesser): boolean;
+  isThrottled(source: AttemptSource): boolean;
   /**
    * Queues `check` and returns its result. A failure counts against every source in `by`, which lists the caller first.
    * If the queue is full, rejects with `too_many_attempts` after too many failures, otherwise with `overloaded`.
    */
-  judge<T>(
-    by: readonly [Guesser, ...Guesser[]],
+  attempt<T>(
+    by: readonly [AttemptSource, ...AttemptSource[]],
     check: () => Promise<T>,
     isWrong: (found: T) => boolean,
   ): Promise<T>;
 }
 
 /** A new join token, and the derived keys that the cluster stores. */
-export interface DrawnToken {
+export interface GeneratedToken {
   /** Public identifier of the token, shown in lists. */
   readonly id: string;
   /** 256 random bits, base64url. */
@@ -123,9 +123,9 @@ export interface DrawnToken {
  * secrets need. What is signed is the binding alone; it holds both sides' nonces.
  */
 export interface TokenSecrets {
-  draw(): DrawnToken;
+  generate(): GeneratedToken;
   /** Checks in constant time whether the secret matches the keys. */
-  fits(secret: string, keys: TokenKeys): boolean;
+  matches(secret: string, keys: TokenKeys): boolean;
   /** Client side: proves possession of the secret. */
   prove(secret: string, binding: ScramBinding): ScramProof;
   /**
@@ -150,13 +150,13 @@ export interface Certificates {
    */
   holder(pem: { readonly certificate: string; readonly key: string }): CertificateHolder;
   /** Throws `config_error` for `credentials.trusted_ca` if the PEM holds no certificate. */
-  demandAuthorities(pem: string): void;
+  requireAuthorities(pem: string): void;
   /**
    * Verifies the signature over the binding and returns the leaf certificate's common name. Rejects with
    * `access_denied` and a reason if the signature is invalid or a TLS server trusting `trustedCa` would refuse the
    * chain.
    */
-  holderOf(shown: {
+  holderOf(presented: {
     readonly chain: string;
     readonly signature: string;
     readonly binding: ScramBinding;
@@ -184,5 +184,5 @@ export interface Authorities {
    * Returns the CA in the encrypted form that the registry stores, generating one if `given` is null. Rejects with
    * `bad_request` if it is unusable.
    */
-  sealed(given: { readonly certificate: string; readonly key: string } | null): Promise<Authority>;
+  createEncrypted(given: { readonly certificate: string; readonly key: string } | null): Promise<Authority>;
 }

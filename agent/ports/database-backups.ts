@@ -34,7 +34,7 @@ export interface FoundBackup extends Omit<DatabaseBackup, "files"> {
 }
 
 /** A replica set's backup status, as reported by a host. */
-export type SetBackupTold = NonNullable<EngineStatus["backup"]>;
+export type SetBackupStatus = NonNullable<EngineStatus["backup"]>;
 
 /** Queries hosts for the database backups that they can access. */
 export interface DatabaseBackups {
@@ -45,5 +45,5 @@ export interface DatabaseBackups {
     peers: readonly MemberId[],
   ): Promise<{ readonly backups: readonly FoundBackup[]; readonly silent: readonly MemberId[] }>;
   /** Backup status of each replica set that this host is part of and backs up. */
-  readonly told: ReadonlyMap<string, SetBackupTold>;
+  readonly statuses: ReadonlyMap<string, SetBackupStatus>;
 }

@@ -11,14 +11,14 @@ export interface ClusterView {
 }
 
 /** The cluster view plus the fields that only some controllers need. */
-export interface DutyView extends ClusterView {
+export interface ControllerView extends ClusterView {
   /** The consensus term in which this agent leads. */
   readonly term: number;
   /**
    * Returns a monotonic upper bound on the start of the member's last read barrier. Neither this leader nor an earlier
    * one has served a barrier that the member started later.
    */
-  readonly askedMs: (peer: MemberId) => number;
+  readonly lastBarrierMs: (peer: MemberId) => number;
   /** Schedules an extra run of the controllers after `inMs`. */
   readonly runAgain: (inMs: number) => void;
 }
@@ -27,9 +27,9 @@ export interface DutyView extends ClusterView {
  * A control loop that runs on the leader and submits commands. A deposed leader may briefly run alongside its
  * successor, so the commands must tolerate duplicates.
  */
-export interface Duty {
+export interface Controller {
   /** Called a few times a second on the leader. Must return at once and do slow work in the background. */
-  run(view: DutyView): void;
+  run(view: ControllerView): void;
   /** Discards all observations when this agent loses leadership. Each leader starts from its own. */
   reset(): void;
 }

@@ -17,18 +17,18 @@ export interface EngineCfg {
 }
 
 /** A database that would reject its options, and the reason. */
-export interface EngineFault {
+export interface EngineOptionsError {
   readonly uuid: string;
   readonly reason: string;
 }
 
 /** Validates options against the databases on a host, without changing anything. */
-export interface EngineJudges {
+export interface EngineOptionsValidator {
   /**
    * Returns validation errors from the host's responsive databases. Rejects if the host is unresponsive or its agent is
    * too old.
    */
-  judge(peer: MemberId, cfgs: readonly EngineCfg[]): Promise<readonly EngineFault[]>;
+  validate(peer: MemberId, cfgs: readonly EngineCfg[]): Promise<readonly EngineOptionsError[]>;
 }
 
 /** Paths of operator-supplied Redis credential files, by setting name. Reread for each connection. */

@@ -19,7 +19,7 @@ export interface Boot {
 
 /** One of Ganeti's OS definitions. */
 export interface DefinitionSetting {
-  readonly folder: string;
+  readonly directory: string;
   /** Timeout for the definition's scripts, per instance. */
   readonly timeoutMs: number;
 }

@@ -1,9 +1,9 @@
 import type { Curves, HostChanges, RoundTrips, Sizes } from "#shared/contract/dashboard.ts";
 import type { Finding, Issue } from "#shared/contract/issues.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import type { Trouble } from "#shared/model/troubles.ts";
+import type { HostIssue } from "#shared/model/troubles.ts";
 
-import type { LogPart, LogText } from "./log.ts";
+import type { LogRange, LogText } from "./log.ts";
 
 /** The cluster's issues, as seen by this agent. */
 export interface Issues {
@@ -12,13 +12,13 @@ export interface Issues {
 }
 
 /** Issues that this host has detected on itself. */
-export interface LocalTroubles {
-  readonly current: readonly Trouble[];
+export interface LocalHostIssues {
+  readonly current: readonly HostIssue[];
   onChange(listener: () => void): Disposable;
 }
 
 /** Selects a workload's output. `cursor` continues a previous response; if empty, selects the last `lines`. */
-export type LogWish = {
+export type WorkloadLogQuery = {
   readonly kind: "database" | "instance";
   readonly uuid: string;
   readonly lines: number;
@@ -27,13 +27,13 @@ export type LogWish = {
 
 /** Reads any agent's recent log. Both methods reject with `AppError`. */
 export interface AgentLogs {
-  read(host: MemberId, part: LogPart): Promise<LogText>;
+  read(host: MemberId, part: LogRange): Promise<LogText>;
   /** Resolves when the host has logged past `cursor`, after some seconds, or on abort. */
-  beyond(host: MemberId, cursor: string, signal: AbortSignal): Promise<void>;
+  waitForMore(host: MemberId, cursor: string, signal: AbortSignal): Promise<void>;
 }
 
 /** The last 24 hours of measurements, which agents keep in memory. */
-export interface LastDay {
+export interface RecentHistory {
   /** Fetches a host's resource usage time series. Rejects with `AppError`. */
   curves(host: MemberId): Promise<Curves>;
   changes(host: MemberId): HostChanges;
@@ -44,11 +44,11 @@ export interface LastDay {
 }
 
 /** Diagnostics that require querying hosts directly. */
-export interface Inquiries {
+export interface Diagnostics {
   /** Returns how many log entries each of a sample of connected hosts is behind. Never rejects. */
   lags(): Promise<ReadonlyMap<MemberId, number>>;
   /** Reads a workload's output from its host. Rejects with `AppError`. */
-  logs(host: MemberId, wish: LogWish): Promise<{ readonly text: string; readonly cursor: string }>;
+  logs(host: MemberId, query: WorkloadLogQuery): Promise<{ readonly text: string; readonly cursor: string }>;
   /** Checks this host and its connectivity with a sample of others. Never rejects. */
   examine(): Promise<readonly Finding[]>;
 }

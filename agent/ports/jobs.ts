@@ -7,11 +7,11 @@ export interface HostTask {
   /** Fires when the job was canceled, has taken too long, or the agent stops. */
   readonly signal: AbortSignal;
   /** Adds a line to the job log. API callers can read it, so never include secrets. */
-  readonly tell: (line: string) => void;
+  readonly appendLog: (line: string) => void;
 }
 
 /** Executes one type of job task on this host. */
-export interface HostWork {
+export interface TaskHandler {
   /** Matches the `work` field of a `hosts` step. */
   readonly name: string;
   /**
@@ -19,5 +19,5 @@ export interface HostWork {
    * or a lost report, it is called again for a partly or fully completed task. Rejects with `AppError` on failure, and
    * promptly on abort.
    */
-  carryOut(task: HostTask): Promise<unknown>;
+  execute(task: HostTask): Promise<unknown>;
 }

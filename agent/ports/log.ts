@@ -9,12 +9,12 @@ export interface Log {
 }
 
 /** Selects log lines: those after a previous response's `cursor` or, if it is empty, the last `lines`. */
-export type LogPart = { readonly lines: number; readonly cursor: string };
+export type LogRange = { readonly lines: number; readonly cursor: string };
 export type LogText = { readonly text: string; readonly cursor: string };
 
 /** This process's most recent log lines, in human-readable form. */
-export interface KeptLog {
-  read(part: LogPart): LogText;
+export interface RecentLog {
+  read(part: LogRange): LogText;
   /** Resolves when there are lines after `cursor`, or on abort. */
-  beyond(cursor: string, signal: AbortSignal): Promise<void>;
+  waitForMore(cursor: string, signal: AbortSignal): Promise<void>;
 }

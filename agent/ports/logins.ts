@@ -1,7 +1,7 @@
 import type { Registry } from "#agent/ports/registry.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import type { OpenLogins } from "#shared/registry/queries/logins.ts";
-import type { LoginField, RegisteredNode, SealedLogin } from "#shared/registry/records/node.ts";
+import type { DecryptLogins } from "#shared/registry/queries/logins.ts";
+import type { LoginField, RegisteredNode, EncryptedLogin } from "#shared/registry/records/node.ts";
 
 /** Whether this agent can decrypt node logins. */
 export interface LoginsStatus {
@@ -16,32 +16,32 @@ export interface LoginsStatus {
 /** The logins of registered nodes. The registry holds them encrypted; callers and database engines need them in clear text. */
 export interface Logins {
   /** Decrypts a node's logins. Throws `logins_unavailable` rather than omit or substitute one. */
-  readonly open: OpenLogins;
+  readonly open: DecryptLogins;
   /**
    * Submits the command with its logins encrypted. Rejects like `Registry.submit`, or with `logins_unavailable` before
    * submitting.
    */
   readonly submit: Registry["submit"];
   /** The application's login, encrypted for a node that is about to be registered. Rejects with logins_unavailable. */
-  readonly seal: (login: string, node: string, signal?: AbortSignal) => Promise<SealedLogin>;
+  readonly encrypt: (login: string, node: string, signal?: AbortSignal) => Promise<EncryptedLogin>;
   status(): LoginsStatus;
 }
 
 /** Encrypts other cluster secrets with the login keys. `what` binds a ciphertext to its purpose. */
 export interface Secrets {
   /** Whether this host has the key that is in use. */
-  canSeal(): boolean;
+  canEncrypt(): boolean;
   /** Rejects with logins_unavailable. */
-  seal(secret: string, what: string): Promise<string>;
+  encrypt(secret: string, what: string): Promise<string>;
   /** Decrypts a secret. If the key is missing, returns null and requests it from the other members. */
-  open(sealed: string, what: string): string | null;
+  open(ciphertext: string, what: string): string | null;
   /** Returns whether the ciphertext uses the active key. */
-  isCurrent(sealed: string): boolean;
+  isCurrent(ciphertext: string): boolean;
   /** Fires when this host receives a key. */
   onKey(listener: () => void): Disposable;
 }
 
-export type SealedLogins = { readonly [F in LoginField]?: SealedLogin };
+export type ReencryptedLogins = { readonly [F in LoginField]?: EncryptedLogin };
 
 /** Management of the login encryption keys, used by the leader. */
 export interface LoginKeys {
@@ -52,12 +52,12 @@ export interface LoginKeys {
   /**
    * Stores a never-used key on this host and on `peers`, and returns who holds it. Rejects if the local write fails.
    */
-  spread(
+  distribute(
     peers: Iterable<MemberId>,
   ): Promise<{ readonly id: string; readonly holders: ReadonlySet<MemberId> }>;
   /**
    * Re-encrypts those of the node's logins that do not use key `id` or are bound to another node. Omits logins that
    * this host cannot decrypt.
    */
-  reseal(node: RegisteredNode, id: string): SealedLogins;
+  reencrypt(node: RegisteredNode, id: string): ReencryptedLogins;
 }

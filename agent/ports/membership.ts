@@ -3,7 +3,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import type { HostFacts } from "#shared/model/hardware.ts";
 import type { HostInstances } from "#shared/model/instances.ts";
 import type { ServiceReport } from "#shared/model/services.ts";
-import type { Trouble } from "#shared/model/troubles.ts";
+import type { HostIssue } from "#shared/model/troubles.ts";
 
 export type Liveness = "alive" | "suspect" | "dead" | "left" | "unknown";
 
@@ -26,7 +26,7 @@ export interface HostReport {
   /** Replica set ports that are unavailable to applications on the host. */
   readonly closedPorts?: readonly ClosedPort[];
   /** Issues that the host has detected on itself. Absent if its agent is too old to report them. */
-  readonly troubles?: readonly Trouble[];
+  readonly troubles?: readonly HostIssue[];
 }
 
 export interface HostView {

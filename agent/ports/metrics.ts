@@ -1,5 +1,5 @@
 /** Measurements of one completed HTTP request. */
-export interface AnsweredRequest {
+export interface CompletedRequest {
   /** API dialect, such as `redis`, `orchestrator` or `native`. `none` if no route matched. */
   readonly dialect: string;
   readonly method: string;
@@ -12,12 +12,16 @@ export interface AnsweredRequest {
 /** Records the durations of agent operations. Labels must come from code, never from API callers. */
 export interface Timings {
   /** Records a finished command. `refused`: the registry rejected it. `failed`: there was no response. */
-  committed(outcome: "done" | "refused" | "failed", seconds: number): void;
-  ran(duty: string, seconds: number): void;
+  recordCommit(outcome: "done" | "refused" | "failed", seconds: number): void;
+  recordControllerRun(controller: string, seconds: number): void;
   /** Records how long the registry took to respond to a controller's command. */
-  changed(duty: string, seconds: number): void;
+  recordControllerChange(controller: string, seconds: number): void;
   /** Records a successful or failed call to a database or instance driver. */
-  called(driver: string, call: string, how: { readonly seconds: number; readonly ok: boolean }): void;
+  recordDriverCall(
+    driver: string,
+    call: string,
+    how: { readonly seconds: number; readonly ok: boolean },
+  ): void;
 }
 
 /** The agent's metrics, for a monitoring system to scrape. */
@@ -26,5 +30,5 @@ export interface Metrics {
   readonly contentType: string;
   /** Returns all current metrics in the Prometheus text format. */
   render(): Promise<string>;
-  answered(request: AnsweredRequest): void;
+  recordRequest(request: CompletedRequest): void;
 }

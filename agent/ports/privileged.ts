@@ -1,5 +1,5 @@
 /** A directory owned by the agent's user that a workload may write to. */
-export interface SharedFolder {
+export interface SharedDirectory {
   readonly path: string;
   /** Directory entries that belong to the workload. Defaults to all except the agent's own files. */
   readonly names?: readonly string[];
@@ -17,7 +17,7 @@ export interface BridgePort {
   readonly vlan: number | null;
 }
 
-export interface ContainerCard extends BridgePort {
+export interface ContainerNic extends BridgePort {
   /** Name of the host-side interface, in the same format as a tap device name. */
   readonly name: string;
   readonly mac: string;
@@ -33,7 +33,7 @@ export interface Container {
   /** Paths of ext4 image files. The first is the root file system. */
   readonly disks: readonly string[];
   /** NICs. With none, the container uses the host's network. */
-  readonly cards: readonly ContainerCard[];
+  readonly cards: readonly ContainerNic[];
   /** If empty, the container uses the host's name servers. */
   readonly nameServers: readonly string[];
   /** Deadline for starting the container, in seconds since host boot. */
@@ -41,7 +41,7 @@ export interface Container {
 }
 
 /** Starts a program isolated from the agent, as a systemd unit with its own user. */
-export interface StartOrder {
+export interface StartUnitRequest {
   readonly do: "start";
   /**
    * Unit name without the `muster-` prefix. A `sandbox-…` unit has no network and starts in its first directory, which
@@ -53,7 +53,7 @@ export interface StartOrder {
   /**
    * All writable directories, including `workDir`. The rest of the host is read-only, and the agent's files are hidden.
    */
-  readonly folders: readonly SharedFolder[];
+  readonly folders: readonly SharedDirectory[];
   readonly variables: Readonly<Record<string, string>>;
   /** If omitted, only the limits from an operator's systemd drop-in apply. */
   readonly limits?: UnitLimits;
@@ -73,7 +73,7 @@ export interface StartOrder {
 }
 
 /** Signals all processes of a unit. A container is stopped gracefully through its init process. */
-interface SignalOrder {
+interface SignalUnitRequest {
   readonly do: "signal";
   readonly unit: string;
   readonly signal: "SIGTERM" | "SIGKILL";
@@ -83,16 +83,16 @@ interface SignalOrder {
  * Returns ownership of an exited program's files to the agent. If the program still runs, nothing changes and the
  * response holds its pid.
  */
-interface TakeOrder {
+interface ReclaimFilesRequest {
   readonly do: "take";
   readonly unit: string;
-  readonly folders: readonly SharedFolder[];
+  readonly folders: readonly SharedDirectory[];
   /** Also clears the unit's failed state, when its exit status is no longer needed. */
   readonly forget?: boolean;
 }
 
 /** Queries a unit's exit status and output. */
-interface TellOrder {
+interface UnitStatusRequest {
   readonly do: "tell";
   readonly unit: string;
   /** Returns only output after this `cursor` from an earlier response. If empty or omitted, the last lines. */
@@ -102,21 +102,21 @@ interface TellOrder {
 }
 
 /** Measures the disk usage of a unit's user on these directories' disks and in temporary directories. */
-interface WeighOrder {
+interface DiskUsageRequest {
   readonly do: "weigh";
   readonly unit: string;
-  readonly folders: readonly SharedFolder[];
+  readonly folders: readonly SharedDirectory[];
 }
 
 /** Changes the resource limits of a running unit. */
-interface LimitOrder {
+interface SetLimitsRequest {
   readonly do: "limit";
   readonly unit: string;
   readonly limits: UnitLimits;
 }
 
 /** Starts the unit that stops instances when their leases expire, even if the agent is down. */
-interface FenceOrder {
+interface FenceRequest {
   readonly do: "fence";
   readonly unit: "fence-instances";
   /** Directory containing the `leases` file. See agent/instances/leases.ts. */
@@ -124,14 +124,14 @@ interface FenceOrder {
 }
 
 /** Lists or modifies LVM volumes. */
-export interface LvmOrder {
+export interface LvmRequest {
   readonly do: "lvm";
   /** Program and arguments, restricted to the forms allowed in agent/privileged/orders.ts. */
   readonly command: readonly string[];
 }
 
 /** Manages VM disks in a volume group that root has allowed. Sizes are in MiB. See agent/privileged/volume.sh. */
-export type VolumeOrder = { readonly do: "volume"; readonly group: string } & (
+export type VolumeRequest = { readonly do: "volume"; readonly group: string } & (
   | { readonly to: "room" }
   | { readonly to: "list"; readonly instance: string }
   | (Volume & { readonly to: "remove" })
@@ -146,7 +146,7 @@ interface Volume {
 }
 
 /** Makes a tap device on a bridge of the host, or removes one. */
-export interface TapOrder {
+export interface TapRequest {
   readonly do: "tap";
   /** Device name, restricted by agent/privileged/taps.ts. */
   readonly name: string;
@@ -160,7 +160,7 @@ export interface TapOrder {
  * Installs an OS onto disks with a Ganeti OS definition. Script output is streamed back before the response. The
  * scripts are killed if the agent closes the connection.
  */
-export interface InstallOrder {
+export interface InstallOsRequest {
   readonly do: "install";
   /** Directory of the OS definition. */
   readonly folder: string;
@@ -177,19 +177,19 @@ export interface InstallOrder {
 }
 
 /** Any request to the root helper other than an OS installation. */
-export type PrivilegedOrder =
-  | StartOrder
-  | SignalOrder
-  | TakeOrder
-  | TellOrder
-  | WeighOrder
-  | LimitOrder
-  | FenceOrder
-  | TapOrder
-  | VolumeOrder
-  | LvmOrder;
+export type PrivilegedRequest =
+  | StartUnitRequest
+  | SignalUnitRequest
+  | ReclaimFilesRequest
+  | UnitStatusRequest
+  | DiskUsageRequest
+  | SetLimitsRequest
+  | FenceRequest
+  | TapRequest
+  | VolumeRequest
+  | LvmRequest;
 
-export interface PrivilegedAnswer {
+export interface PrivilegedResponse {
   /** Why the request failed. */
   readonly error?: string;
   /** Id of the process that was started or is still running. */

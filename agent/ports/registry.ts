@@ -3,7 +3,7 @@ import type { VoterConfig } from "#shared/consensus/messages.ts";
 import type { Role } from "#shared/consensus/ready.ts";
 import type { ErrorFacts } from "#shared/errors/kinds.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import type { AnswerOf, Command } from "#shared/registry/commands.ts";
+import type { ResponseOf, Command } from "#shared/registry/commands.ts";
 import type { Expectation } from "#shared/registry/envelope.ts";
 import type { Via } from "#shared/registry/records/audit.ts";
 import type { Login } from "#shared/registry/records/user.ts";
@@ -38,7 +38,7 @@ export interface RegistryStatus {
 export interface Submitted<C extends Command = Command> {
   /** Index of the entry that took effect (the first one, for a repeated idempotency key). */
   readonly index: number;
-  readonly result: CommandResult<AnswerOf<C["type"]>>;
+  readonly result: CommandResult<ResponseOf<C["type"]>>;
 }
 
 export interface SubmitOptions {
@@ -78,11 +78,11 @@ export interface Registry {
   /** Called synchronously after each applied entry that changed something; the changes are those of one index. */
   onChange(listener: (changes: readonly Change[]) => void): Disposable;
   /** Calls back synchronously on each change to these topics, or with null if a snapshot replaced the state. */
-  watch(topics: readonly Topic[], look: (changes: readonly Change[] | null) => void): Disposable;
+  watch(topics: readonly Topic[], listener: (changes: readonly Change[] | null) => void): Disposable;
   /** Fires when a snapshot replaces the whole state. Incremental consumers must then resynchronize. */
   onReset(listener: (index: number) => void): Disposable;
   /** Leader only: hands leadership over before this agent stops. Resolves when done, impossible, or after timeoutMs. */
-  handOver(timeoutMs: number): Promise<void>;
+  transferLeadership(timeoutMs: number): Promise<void>;
 }
 
 /** Leadership and voter changes. Any agent accepts them and the leader executes them. */
@@ -97,11 +97,11 @@ export interface Voting {
    * Revokes a member's vote before its removal and withholds it for 30 s. Resolves once committed. Rejects with
    * `change_refused` if too few remaining voters respond, or `quorum_lost` if there is no leader.
    */
-  voteOut(peer: MemberId): Promise<void>;
+  revokeVote(peer: MemberId): Promise<void>;
 }
 
 /** A host's local copy of the cluster identity and registry. */
-export interface HeldCopy {
+export interface LocalRegistryCopy {
   readonly identity: ClusterIdentity;
   /** State after all log entries, even those not known to be committed, as a quorum may have acknowledged them. */
   readonly state: RegistryState;
@@ -115,7 +115,7 @@ export interface ClusterRuntime {
   /** Becomes a member that pulls the registry from the contacts. Durable; resolves once started, not once caught up. */
   follow(cluster: ClusterIdentity): Promise<void>;
   /** Reads this host's registry copy from disk, or null without a cluster. Rejects with `StoreDamaged`. */
-  copy(): Promise<HeldCopy | null>;
+  copy(): Promise<LocalRegistryCopy | null>;
   /**
    * Replaces all local cluster state with `state` and makes this host the only voter. The registry is writable on
    * return. Durable and atomic: a crash leaves either the old or the new cluster intact.

@@ -10,9 +10,9 @@ export interface LocalServices {
    * Registers a service persistently, replacing any of the same name. `definition` has the configuration file's format.
    * Rejects with `bad_request`, `limit_reached`, or `change_refused` if the configuration defines the name.
    */
-  register(name: string, described: Readonly<Record<string, unknown>>): Promise<ServiceReport>;
+  register(name: string, definition: Readonly<Record<string, unknown>>): Promise<ServiceReport>;
   /** Removes a registered service. Rejects with `not_found` if it is unknown. */
   deregister(name: string): Promise<void>;
   /** Records a service's self-reported status. Throws `not_found`, or `change_refused` if it has no heartbeat check. */
-  beat(name: string, verdict: Verdict): ServiceReport;
+  heartbeat(name: string, verdict: Verdict): ServiceReport;
 }

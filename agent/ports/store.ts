@@ -81,7 +81,7 @@ export interface BootstrapStore {
 }
 
 /** A consistent point-in-time view of a host's stored cluster state. */
-export interface HeldStores {
+export interface StoredClusterState {
   readonly identity: ClusterIdentity;
   readonly hardState: HardState;
   /** Excludes a torn tail, which was never acknowledged. */
@@ -105,9 +105,9 @@ export interface Stores {
     readonly body: Uint8Array;
   }): Promise<void>;
   /** Reads the stored state, safely alongside writes. Null without a cluster. Rejects with `StoreDamaged`. */
-  held(): Promise<HeldStores | null>;
+  held(): Promise<StoredClusterState | null>;
   /** Physically erases deleted data from the store's files. Never rejects: the deletion holds regardless. */
-  clearRemains(): Promise<void>;
+  purgeDeletedData(): Promise<void>;
   /** Removes log, snapshots and cluster identity in one synced batch; the host's own uuid and bootstrap state stay. */
   forgetCluster(): Promise<void>;
 }

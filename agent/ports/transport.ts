@@ -77,13 +77,13 @@ export interface Transport {
   /** Members with a working control stream now. */
   connected(): readonly MemberId[];
   /** Returns the time since data last arrived on the peer's current connection, or Infinity if none has. */
-  heardMsAgo(peer: MemberId): number;
+  lastReceivedMsAgo(peer: MemberId): number;
   /** Returns members that were reachable at the last dial but refused the link. */
   refusing(): readonly MemberId[];
   /** Returns whether the member's agent responds within a second of being connected. Dials it if needed. */
-  answers(peer: MemberId): Promise<boolean>;
+  isResponsive(peer: MemberId): Promise<boolean>;
   /** Closes the connection to a member declared dead, unless it responds at once. Redialing continues. */
-  doubt(peer: MemberId): void;
+  dropIfUnresponsive(peer: MemberId): void;
   onPeer(listener: (event: PeerEvent) => void): Disposable;
   /** Sets the cluster's members. Other peers can use only the join protocol. */
   setMembers(members: readonly PeerAddresses[]): void;
@@ -96,10 +96,10 @@ export interface Transport {
 }
 
 /** An encrypted channel to a non-member. Both peer ids are authenticated, but nothing else is trusted. */
-export interface StrangerChannel extends AsyncDisposable {
+export interface NonMemberChannel extends AsyncDisposable {
   /** The other side's proven peer id. */
   readonly remote: MemberId;
-  /** Remote address used for rate limits, since peer ids are free to create. See `sourceOfAddress`. */
+  /** Remote address used for rate limits, since peer ids are free to create. See `rateLimitKeyOf`. */
   readonly source: string;
   /** Rejects with peer_unreachable when the channel is closed. */
   send(body: Wire): Promise<void>;
@@ -108,11 +108,11 @@ export interface StrangerChannel extends AsyncDisposable {
 }
 
 /** Transport for the join protocol, the only protocol open to non-members. */
-export interface StrangerTransport {
+export interface JoinTransport {
   /** Dials one of the addresses and opens the join protocol; the peer id must match. Rejects with peer_unreachable. */
-  openJoin(target: PeerAddresses, signal: AbortSignal): Promise<StrangerChannel>;
-  /** The handler owns the conversation; the channel is closed when it returns or throws, or after JOIN_CONVERSATION_MS_MAX. */
-  onJoin(handler: (channel: StrangerChannel) => Promise<void>): void;
+  openJoin(target: PeerAddresses, signal: AbortSignal): Promise<NonMemberChannel>;
+  /** The handler owns the conversation; the channel is closed when it returns or throws, or after JOIN_EXCHANGE_MS_MAX. */
+  onJoin(handler: (channel: NonMemberChannel) => Promise<void>): void;
   /** Addresses under which this agent's mesh listens now, wildcard resolved to the host's real addresses. */
   listenAddrs(): readonly string[];
 }

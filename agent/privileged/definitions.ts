@@ -3,14 +3,14 @@ import { existsSync, lstatSync, readdirSync, readFileSync, readlinkSync, realpat
 import { basename, dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 
-import type { InstallOrder } from "#agent/ports/privileged.ts";
+import type { InstallOsRequest } from "#agent/ports/privileged.ts";
 
 // Ganeti OS definitions; see ganeti-os-interface(7). Their scripts run as root and assume that all input comes from
 // root.
 
 const LAUNCHER = fileURLToPath(new URL("./definition.sh", import.meta.url));
 /** Root's allowlist of the OS definition directories that the agent may run, one per line. */
-const ALLOWED = "/etc/muster/allow-definitions";
+const ALLOWLIST = "/etc/muster/allow-definitions";
 /** Supported OS API versions, newest first. */
 const API_VERSIONS = [20, 15, 10];
 const PATH = "/sbin:/bin:/usr/sbin:/usr/bin";
@@ -22,7 +22,7 @@ const DISKS_MAX = 64;
 const WORD = /^(?:\w[\w.:+-]*)?$/;
 const WORDS = /^(?!.*\.\.)(?:[\w/][\w.:,=+/-]*(?: (?!$)|$))*$/;
 /** The script variables that the agent may set, as name and value patterns. */
-const FACTS: readonly (readonly [name: RegExp, value: RegExp])[] = [
+const ALLOWED_VARIABLES: readonly (readonly [name: RegExp, value: RegExp])[] = [
   [/^INSTANCE_(?:NAME|OS|UUID|CTIME|MTIME|PRIMARY_NODE|SECONDARY_NODES)$/, WORD],
   [/^(?:INSTANCE_HV_(?:kernel_args|root_path)|NIC_\d+_NETWORK_(?:SUBNET6?|TAGS))$/, WORDS],
   [/^(?:INSTANCE_(?:BE|HV)_[a-z_]+|INSTANCE_REINSTALL|NIC_COUNT|DISK_\d+_(?:UUID|NAME))$/, WORD],
@@ -38,17 +38,18 @@ export interface Definition {
 }
 
 /** Throws if the directory is not a valid OS definition. */
-export function readDefinition(folder: string): Definition {
-  const listed = (name: string): readonly string[] => linesOf(join(folder, name));
-  const demand = (name: string): void => {
-    if (!existsSync(join(folder, name))) throw new Error(`${folder} is no OS definition: it has no ${name}`);
+export function readDefinition(directory: string): Definition {
+  const listed = (name: string): readonly string[] => linesOf(join(directory, name));
+  const requireFile = (name: string): void => {
+    if (!existsSync(join(directory, name)))
+      throw new Error(`${directory} is no OS definition: it has no ${name}`);
   };
-  for (const name of ["ganeti_api_version", "create"]) demand(name);
+  for (const name of ["ganeti_api_version", "create"]) requireFile(name);
   const versions = listed("ganeti_api_version").map(Number);
   const apiVersion = API_VERSIONS.find((one) => versions.includes(one));
   if (apiVersion === undefined)
-    throw new Error(`${folder} has none of the versions ${API_VERSIONS.join(", ")} of Ganeti's interface`);
-  if (apiVersion >= 20) demand("verify");
+    throw new Error(`${directory} has none of the versions ${API_VERSIONS.join(", ")} of Ganeti's interface`);
+  if (apiVersion >= 20) requireFile("verify");
   return {
     apiVersion,
     variants: apiVersion >= 15 ? listed("variants.list") : [],
@@ -63,36 +64,39 @@ export function linesOf(path: string): readonly string[] {
 }
 
 /** Throws unless the directory is on root's allowlist. */
-export function demandAllowed(folder: string, list = ALLOWED): void {
-  if (!linesOf(list).some((line) => line.replace(/\/+$/, "") === folder))
-    throw new Error(`root has to allow that OS definition on this host: echo ${folder} >>${list}`);
-  demandRoots(list);
+export function requireAllowedDefinition(directory: string, list = ALLOWLIST): void {
+  if (!linesOf(list).some((line) => line.replace(/\/+$/, "") === directory))
+    throw new Error(`root has to allow that OS definition on this host: echo ${directory} >>${list}`);
+  requireRootOwned(list);
 }
 
 /** Throws unless only root can modify anything in the directory. */
-export function demandUntouchable(folder: string): void {
-  demandRoots(folder);
-  for (const entry of readdirSync(folder, { withFileTypes: true }))
-    (entry.isDirectory() ? demandUntouchable : demandRoots)(`${folder}/${entry.name}`);
+export function requireRootOwnedTree(directory: string): void {
+  requireRootOwned(directory);
+  for (const entry of readdirSync(directory, { withFileTypes: true }))
+    (entry.isDirectory() ? requireRootOwnedTree : requireRootOwned)(`${directory}/${entry.name}`);
 }
 
 /** Throws unless only root can modify the file and every directory and symlink on its path. */
-export function demandRoots(path: string): void {
+export function requireRootOwned(path: string): void {
   realpathSync(path); // Throws on dangling or circular symlinks.
-  let way = "";
+  let prefix = "";
   for (const name of path.split("/").filter((one) => one !== "")) {
-    way += `/${name}`;
-    const found = lstatSync(way);
+    prefix += `/${name}`;
+    const found = lstatSync(prefix);
     if (found.uid !== 0 || (!found.isSymbolicLink() && (found.mode & WRITTEN_BY_OTHERS) !== 0))
-      throw new Error(`${way} has to belong to root, and nobody else may write to it`);
+      throw new Error(`${prefix} has to belong to root, and nobody else may write to it`);
     if (!found.isSymbolicLink()) continue;
-    const target = readlinkSync(way);
-    demandRoots(target.startsWith("/") ? target : `${dirname(way)}/${target}`);
+    const target = readlinkSync(prefix);
+    requireRootOwned(target.startsWith("/") ? target : `${dirname(prefix)}/${target}`);
   }
 }
 
-export function isFact(name: string, value: unknown): boolean {
-  return typeof value === "string" && FACTS.find(([form]) => form.test(name))?.[1].test(value) === true;
+export function isAllowedScriptVariable(name: string, value: unknown): boolean {
+  return (
+    typeof value === "string" &&
+    ALLOWED_VARIABLES.find(([pattern]) => pattern.test(name))?.[1].test(value) === true
+  );
 }
 
 export interface Installation {
@@ -100,7 +104,7 @@ export interface Installation {
   readonly name: string;
   readonly command: readonly [string, ...string[]];
   /** The command that cleans up if `command` is killed. */
-  readonly tidy: readonly [string, ...string[]];
+  readonly cleanup: readonly [string, ...string[]];
   readonly variables: Readonly<Record<string, string>>;
 }
 
@@ -110,20 +114,21 @@ export interface Installation {
  * @param owner The user that writes the disks.
  */
 export function installationOf(
-  order: InstallOrder,
+  request: InstallOsRequest,
   owner: { readonly uid: number; readonly gid: number },
 ): Installation {
-  const { folder, variant, parameters, facts, disks, seconds } = order;
-  demandUntouchable(folder);
-  const { apiVersion, variants, parameters: known } = readDefinition(folder);
+  const { folder: directory, variant, parameters, facts, disks, seconds } = request;
+  requireRootOwnedTree(directory);
+  const { apiVersion, variants, parameters: known } = readDefinition(directory);
   // The variant must be validated because scripts use it as a file name.
   if (!(variants.length === 0 ? [""] : variants).includes(variant))
-    throw new Error(`${basename(folder)} has no variant '${variant}'`);
+    throw new Error(`${basename(directory)} has no variant '${variant}'`);
   for (const [name, value] of Object.entries(parameters))
     if (known?.includes(name) !== true || !/^[\w-]+$/.test(name) || !isText(value))
-      throw new Error(`${basename(folder)} cannot be told the parameter '${name}'`);
+      throw new Error(`${basename(directory)} cannot be told the parameter '${name}'`);
   for (const [name, value] of Object.entries(facts))
-    if (!isFact(name, value)) throw new Error(`no script is told ${JSON.stringify(value)} as ${name}`);
+    if (!isAllowedScriptVariable(name, value))
+      throw new Error(`no script is told ${JSON.stringify(value)} as ${name}`);
   const files = disks ?? [];
   if (!isCount(seconds) || seconds > SECONDS_MAX) throw new Error("not understood: no time");
   if (files.length > DISKS_MAX || !files.every(({ path, size }) => isText(path) && isCount(size)))
@@ -133,30 +138,30 @@ export function installationOf(
   const scratch = `/var/tmp/muster-${name}`;
   // `create` relies on `verify` having run first.
   const scripts = [...(known === null ? [] : ["verify"]), ...(disks === null ? [] : ["create"])];
-  const told = Object.entries(parameters).map(
+  const parameterVariables = Object.entries(parameters).map(
     ([key, value]) => [`OSP_${key.toUpperCase().replaceAll("-", "_")}`, value] as const,
   );
-  const ofDisks = files.flatMap(({ size }, place) =>
+  const diskVariables = files.flatMap(({ size }, index) =>
     Object.entries({
-      PATH: `${scratch}/disk${place}`,
+      PATH: `${scratch}/disk${index}`,
       SIZE: String(size),
       ACCESS: "rw",
       FRONTEND_TYPE: "paravirtual",
       BACKEND_TYPE: "file:loop",
-    }).map(([key, value]) => [`DISK_${place}_${key}`, value] as const),
+    }).map(([key, value]) => [`DISK_${index}_${key}`, value] as const),
   );
-  const how = [seconds, folder, scripts.join(","), owner.uid, owner.gid].map(String);
+  const args = [seconds, directory, scripts.join(","), owner.uid, owner.gid].map(String);
   const targets = files.flatMap(({ path, size }) => [String(size), path]);
   return {
     name,
-    command: ["/bin/bash", LAUNCHER, "run", scratch, ...how, ...targets],
-    tidy: ["/bin/bash", LAUNCHER, "tidy", scratch],
+    command: ["/bin/bash", LAUNCHER, "run", scratch, ...args, ...targets],
+    cleanup: ["/bin/bash", LAUNCHER, "tidy", scratch],
     variables: {
       ...facts,
-      ...Object.fromEntries([...told, ...ofDisks]),
+      ...Object.fromEntries([...parameterVariables, ...diskVariables]),
       PATH,
       OS_API_VERSION: String(apiVersion),
-      OS_NAME: basename(folder),
+      OS_NAME: basename(directory),
       OS_VARIANT: variant,
       DEBUG_LEVEL: "0",
       HYPERVISOR: "kvm",

@@ -12,11 +12,11 @@ import {
   type Stats,
 } from "node:fs";
 
-import type { SharedFolder } from "#agent/ports/privileged.ts";
+import type { SharedDirectory } from "#agent/ports/privileged.ts";
 import type { CheckedDirectory } from "./stage.ts";
 
 /** Files in a program's directory that stay owned by the agent, unless the request lists names itself. */
-const AGENTS = /^(?:muster[.-]|output\.log)/;
+const AGENT_FILES = /^(?:muster[.-]|output\.log)/;
 const { O_DIRECTORY, O_NOFOLLOW, O_RDONLY } = constants;
 /** Refers to a file of any type without opening it: open(2). Node does not export the flag. */
 const O_PATH = 0o10_000_000;
@@ -38,20 +38,20 @@ type Filter = (name: string, found: Stats, isTopLevel: boolean) => boolean;
  * agent's and is sticky, so the program cannot write or replace the agent's files, while the agent can move any. Other
  * users have no access.
  */
-export function give(folder: SharedFolder, agent: User, program: Program): CheckedDirectory {
-  return within(folder, agent, (fd) => {
+export function grantDirectory(directory: SharedDirectory, agent: User, program: Program): CheckedDirectory {
+  return withAgentDirectory(directory, agent, (fd) => {
     fchownSync(fd, agent.uid, program.gid);
     fchmodSync(fd, 0o1770);
-    passOn(fd, { from: agent, to: program, filter: filterOf(folder, program) });
+    transferOwnership(fd, { from: agent, to: program, filter: filterOf(directory, program) });
     const { dev, ino } = fstatSync(fd, { bigint: true });
-    return { path: folder.path, identity: `${dev}:${ino}` };
+    return { path: directory.path, identity: `${dev}:${ino}` };
   });
 }
 
 /** Reverses `grantDirectory` after the program has exited. */
-export function take(folder: SharedFolder, agent: User, program: Program): void {
-  within(folder, agent, (fd) => {
-    passOn(fd, { from: program, to: agent, filter: filterOf(folder, program) });
+export function reclaimDirectory(directory: SharedDirectory, agent: User, program: Program): void {
+  withAgentDirectory(directory, agent, (fd) => {
+    transferOwnership(fd, { from: program, to: agent, filter: filterOf(directory, program) });
     fchownSync(fd, agent.uid, agent.gid);
     fchmodSync(fd, 0o700);
   });
@@ -61,8 +61,8 @@ export function take(folder: SharedFolder, agent: User, program: Program): void 
  * Returns each directory's topmost ancestor that other users cannot enter. A unit gets an empty directory in its place,
  * so that it can reach its own.
  */
-export function closedAbove(folders: readonly SharedFolder[]): readonly string[] {
-  const paths = folders.map(({ path }) => path);
+export function inaccessibleAncestors(directories: readonly SharedDirectory[]): readonly string[] {
+  const paths = directories.map(({ path }) => path);
   const closed = paths.flatMap((path) => {
     const parents = [...path.matchAll(/(?<!^)\//g)].map(({ index }) => path.slice(0, index));
     return parents.find((parent) => (statSync(parent).mode & constants.S_IXOTH) === 0) ?? [];
@@ -70,13 +70,13 @@ export function closedAbove(folders: readonly SharedFolder[]): readonly string[]
   return [...new Set(closed)].filter((path) => !paths.includes(path));
 }
 
-function filterOf({ names }: SharedFolder, program: Program): Filter {
+function filterOf({ names }: SharedDirectory, program: Program): Filter {
   if (program.isSandbox === true)
     return (_, found) => found.isDirectory() || found.nlink === 1 || found.uid === program.uid;
-  return (name, _, isTopLevel) => !isTopLevel || (names?.includes(name) ?? !AGENTS.test(name));
+  return (name, _, isTopLevel) => !isTopLevel || (names?.includes(name) ?? !AGENT_FILES.test(name));
 }
 
-function within<T>({ path }: SharedFolder, agent: User, work: (fd: number) => T): T {
+function withAgentDirectory<T>({ path }: SharedDirectory, agent: User, work: (fd: number) => T): T {
   const fd = openSync(path, O_RDONLY | O_DIRECTORY | O_NOFOLLOW);
   try {
     if (fstatSync(fd).uid !== agent.uid) throw new Error(`${path} does not belong to the agent's user`);
@@ -87,7 +87,7 @@ function within<T>({ path }: SharedFolder, agent: User, work: (fd: number) => T)
 }
 
 /** Files of other users stay as they are, and no link is followed. Each name is resolved once; checks and changes use its descriptor. */
-function passOn(
+function transferOwnership(
   fd: number,
   change: { readonly from: User; readonly to: User; readonly filter: Filter },
   isTopLevel = true,
@@ -105,7 +105,7 @@ function passOn(
       if (found.isFile()) chmodSync(pathOf(entry), ((found.mode >> 6) & 7) * 0o111);
       if (!found.isDirectory()) continue;
       chmodSync(pathOf(entry), 0o777);
-      passOn(entry, change, false);
+      transferOwnership(entry, change, false);
     } finally {
       closeSync(entry);
     }

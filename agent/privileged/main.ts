@@ -5,17 +5,22 @@ import { constants } from "node:os";
 import { promisify } from "node:util";
 
 import type {
-  InstallOrder,
-  LvmOrder,
-  PrivilegedAnswer,
-  PrivilegedOrder,
-  StartOrder,
+  InstallOsRequest,
+  LvmRequest,
+  PrivilegedResponse,
+  PrivilegedRequest,
+  StartUnitRequest,
 } from "#agent/ports/privileged.ts";
-import { BRIDGES, MAINTAINED_GROUPS, requireListed, VOLUME_GROUPS } from "./allowed.ts";
-import { CONSENT } from "./containers.ts";
-import { demandAllowed, installationOf } from "./definitions.ts";
-import { closedAbove, give, take } from "./folders.ts";
-import { readOrder } from "./orders.ts";
+import {
+  BRIDGE_ALLOWLIST,
+  LVM_MAINTENANCE_ALLOWLIST,
+  requireListed,
+  VOLUME_GROUP_ALLOWLIST,
+} from "./allowed.ts";
+import { CONTAINERS_OPT_IN_FILE } from "./containers.ts";
+import { requireAllowedDefinition, installationOf } from "./definitions.ts";
+import { inaccessibleAncestors, grantDirectory, reclaimDirectory } from "./folders.ts";
+import { parseHelperRequest } from "./orders.ts";
 import { createStage } from "./stage.ts";
 import { tapCommands } from "./taps.ts";
 import {
@@ -24,15 +29,15 @@ import {
   isSandbox,
   limitsOf,
   quotaArguments,
-  runOf,
+  unitCommandOf,
   serviceOf,
   startArguments,
   toolArguments,
   userOf,
-  weighArguments,
+  diskUsageArguments,
   type MachineHost,
 } from "./units.ts";
-import { demandAllowedGroup, volumeCommand } from "./volumes.ts";
+import { requireAllowedGroup, volumeCommand } from "./volumes.ts";
 
 // The root helper, the only part of muster that runs as root. systemd starts it for each request on a socket that only
 // the agent's user can open; see systemd/muster-privileged.socket. It reads one line, writes one line, and keeps no
@@ -48,107 +53,118 @@ import { demandAllowedGroup, volumeCommand } from "./volumes.ts";
 // with the agent's permissions.
 
 const SOCKET = "/run/muster-privileged.sock";
-const ORDER_CHARS_MAX = 256 * 1024;
-const LINES_TOLD = { last: 30, following: 1000 };
+const REQUEST_CHARS_MAX = 256 * 1024;
+const JOURNAL_LINES = { last: 30, following: 1000 };
 /** Large, because journal lines may be long (journald.conf(5), `LineMax=`) and a user may own millions of files. */
-const PRINTED_BYTES_MAX = 64 * 1024 * 1024;
+const TOOL_OUTPUT_BYTES_MAX = 64 * 1024 * 1024;
 /** The unit of the block counts that find(1) prints. */
 const BLOCK_BYTES = 512;
-const OUTPUT_CHARS_TOLD = 64 * 1024;
+const OUTPUT_CHARS_MAX = 64 * 1024;
 const run = promisify(execFile);
 
-async function carryOut(order: PrivilegedOrder): Promise<PrivilegedAnswer> {
-  if (order.do === "lvm") {
-    const group = await groupChangedBy(order);
-    if (group !== null) requireListed("volume group", group, MAINTAINED_GROUPS, VOLUME_GROUPS);
-    return { output: (await run("systemd-run", toolArguments(order.command))).stdout };
+async function handleRequest(request: PrivilegedRequest): Promise<PrivilegedResponse> {
+  if (request.do === "lvm") {
+    const group = await groupChangedBy(request);
+    if (group !== null)
+      requireListed("volume group", group, LVM_MAINTENANCE_ALLOWLIST, VOLUME_GROUP_ALLOWLIST);
+    return { output: (await run("systemd-run", toolArguments(request.command))).stdout };
   }
   const { uid, gid } = lstatSync(SOCKET);
-  if (order.do === "volume") {
+  if (request.do === "volume") {
     const unitOf = (unit: string) => [userOf(unit), serviceOf(unit)] as const;
-    const command = volumeCommand(order, { agent: { uid, gid }, unitOf });
-    demandAllowedGroup(order.group);
+    const command = volumeCommand(request, { agent: { uid, gid }, unitOf });
+    requireAllowedGroup(request.group);
     return { output: (await run("systemd-run", toolArguments(command))).stdout };
   }
-  if (order.do === "tap") {
-    if (order.to !== null) requireListed("bridge", order.to.bridge, BRIDGES);
-    for (const command of tapCommands(order, order.unit === undefined ? uid : userOf(order.unit)))
+  if (request.do === "tap") {
+    if (request.to !== null) requireListed("bridge", request.to.bridge, BRIDGE_ALLOWLIST);
+    for (const command of tapCommands(request, request.unit === undefined ? uid : userOf(request.unit)))
       await run("systemd-run", toolArguments(command, "network"));
     return {};
   }
   const [agent, program] = [
     { uid, gid },
-    { uid: userOf(order.unit), gid: userOf(order.unit), isSandbox: isSandbox(order.unit) },
+    { uid: userOf(request.unit), gid: userOf(request.unit), isSandbox: isSandbox(request.unit) },
   ];
-  const service = serviceOf(order.unit);
+  const service = serviceOf(request.unit);
   const state = await stateOf(service);
-  const runs = isActive(state);
-  switch (order.do) {
+  const isRunning = isActive(state);
+  switch (request.do) {
     case "start": {
-      if (order.container !== undefined && lstatSync(CONSENT, { throwIfNoEntry: false })?.uid !== 0)
-        throw new Error(`root has not allowed containers by ${CONSENT}`);
-      for (const { bridge } of order.container?.cards ?? []) requireListed("bridge", bridge, BRIDGES);
+      if (
+        request.container !== undefined &&
+        lstatSync(CONTAINERS_OPT_IN_FILE, { throwIfNoEntry: false })?.uid !== 0
+      )
+        throw new Error(`root has not allowed containers by ${CONTAINERS_OPT_IN_FILE}`);
+      for (const { bridge } of request.container?.cards ?? [])
+        requireListed("bridge", bridge, BRIDGE_ALLOWLIST);
       await run("systemctl", ["reset-failed", service]).catch(() => undefined);
-      const checked = order.folders.map((folder) => give(folder, agent, program));
-      const { room } = order;
+      const checked = request.folders.map((directory) => grantDirectory(directory, agent, program));
+      const { room: quotaMib } = request;
       // Ignore a failure to clear the quota, since the host may not support quotas.
-      if (room !== undefined)
-        await limitRoom(order, program.uid, room).catch((error: unknown) => {
-          if (room > 0) throw error;
+      if (quotaMib !== undefined)
+        await applyQuota(request, program.uid, quotaMib).catch((error: unknown) => {
+          if (quotaMib > 0) throw error;
         });
-      const stage = await createStage(runOf(order).variables, checked);
-      const machine = order.isMachine === true && { host: await machineHost() };
+      const stage = await createStage(unitCommandOf(request).variables, checked);
+      const machine = request.isMachine === true && { host: await machineHost() };
       await run(
         "systemd-run",
-        startArguments(order, { stage, closed: closedAbove(order.folders), ...machine }),
+        startArguments(request, { stage, closed: inaccessibleAncestors(request.folders), ...machine }),
       );
       return { pid: Number((await stateOf(service))["MainPID"]) };
     }
     case "limit":
-      await run("systemctl", ["set-property", "--runtime", service, ...limitsOf(order.limits)]);
+      await run("systemctl", ["set-property", "--runtime", service, ...limitsOf(request.limits)]);
       return {};
     case "fence":
-      if (runs) return {};
+      if (isRunning) return {};
       // Instances that start together all request the same fence unit. If another helper has just created it, it is
       // still "inactive" while its start job is queued; `systemctl start` waits for that job.
-      await run("systemd-run", fenceArguments(order.folder)).catch((error: unknown) =>
+      await run("systemd-run", fenceArguments(request.folder)).catch((error: unknown) =>
         run("systemctl", ["start", service]).catch(() => Promise.reject(error)),
       );
       return {};
     case "signal": {
-      const who = order.signal === "SIGTERM" && state["KillMode"] === "mixed" ? "main" : "all";
-      if (runs) await run("systemctl", ["kill", `--signal=${order.signal}`, `--kill-who=${who}`, service]);
+      const who = request.signal === "SIGTERM" && state["KillMode"] === "mixed" ? "main" : "all";
+      if (isRunning)
+        await run("systemctl", ["kill", `--signal=${request.signal}`, `--kill-who=${who}`, service]);
       return {};
     }
     case "take":
       // The unit may still be running if the agent died before recording its start.
-      if (runs) return { pid: Number(state["MainPID"]) };
-      for (const folder of order.folders) take(folder, agent, program);
-      if (order.forget === true && state["ActiveState"] === "failed")
+      if (isRunning) return { pid: Number(state["MainPID"]) };
+      for (const directory of request.folders) reclaimDirectory(directory, agent, program);
+      if (request.forget === true && state["ActiveState"] === "failed")
         await run("systemctl", ["reset-failed", service]);
       return {};
     case "weigh": {
-      const paths = order.folders.map(({ path }) => path);
-      const { stdout } = await run("systemd-run", toolArguments(weighArguments(program.uid, paths)), {
-        maxBuffer: PRINTED_BYTES_MAX,
+      const paths = request.folders.map(({ path }) => path);
+      const { stdout } = await run("systemd-run", toolArguments(diskUsageArguments(program.uid, paths)), {
+        maxBuffer: TOOL_OUTPUT_BYTES_MAX,
       }).catch((error: unknown) => error as { readonly stdout: string }); // `find` fails on missing directories, but its output is still valid.
       return { bytes: stdout.split("\n").reduce((sum, blocks) => sum + Number(blocks), 0) * BLOCK_BYTES };
     }
     case "tell": {
-      const which = order.after
-        ? [`--after-cursor=${order.after}`, `--lines=${LINES_TOLD.following}`]
-        : [`--lines=${order.lines ?? LINES_TOLD.last}`];
-      const lines = ["--quiet", "--no-pager", "--output=cat", "--show-cursor", ...which];
+      const rangeArgs = request.after
+        ? [`--after-cursor=${request.after}`, `--lines=${JOURNAL_LINES.following}`]
+        : [`--lines=${request.lines ?? JOURNAL_LINES.last}`];
+      const lines = ["--quiet", "--no-pager", "--output=cat", "--show-cursor", ...rangeArgs];
       const { stdout } = await run("journalctl", [...lines, `_SYSTEMD_UNIT=${service}`], {
-        maxBuffer: PRINTED_BYTES_MAX,
+        maxBuffer: TOOL_OUTPUT_BYTES_MAX,
       }).catch((error: unknown) => {
         // For a unit without output, journalctl has no cursor and fails silently.
         const { code, stderr } = error as { readonly code?: unknown; readonly stderr?: string };
         if (code === 1 && stderr === "") return { stdout: "" };
         throw error;
       });
-      const [output = "", cursor] = stdout.slice(-OUTPUT_CHARS_TOLD).split(/-- cursor: (\S+)\n$/);
-      return { ended: endOf(state), output, ...(cursor !== undefined && { cursor }), ...timeOf(state) };
+      const [output = "", cursor] = stdout.slice(-OUTPUT_CHARS_MAX).split(/-- cursor: (\S+)\n$/);
+      return {
+        ended: exitCauseOf(state),
+        output,
+        ...(cursor !== undefined && { cursor }),
+        ...exitTimeOf(state),
+      };
     }
   }
 }
@@ -157,7 +173,7 @@ async function carryOut(order: PrivilegedOrder): Promise<PrivilegedAnswer> {
  * Returns the volume group that a command modifies, or null if it only lists. Rejects with LVM's message if the target
  * does not exist.
  */
-async function groupChangedBy({ command }: LvmOrder): Promise<string | null> {
+async function groupChangedBy({ command }: LvmRequest): Promise<string | null> {
   const [program] = command;
   if (program === "pvs" || program === "vgs") return null;
   const target = command.at(-1) ?? "";
@@ -171,37 +187,41 @@ async function groupChangedBy({ command }: LvmOrder): Promise<string | null> {
  * Hands the connection to a unit that runs the scripts and responds itself, because an installation exceeds the
  * helper's time limit.
  */
-async function install(order: InstallOrder): Promise<void> {
-  demandAllowed(order.folder);
-  const installation = installationOf(order, lstatSync(SOCKET));
+async function install(request: InstallOsRequest): Promise<void> {
+  requireAllowedDefinition(request.folder);
+  const installation = installationOf(request, lstatSync(SOCKET));
   const stage = await createStage(installation.variables);
-  const starter = spawn("systemd-run", installArguments(installation, order.seconds, stage), {
+  const starter = spawn("systemd-run", installArguments(installation, request.seconds, stage), {
     stdio: ["inherit", "inherit", "pipe"],
   });
-  let said = "";
+  let errorOutput = "";
   for await (const chunk of starter.stderr.setEncoding("utf8")) {
-    said += String(chunk);
-    if (!/^begun$/m.test(said)) continue;
+    errorOutput += String(chunk);
+    if (!/^begun$/m.test(errorOutput)) continue;
     starter.kill("SIGKILL"); // systemd-run would otherwise wait for the unit to finish.
     return;
   }
-  throw new Error(said.trim() || "its scripts were not started");
+  throw new Error(errorOutput.trim() || "its scripts were not started");
 }
 
 /**
  * Sets the user's disk quota on the file systems of its directories and temporary files. Call before the program
  * starts.
  */
-async function limitRoom({ folders }: StartOrder, user: number, room: number): Promise<void> {
+async function applyQuota(
+  { folders: directories }: StartUnitRequest,
+  user: number,
+  quotaMib: number,
+): Promise<void> {
   const disks = new Set<string>();
-  for (const { path } of [...folders, { path: "/tmp" }, { path: "/var/tmp" }]) {
-    const asked = ["--noheadings", "--raw", "--nofsroot", "--output=FSTYPE,SOURCE,OPTIONS", "--target", path];
-    const [type = "", disk = "", options = ""] = (await run("findmnt", asked)).stdout.trim().split(" ");
+  for (const { path } of [...directories, { path: "/tmp" }, { path: "/var/tmp" }]) {
+    const args = ["--noheadings", "--raw", "--nofsroot", "--output=FSTYPE,SOURCE,OPTIONS", "--target", path];
+    const [type = "", disk = "", options = ""] = (await run("findmnt", args)).stdout.trim().split(" ");
     if (/(?:^|,)(?:usrj?quota|uquota)\b/.test(options)) disks.add(disk);
-    else if (room > 0 && type !== "tmpfs")
+    else if (quotaMib > 0 && type !== "tmpfs")
       throw new Error(`${disk} (${path}) has no quotas for users, which instances_home_mb needs`);
   }
-  for (const disk of disks) await run("systemd-run", toolArguments(quotaArguments(user, room, disk)));
+  for (const disk of disks) await run("systemd-run", toolArguments(quotaArguments(user, quotaMib, disk)));
 }
 
 async function machineHost(): Promise<MachineHost> {
@@ -230,7 +250,7 @@ function isActive({ ActiveState = "" }: State): boolean {
 }
 
 /** Describes how a unit exited. systemd reports signal numbers and exit codes in the same field. */
-function endOf({ ExecMainCode, ExecMainStatus }: State): string {
+function exitCauseOf({ ExecMainCode, ExecMainStatus }: State): string {
   const signals = Object.entries(constants.signals);
   const [signal] = signals.find(([, number]) => number === Number(ExecMainStatus)) ?? [];
   return signal !== undefined && ["2", "3"].includes(ExecMainCode ?? "")
@@ -239,7 +259,7 @@ function endOf({ ExecMainCode, ExecMainStatus }: State): string {
 }
 
 /** Converts systemd's exit timestamp from monotonic microseconds to wall-clock time. */
-function timeOf({ ExecMainExitTimestampMonotonic: us = "" }: State): Pick<PrivilegedAnswer, "at"> {
+function exitTimeOf({ ExecMainExitTimestampMonotonic: us = "" }: State): Pick<PrivilegedResponse, "at"> {
   const agoMs = Number(process.hrtime.bigint() / 1000n - BigInt(us || 0)) / 1000;
   return Number(us) > 0 ? { at: Math.round(Date.now() - agoMs) } : {};
 }
@@ -249,22 +269,22 @@ async function readLine(): Promise<string> {
   for await (const chunk of process.stdin.setEncoding("utf8")) {
     text += String(chunk);
     if (text.includes("\n")) return text;
-    if (text.length > ORDER_CHARS_MAX) break;
+    if (text.length > REQUEST_CHARS_MAX) break;
   }
   throw new Error("not understood: no line");
 }
 
-let answer: PrivilegedAnswer;
+let response: PrivilegedResponse;
 try {
-  const order = readOrder(await readLine());
-  if (order.do === "install") {
-    await install(order);
+  const request = parseHelperRequest(await readLine());
+  if (request.do === "install") {
+    await install(request);
     process.exit();
   }
-  answer = await carryOut(order);
+  response = await handleRequest(request);
 } catch (error) {
   // Prefer the failed program's stderr to the generic error message.
   const { stderr = "", message } = error as { readonly stderr?: string; readonly message: string };
-  answer = { error: stderr.trim() || message };
+  response = { error: stderr.trim() || message };
 }
-process.stdout.write(`${JSON.stringify(answer)}\n`, () => process.exit());
+process.stdout.write(`${JSON.stringify(response)}\n`, () => process.exit());

@@ -3,15 +3,15 @@ import { dirname } from "node:path";
 
 import type {
   BridgePort,
-  InstallOrder,
-  LvmOrder,
-  PrivilegedOrder,
-  StartOrder,
-  TapOrder,
-  VolumeOrder,
+  InstallOsRequest,
+  LvmRequest,
+  PrivilegedRequest,
+  StartUnitRequest,
+  TapRequest,
+  VolumeRequest,
 } from "#agent/ports/privileged.ts";
 import { RUNTIMES } from "./containers.ts";
-import { BRIDGE, TAP } from "./taps.ts";
+import { BRIDGE_NAME, TAP_NAME } from "./taps.ts";
 import { isSandbox } from "./units.ts";
 import { isVolumeOf } from "./volumes.ts";
 
@@ -41,7 +41,7 @@ const ANY_PATH = /^(?:\/(?!\.\.?(?:\/|$))[^/\0]+)+$/;
 const PATH = /^(?:\/(?!\.\.?(?:\/|$))[^/:"'\\%\p{Cc}]+(?<! ))+$/u;
 
 /** The allowed LVM commands, with arguments joined by spaces. Arguments cannot contain whitespace. */
-const LVM = [
+const LVM_COMMANDS = [
   /^(?:pvs|vgs) --reportformat json --units b --nosuffix -o [a-z_,]+$/,
   // Require a path in /dev: a tag could match many devices, and the agent could swap any other path after its group was
   // checked.
@@ -49,125 +49,136 @@ const LVM = [
   /^vgreduce --removemissing -- [\w+.][\w+.-]*$/,
 ];
 
-type Said = Readonly<Record<string, unknown>>;
+type UntrustedFields = Readonly<Record<string, unknown>>;
 
 /** Parses and validates a request from the agent. Throws if it is invalid. */
-export function readOrder(text: string): PrivilegedOrder | InstallOrder {
-  const order = JSON.parse(text) as Said;
-  const { do: kind, unit, folders = [], signal = "SIGTERM", limits = { memory: 1, vcpus: 1 } } = order;
-  demand(KINDS.includes(kind as string), "no such order");
+export function parseHelperRequest(text: string): PrivilegedRequest | InstallOsRequest {
+  const request = JSON.parse(text) as UntrustedFields;
+  const {
+    do: kind,
+    unit,
+    folders: directories = [],
+    signal = "SIGTERM",
+    limits = { memory: 1, vcpus: 1 },
+  } = request;
+  check(KINDS.includes(kind as string), "no such order");
   if (kind === "lvm") {
-    const { command } = order;
-    demand(isTexts(command) && command.every((one) => !/\s/.test(one)), "no command of LVM");
-    demand(
-      LVM.some((form) => form.test(command.join(" "))),
+    const { command } = request;
+    check(isStringArray(command) && command.every((one) => !/\s/.test(one)), "no command of LVM");
+    check(
+      LVM_COMMANDS.some((pattern) => pattern.test(command.join(" "))),
       "LVM is not asked for that",
     );
-    return order as unknown as LvmOrder;
+    return request as unknown as LvmRequest;
   }
-  if (kind === "volume") return order as unknown as VolumeOrder; // Validated by `volumeCommand`.
-  if (kind === "tap") return readTap(order);
-  if (kind === "install") return readInstall(order);
+  if (kind === "volume") return request as unknown as VolumeRequest; // Validated by `volumeCommand`.
+  if (kind === "tap") return readTap(request);
+  if (kind === "install") return readInstall(request);
   if (kind === "fence") {
-    demand(unit === "fence-instances" && isShared({ path: order["folder"] }, ANY_PATH), "no folder");
-    return order as unknown as PrivilegedOrder;
+    check(
+      unit === "fence-instances" && isSharedDirectory({ path: request["folder"] }, ANY_PATH),
+      "no folder",
+    );
+    return request as unknown as PrivilegedRequest;
   }
-  demand(typeof unit === "string" && UNIT.test(unit), "no name of a unit");
+  check(typeof unit === "string" && UNIT.test(unit), "no name of a unit");
   // The paths of a sandbox do not appear in its settings.
-  const pathForm = isSandbox(unit) ? ANY_PATH : PATH;
-  demand(SIGNALS.includes(signal as string), "no such signal");
-  demand(
-    Array.isArray(folders) && folders.every((one: Said) => isShared(one, pathForm)),
+  const pathPattern = isSandbox(unit) ? ANY_PATH : PATH;
+  check(SIGNALS.includes(signal as string), "no such signal");
+  check(
+    Array.isArray(directories) &&
+      directories.every((one: UntrustedFields) => isSharedDirectory(one, pathPattern)),
     "no list of folders",
   );
-  demand(
+  check(
     Object.values(limits as object).every((one) => typeof one === "number" && one > 0),
     "no limits",
   );
-  const { after = "", lines = 1 } = order;
-  demand(/^[1-9]\d{0,4}$/.test(JSON.stringify(lines)), "no number of lines");
-  demand(typeof after === "string" && /^[\w=;]{0,256}$/.test(after), "no place in the journal");
+  const { after = "", lines = 1 } = request;
+  check(/^[1-9]\d{0,4}$/.test(JSON.stringify(lines)), "no number of lines");
+  check(typeof after === "string" && /^[\w=;]{0,256}$/.test(after), "no place in the journal");
   if (kind === "start") {
-    const { command, workDir, variables = {}, room = 0, volumes = [] } = order;
-    demand(isTexts(volumes) && volumes.every((one) => isVolumeOf(unit, one)), "no volumes of its own");
-    demand(Number.isSafeInteger(room) && (room as number) >= 0, "no size");
-    demand(isTexts(command) && command.length > 0, "no command");
-    demand(
+    const { command, workDir, variables = {}, room = 0, volumes = [] } = request;
+    check(isStringArray(volumes) && volumes.every((one) => isVolumeOf(unit, one)), "no volumes of its own");
+    check(Number.isSafeInteger(room) && (room as number) >= 0, "no size");
+    check(isStringArray(command) && command.length > 0, "no command");
+    check(
       typeof workDir === "string" &&
-        pathForm.test(workDir) &&
-        folders.some(({ path }) => `${workDir}/`.startsWith(`${path}/`)),
+        pathPattern.test(workDir) &&
+        directories.some(({ path }) => `${workDir}/`.startsWith(`${path}/`)),
       "it starts in none of its folders",
     );
-    demand(isTexts(Object.values(variables as object)), "no variables");
-    demand(
+    check(isStringArray(Object.values(variables as object)), "no variables");
+    check(
       Object.keys(variables as object).every((name) => VARIABLE.test(name)),
       "no name of a variable",
     );
-    if (order["container"] !== undefined)
-      checkContainer(order["container"] as Said, folders as StartOrder["folders"]);
+    if (request["container"] !== undefined)
+      checkContainer(request["container"] as UntrustedFields, directories as StartUnitRequest["folders"]);
   }
-  return order as unknown as PrivilegedOrder;
+  return request as unknown as PrivilegedRequest;
 }
 
 /** Checks only the paths. `installationOf` validates the rest against the OS definition. */
-function readInstall(order: Said): InstallOrder {
-  const { folder, disks } = order;
-  const isDisk = (disk: Said | null): boolean =>
+function readInstall(request: UntrustedFields): InstallOsRequest {
+  const { folder: directory, disks } = request;
+  const isDisk = (disk: UntrustedFields | null): boolean =>
     typeof disk?.["path"] === "string" && disk["path"].startsWith("/");
-  demand(typeof folder === "string" && PATH.test(folder), "no folder");
-  demand(disks === null || (Array.isArray(disks) && disks.every(isDisk)), "no disks");
-  return order as unknown as InstallOrder;
+  check(typeof directory === "string" && PATH.test(directory), "no folder");
+  check(disks === null || (Array.isArray(disks) && disks.every(isDisk)), "no disks");
+  return request as unknown as InstallOsRequest;
 }
 
-function readTap({ name, to, unit }: Said): TapOrder {
-  demand(typeof name === "string" && TAP.test(name), "no name of a tap device");
-  demand(unit === undefined || (typeof unit === "string" && UNIT.test(unit)), "no name of a unit");
-  const whose = unit === undefined ? {} : { unit };
-  if (to === null) return { do: "tap", name, to, ...whose };
-  return { do: "tap", name, to: readPort((to ?? {}) as Said), ...whose };
+function readTap({ name, to, unit }: UntrustedFields): TapRequest {
+  check(typeof name === "string" && TAP_NAME.test(name), "no name of a tap device");
+  check(unit === undefined || (typeof unit === "string" && UNIT.test(unit)), "no name of a unit");
+  const owner = unit === undefined ? {} : { unit };
+  if (to === null) return { do: "tap", name, to, ...owner };
+  return { do: "tap", name, to: readPort((to ?? {}) as UntrustedFields), ...owner };
 }
 
-function readPort({ bridge, vlan }: Said): BridgePort {
-  demand(typeof bridge === "string" && BRIDGE.test(bridge), "no name of a bridge");
-  demand(
+function readPort({ bridge, vlan }: UntrustedFields): BridgePort {
+  check(typeof bridge === "string" && BRIDGE_NAME.test(bridge), "no name of a bridge");
+  check(
     vlan === null || (typeof vlan === "number" && Number.isInteger(vlan) && vlan > 0 && vlan < 4095),
     "no VLAN",
   );
   return { bridge, vlan };
 }
 
-function checkContainer(said: Said, folders: StartOrder["folders"]): void {
-  const { runtime, hostname, disks, cards, nameServers, untilS } = said;
-  const fits = (text: unknown, form: RegExp): text is string => typeof text === "string" && form.test(text);
-  const isAddress = (text: unknown): boolean => fits(text, /^[\da-f.:]+$/i) && isIP(text) !== 0;
+function checkContainer(container: UntrustedFields, directories: StartUnitRequest["folders"]): void {
+  const { runtime, hostname, disks, cards, nameServers, untilS } = container;
+  const matches = (text: unknown, pattern: RegExp): text is string =>
+    typeof text === "string" && pattern.test(text);
+  const isAddress = (text: unknown): boolean => matches(text, /^[\da-f.:]+$/i) && isIP(text) !== 0;
   const isOwn = (disk: string): boolean =>
-    PATH.test(disk) && folders.some(({ path }) => path === dirname(disk));
-  demand(
+    PATH.test(disk) && directories.some(({ path }) => path === dirname(disk));
+  check(
     RUNTIMES.some((one) => one === runtime),
     "no runtime",
   );
-  demand(fits(hostname, /^[\w.-]{1,64}$/), "no name of a host");
-  demand(isTexts(disks) && disks.length > 0 && disks.every(isOwn), "no disks in its folders");
-  demand(isTexts(nameServers) && nameServers.every(isAddress), "no name servers");
-  demand(untilS === null || Number.isSafeInteger(untilS), "no time");
-  demand(Array.isArray(cards), "no cards");
-  for (const card of cards as readonly Said[]) {
-    const { name, mac, address, gateway } = card;
-    readPort(card);
-    demand(fits(name, TAP) && fits(mac, /^[\da-f:]{17}$/), "no card");
-    demand(address === null || fits(address, /^[\da-f.:]+\/\d+$/i), "no address");
-    demand(gateway === null || isAddress(gateway), "no gateway");
+  check(matches(hostname, /^[\w.-]{1,64}$/), "no name of a host");
+  check(isStringArray(disks) && disks.length > 0 && disks.every(isOwn), "no disks in its folders");
+  check(isStringArray(nameServers) && nameServers.every(isAddress), "no name servers");
+  check(untilS === null || Number.isSafeInteger(untilS), "no time");
+  check(Array.isArray(cards), "no cards");
+  for (const nic of cards as readonly UntrustedFields[]) {
+    const { name, mac, address, gateway } = nic;
+    readPort(nic);
+    check(matches(name, TAP_NAME) && matches(mac, /^[\da-f:]{17}$/), "no card");
+    check(address === null || matches(address, /^[\da-f.:]+\/\d+$/i), "no address");
+    check(gateway === null || isAddress(gateway), "no gateway");
   }
 }
 
-function isShared({ path, names = [] }: Said, form: RegExp): boolean {
-  return typeof path === "string" && form.test(path) && isTexts(names);
+function isSharedDirectory({ path, names = [] }: UntrustedFields, pattern: RegExp): boolean {
+  return typeof path === "string" && pattern.test(path) && isStringArray(names);
 }
 
-function isTexts(value: unknown): value is readonly string[] {
+function isStringArray(value: unknown): value is readonly string[] {
   return Array.isArray(value) && value.every((one) => typeof one === "string" && !one.includes("\0"));
 }
 
-function demand(holds: boolean, otherwise: string): asserts holds {
-  if (!holds) throw new Error(`not understood: ${otherwise}`);
+function check(condition: boolean, message: string): asserts condition {
+  if (!condition) throw new Error(`not understood: ${message}`);
 }

@@ -1,23 +1,23 @@
-import type { BridgePort, TapOrder } from "#agent/ports/privileged.ts";
+import type { BridgePort, TapRequest } from "#agent/ports/privileged.ts";
 
 /** Matches only the names of muster's own network devices. */
-export const TAP = /^muster[0-9a-f]{9}$/;
-export const BRIDGE = /^\w[\w.-]{0,14}$/;
+export const TAP_NAME = /^muster[0-9a-f]{9}$/;
+export const BRIDGE_NAME = /^\w[\w.-]{0,14}$/;
 
 /** Returns the commands that remove a tap device, or create one for a user and attach it to a bridge. */
 export function tapCommands(
-  { name, to }: Pick<TapOrder, "name" | "to">,
+  { name, to }: Pick<TapRequest, "name" | "to">,
   user: number,
 ): readonly (readonly [string, ...string[]])[] {
   if (to === null) return [["ip", "link", "delete", "dev", name]];
   return [
     ["ip", "tuntap", "add", "dev", name, "mode", "tap", "user", String(user)],
-    ...portCommands(name, to),
+    ...bridgePortCommands(name, to),
   ];
 }
 
 /** Returns the commands that attach an existing device to a bridge. */
-export function portCommands(
+export function bridgePortCommands(
   name: string,
   { bridge, vlan }: BridgePort,
 ): readonly (readonly [string, ...string[]])[] {

@@ -3,8 +3,8 @@ import { isIP } from "node:net";
 import { basename, dirname } from "node:path";
 import { fileURLToPath } from "node:url";
 
-import type { StartOrder, UnitLimits } from "#agent/ports/privileged.ts";
-import { launcherOf } from "./containers.ts";
+import type { StartUnitRequest, UnitLimits } from "#agent/ports/privileged.ts";
+import { containerLaunchCommand } from "./containers.ts";
 import type { Installation } from "./definitions.ts";
 
 // The transient units that the helper starts, as arguments of systemd-run(1).
@@ -23,7 +23,7 @@ export function userOf(unit: string): number {
 }
 
 /** Sandboxing applied to every isolated workload; see systemd.exec(5). */
-const PROPERTIES = [
+const COMMON_PROPERTIES = [
   "NoNewPrivileges=yes",
   "ProtectSystem=strict",
   "ProtectHome=tmpfs",
@@ -42,7 +42,7 @@ const PROPERTIES = [
 ];
 
 /** Additional restrictions for workloads other than containers. */
-const OF_PROGRAMS = [
+const PROGRAM_PROPERTIES = [
   "ProtectClock=yes",
   "ProtectKernelLogs=yes",
   "ProtectKernelTunables=yes",
@@ -55,7 +55,7 @@ const OF_PROGRAMS = [
 ];
 
 /** Additional settings for a container's launcher, which keeps running as root. */
-const OF_CONTAINERS = [
+const CONTAINER_PROPERTIES = [
   "KillMode=mixed", // The launcher forwards SIGTERM to the container.
   "DevicePolicy=closed",
   "DeviceAllow=/dev/loop-control rw",
@@ -63,7 +63,7 @@ const OF_CONTAINERS = [
   "RestrictAddressFamilies=AF_UNIX AF_INET AF_INET6 AF_NETLINK AF_PACKET",
 ];
 
-const OF_SANDBOXES = [
+const SANDBOX_PROPERTIES = [
   "PrivateNetwork=yes",
   "RuntimeMaxSec=2h",
   "TimeoutStopSec=1",
@@ -85,7 +85,7 @@ export interface MachineHost {
  * With user-mode networking QEMU connects on the guest's behalf, so block loopback and link-local addresses, except
  * name servers.
  */
-function guestReach({ resolver }: MachineHost): readonly string[] {
+function guestIpFilter({ resolver }: MachineHost): readonly string[] {
   const servers = [...resolver.matchAll(/^nameserver\s+([^\s%]+)/gm)].map(([, address = ""]) => address);
   return [
     "IPAddressDeny=localhost",
@@ -101,7 +101,7 @@ export function limitsOf({ memory, vcpus }: UnitLimits): readonly string[] {
 export const variablesFile = (stage: string): string => `${stage}/variables`;
 
 /** Formats variables as an `EnvironmentFile`; see systemd.exec(5). */
-export function variablesText(variables: StartOrder["variables"]): string {
+export function variablesText(variables: StartUnitRequest["variables"]): string {
   const lines = Object.entries(variables).map(
     ([name, value]) => `${name}="${value.replaceAll(/["\\$`]/g, String.raw`\$&`)}"\n`,
   );
@@ -126,14 +126,14 @@ function runArguments(
 /** A mount point in the unit's own tmpfs, which the agent cannot redirect. */
 const fixedPath = (index: number): string => `/var/lib/muster/${index}`;
 
-export function runOf(order: StartOrder): Pick<StartOrder, "command" | "variables"> {
-  const { container, unit, folders, command, variables } = order;
+export function unitCommandOf(request: StartUnitRequest): Pick<StartUnitRequest, "command" | "variables"> {
+  const { container, unit, folders: directories, command, variables } = request;
   // setpriv looks the program up inside the unit; systemd-run would do that as root, in the helper's directory and PATH.
   if (container === undefined) return { command: ["setpriv", "--no-new-privs", "--", ...command], variables };
   const disks = container.disks.map(
-    (disk) => `${fixedPath(folders.findIndex(({ path }) => path === dirname(disk)))}/${basename(disk)}`,
+    (disk) => `${fixedPath(directories.findIndex(({ path }) => path === dirname(disk)))}/${basename(disk)}`,
   );
-  return launcherOf({ ...container, disks }, order, userOf(unit));
+  return containerLaunchCommand({ ...container, disks }, request, userOf(unit));
 }
 
 interface StartContext {
@@ -145,15 +145,15 @@ interface StartContext {
 }
 
 /** The arguments of systemd-run(1) for a workload. No shell reads them. */
-export function startArguments(order: StartOrder, context: StartContext): readonly string[] {
-  const { unit, command, limits, container } = order;
+export function startArguments(request: StartUnitRequest, context: StartContext): readonly string[] {
+  const { unit, command, limits, container } = request;
   const { stage, host = { kvmGroup: null, resolver: "" } } = context;
   const [program = ""] = command;
   const properties = [
-    ...PROPERTIES,
-    ...(container === undefined ? asItsUser(order, host) : OF_CONTAINERS),
-    ...(isSandbox(unit) ? OF_SANDBOXES : []),
-    ...mountsOf(order, context),
+    ...COMMON_PROPERTIES,
+    ...(container === undefined ? unprivilegedProperties(request, host) : CONTAINER_PROPERTIES),
+    ...(isSandbox(unit) ? SANDBOX_PROPERTIES : []),
+    ...mountsOf(request, context),
     `SyslogIdentifier=${basename(program).replaceAll(/[^\w.+-]/g, "_")}`,
     // Pass variables in a file: they may be secret, and arguments are visible to other users.
     `EnvironmentFile=${variablesFile(stage)}`,
@@ -163,36 +163,36 @@ export function startArguments(order: StartOrder, context: StartContext): readon
   return runArguments(
     ["--service-type=exec", `--unit=${serviceOf(unit)}`, description],
     properties,
-    runOf(order).command,
+    unitCommandOf(request).command,
   );
 }
 
 /** A container's launcher runs as root, so paths from the agent must not determine its unit's mount points. */
 function mountsOf(
-  { unit, workDir, folders, container }: StartOrder,
+  { unit, workDir, folders: directories, container }: StartUnitRequest,
   { stage, closed = [] }: StartContext,
 ): readonly string[] {
   if (container !== undefined || isSandbox(unit))
     return [
-      ...folders.map((_, index) => `BindPaths=${stage}/${index}:${fixedPath(index)}`),
+      ...directories.map((_, index) => `BindPaths=${stage}/${index}:${fixedPath(index)}`),
       `WorkingDirectory=${container === undefined ? fixedPath(0) : "/"}`,
     ];
   return [
     ...closed.map((path) => `TemporaryFileSystem="${path}:ro"`),
-    ...folders.map(({ path }, index) => `BindPaths=${stage}/${index}:"${path}"`),
+    ...directories.map(({ path }, index) => `BindPaths=${stage}/${index}:"${path}"`),
     `WorkingDirectory=${workDir}`,
   ];
 }
 
-function asItsUser(
-  { unit, lowPorts = false, isMachine = false, volumes = [] }: StartOrder,
+function unprivilegedProperties(
+  { unit, lowPorts = false, isMachine = false, volumes = [] }: StartUnitRequest,
   host: MachineHost,
 ): readonly string[] {
   const devices = [...MACHINE_DEVICES, ...volumes.map((path) => `DeviceAllow=${path} rw`)];
   const capabilities = lowPorts ? "CAP_NET_BIND_SERVICE" : "";
   return [
-    ...OF_PROGRAMS,
-    ...(isMachine ? [...devices, ...guestReach(host)] : ["PrivateDevices=yes"]),
+    ...PROGRAM_PROPERTIES,
+    ...(isMachine ? [...devices, ...guestIpFilter(host)] : ["PrivateDevices=yes"]),
     // Without DynamicUser=, systemd refuses an id that is not in the user database.
     "DynamicUser=yes",
     `User=${userOf(unit)}`,
@@ -233,11 +233,11 @@ export function toolArguments(
 }
 
 /** Time for cleanup, added to an installation's own time limit. */
-const TIDY_S = 60;
+const CLEANUP_S = 60;
 
 /** Returns the systemd-run arguments for an OS definition's scripts, which run with full root privileges. */
 export function installArguments(
-  { name, command, tidy }: Installation,
+  { name, command, cleanup }: Installation,
   seconds: number,
   stage: string,
 ): readonly string[] {
@@ -245,8 +245,8 @@ export function installArguments(
     "PrivateTmp=yes",
     // The variables file is optional because it is gone once the unit has started, and cleanup must still run.
     `EnvironmentFile=-${variablesFile(stage)}`,
-    `RuntimeMaxSec=${seconds + TIDY_S}`,
-    `ExecStopPost=${tidy.join(" ")}`,
+    `RuntimeMaxSec=${seconds + CLEANUP_S}`,
+    `ExecStopPost=${cleanup.join(" ")}`,
   ];
   return runArguments(
     ["--collect", "--pipe", `--unit=${serviceOf(name)}`, "--description=runs an OS definition for muster"],
@@ -256,20 +256,20 @@ export function installArguments(
 }
 
 /** Returns a find(1) command that prints the block count of each file a user owns, one per line. */
-export function weighArguments(user: number, folders: readonly string[]): readonly string[] {
-  const asked = ["-xdev", "-ignore_readdir_race", "-user", String(user), "-printf", String.raw`%b\n`];
-  return ["find", "/tmp", "/var/tmp", ...folders, ...asked];
+export function diskUsageArguments(user: number, directories: readonly string[]): readonly string[] {
+  const args = ["-xdev", "-ignore_readdir_race", "-user", String(user), "-printf", String.raw`%b\n`];
+  return ["find", "/tmp", "/var/tmp", ...directories, ...args];
 }
 
 /** Returns a setquota(8) command that limits a user's space on a file system. 0 removes the limit. */
-export function quotaArguments(user: number, room: number, disk: string): readonly string[] {
-  return ["setquota", "-u", String(user), "0", String(room * 1024), "0", "0", disk];
+export function quotaArguments(user: number, quotaMib: number, disk: string): readonly string[] {
+  return ["setquota", "-u", String(user), "0", String(quotaMib * 1024), "0", "0", disk];
 }
 
 const FENCE = fileURLToPath(new URL("./fence-units.sh", import.meta.url));
 
 /** Returns the systemd-run arguments for the fence, which kills instances when their leases expire. */
-export function fenceArguments(folder: string): readonly string[] {
+export function fenceArguments(directory: string): readonly string[] {
   const properties = [
     "NoNewPrivileges=yes",
     "CapabilityBoundingSet=CAP_KILL CAP_DAC_READ_SEARCH",
@@ -284,6 +284,6 @@ export function fenceArguments(folder: string): readonly string[] {
       "--description=ends instances of muster with their leases",
     ],
     properties,
-    ["bash", FENCE, folder],
+    ["bash", FENCE, directory],
   );
 }

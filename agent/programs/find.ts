@@ -8,9 +8,9 @@ export async function hasProgram(program: string): Promise<boolean> {
 
 /** Returns the executable's path, or null if it is not installed. */
 async function findProgram(program: string): Promise<string | null> {
-  const folders = program.includes("/") ? [""] : (process.env["PATH"] ?? "").split(delimiter);
-  for (const folder of folders) {
-    const path = folder === "" ? program : join(folder, program);
+  const directories = program.includes("/") ? [""] : (process.env["PATH"] ?? "").split(delimiter);
+  for (const directory of directories) {
+    const path = directory === "" ? program : join(directory, program);
     const found = await access(path, constants.X_OK).then(
       () => true,
       () => false,

@@ -3,34 +3,37 @@ import { access, constants, readFile } from "node:fs/promises";
 import { runTool } from "./tool.ts";
 
 export const QEMU = "qemu-system-x86_64";
-const ANSWER_MS_MAX = 20_000;
+const COMMAND_TIMEOUT_MS = 20_000;
 
 /** Returns the capabilities of the installed QEMU. Rejects with setup instructions if this host cannot run VMs. */
 export async function findQemu(): Promise<{
   readonly types: readonly string[];
-  readonly endsAtPanic: boolean;
+  readonly exitsOnPanic: boolean;
 }> {
   if (process.arch !== "x64") throw new Error("virtual machines need a host with x86-64 processors");
-  const ask = (program: string, ...args: string[]): Promise<string> =>
-    runTool([program, ...args], { timeout: ANSWER_MS_MAX }).then(
+  const outputOf = (program: string, ...args: string[]): Promise<string> =>
+    runTool([program, ...args], { timeout: COMMAND_TIMEOUT_MS }).then(
       ({ stdout }) => stdout,
       () => {
         throw new Error(`virtual machines need ${program}: apt-get install qemu-system-x86 qemu-utils`);
       },
     );
   const [version, machines] = await Promise.all([
-    ask(QEMU, "--version"),
-    ask(QEMU, "-machine", "help"),
-    ask("qemu-img", "--version"),
+    outputOf(QEMU, "--version"),
+    outputOf(QEMU, "-machine", "help"),
+    outputOf("qemu-img", "--version"),
   ]);
   const [, major = "0", minor = "0"] = /version (\d+)\.(\d+)/.exec(version) ?? [];
-  const isSince = (first: number, second: number): boolean =>
+  const isAtLeast = (first: number, second: number): boolean =>
     100 * Number(major) + Number(minor) >= 100 * first + second;
-  if (!isSince(6, 2))
+  if (!isAtLeast(6, 2))
     throw new Error(`virtual machines need QEMU 6.2 or later; this host has ${major}.${minor}`);
-  const [, usual] = /^pc .*alias of ([\w.-]+)/m.exec(machines) ?? [];
+  const [, defaultType] = /^pc .*alias of ([\w.-]+)/m.exec(machines) ?? [];
   const types = machines.match(/^pc-i440fx-\S+/gm) ?? [];
-  return { types: usual === undefined ? types : [usual, ...types], endsAtPanic: isSince(7, 1) };
+  return {
+    types: defaultType === undefined ? types : [defaultType, ...types],
+    exitsOnPanic: isAtLeast(7, 1),
+  };
 }
 
 /**
@@ -39,17 +42,17 @@ export async function findQemu(): Promise<{
  *
  * @param hasRootHelper Whether root grants each guest the device, so that the caller needs no access to it.
  */
-export async function whyEmulated(isGiven: boolean): Promise<string | null> {
+export async function whyEmulated(hasRootHelper: boolean): Promise<string | null> {
   const processors = await readFile("/proc/cpuinfo", "utf8").catch(() => "");
   if (!/^flags\b.*\b(?:vmx|svm)\b/m.test(processors))
     return "this host's processors offer no virtualization: turn it on in the firmware, or for the machine that this host is";
-  const can = (path: string, how: number): Promise<boolean> =>
-    access(path, how).then(
+  const canAccess = (path: string, mode: number): Promise<boolean> =>
+    access(path, mode).then(
       () => true,
       () => false,
     );
-  if (!(await can("/sys/class/misc/kvm", constants.F_OK)))
+  if (!(await canAccess("/sys/class/misc/kvm", constants.F_OK)))
     return "KVM is not loaded: modprobe kvm_intel, or kvm_amd";
-  const isOpen = isGiven || (await can("/dev/kvm", constants.R_OK | constants.W_OK));
+  const isOpen = hasRootHelper || (await canAccess("/dev/kvm", constants.R_OK | constants.W_OK));
   return isOpen ? null : "the agent may not open /dev/kvm: add its user to the group kvm";
 }

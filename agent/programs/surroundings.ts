@@ -22,14 +22,14 @@ export const OUTPUT_BYTES_MAX = {
 } as const;
 
 /** Returns the complete environment for a child process, including its `extra` variables. */
-export function variablesFor(
+export function childEnvironment(
   kind: keyof typeof VARIABLES,
-  own: Readonly<Record<string, string>> = {},
+  extra: Readonly<Record<string, string>> = {},
 ): Record<string, string> {
   const { passedOn, set } = VARIABLES[kind];
-  const told = passedOn.flatMap((name) => {
+  const inherited = passedOn.flatMap((name) => {
     const value = process.env[name];
     return value === undefined ? [] : [[name, value] as const];
   });
-  return { ...Object.fromEntries(told), ...set, ...own };
+  return { ...Object.fromEntries(inherited), ...set, ...extra };
 }

@@ -1,7 +1,7 @@
 import { execFile, type ExecFileOptions, type PromiseWithChild } from "node:child_process";
 import { promisify } from "node:util";
 
-import { OUTPUT_BYTES_MAX, variablesFor } from "./surroundings.ts";
+import { OUTPUT_BYTES_MAX, childEnvironment } from "./surroundings.ts";
 
 const run = promisify(execFile);
 
@@ -18,13 +18,13 @@ export function runTool(
   return run(program, args, {
     ...options,
     encoding: "utf8" as const,
-    env: variablesFor("tool", env),
+    env: childEnvironment("tool", env),
     maxBuffer: OUTPUT_BYTES_MAX.tool,
   });
 }
 
 /** Returns a failed tool's stderr, falling back to the error message. */
-export function whyFailed(error: unknown): string {
+export function toolErrorMessage(error: unknown): string {
   const { stderr = "", message } = error as { readonly stderr?: string; readonly message: string };
   return stderr.trim() || message;
 }

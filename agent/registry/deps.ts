@@ -1,6 +1,6 @@
 import type { SessionNumber } from "#agent/registry/state/session-number.ts";
 import type { Clock } from "#agent/ports/clock.ts";
-import type { Duty } from "#agent/ports/duties.ts";
+import type { Controller } from "#agent/ports/duties.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { HostView, Membership } from "#agent/ports/membership.ts";
 import type { Timings } from "#agent/ports/metrics.ts";
@@ -8,13 +8,13 @@ import type { Registry } from "#agent/ports/registry.ts";
 import type { Stores } from "#agent/ports/store.ts";
 import type { Transport } from "#agent/ports/transport.ts";
 import type { MalformedMessages } from "#agent/registry/protocol/malformed-messages.ts";
-import type { Packing } from "#agent/registry/snapshots/transfer.ts";
+import type { SnapshotCompression } from "#agent/registry/snapshots/transfer.ts";
 import type { ChangeListeners } from "#agent/registry/state/change-listeners.ts";
 import type { Consensus, CoreOptions, CoreStart } from "#shared/consensus/ready.ts";
 import type { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
-interface Shared {
+interface CommonDeps {
   readonly transport: Transport;
   readonly stores: Stores;
   readonly clock: Clock;
@@ -26,24 +26,24 @@ interface Shared {
     view(peer: MemberId): Pick<HostView, "clockOffsetMs">;
   };
   /** How snapshots are compressed; zstd when left out. */
-  readonly packing?: Packing;
+  readonly packing?: SnapshotCompression;
   /** Records commit latency, if provided. */
-  readonly timings?: Pick<Timings, "committed">;
+  readonly timings?: Pick<Timings, "recordCommit">;
 }
 
 /** Dependencies of the registry node, supplied by the composition root. */
-export interface ReplicaDeps extends Shared {
+export interface RegistryNodeDeps extends CommonDeps {
   /** The agent's start count, used as its session number in the registry. */
   readonly session: number;
   /** Creates the controllers that run on the leader. Defaults to none. */
-  readonly duties?: (registry: Registry) => readonly Duty[];
+  readonly controllers?: (registry: Registry) => readonly Controller[];
 }
 
 /** Dependencies of a `Participant`, including state that the registry node retains across consensus restarts. */
-export interface ParticipantDeps extends Shared {
+export interface ParticipantDeps extends CommonDeps {
   /** Session number that, with `nextSeq`, uniquely identifies this agent's commands. */
   readonly session: SessionNumber;
-  readonly duties: readonly Duty[];
+  readonly controllers: readonly Controller[];
   readonly listeners: ChangeListeners;
   readonly malformed: MalformedMessages;
   /** Returns the next command sequence number. Like the session, it never resets while the agent runs. */

@@ -6,7 +6,7 @@ import {
 } from "#shared/lib/limits.ts";
 
 /** Times (milliseconds) and sizes of the replicated registry. */
-export interface ReplicaOptions {
+export interface RegistryNodeOptions {
   /** Length of one tick of the consensus core. */
   readonly tickMs: number;
   /**
@@ -30,7 +30,7 @@ export interface ReplicaOptions {
   readonly fullBytes: number;
 }
 
-export const REPLICA_DEFAULTS: ReplicaOptions = {
+export const REGISTRY_NODE_DEFAULTS: RegistryNodeOptions = {
   tickMs: 100,
   electionTicks: 18,
   heartbeatTicks: 10,

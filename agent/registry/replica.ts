@@ -1,12 +1,12 @@
-import type { ReplicaDeps } from "./deps.ts";
-import { REPLICA_DEFAULTS, type ReplicaOptions } from "./options.ts";
+import type { RegistryNodeDeps } from "./deps.ts";
+import { REGISTRY_NODE_DEFAULTS, type RegistryNodeOptions } from "./options.ts";
 import { Participant } from "./participant.ts";
-import { foundingEntry, loadBeginning, recoveredBeginning } from "./start.ts";
-import { StoreSwap } from "./store-swap.ts";
+import { initialConfigEntry, loadInitialState, recoveredStoreContents } from "./start.ts";
+import { StoreSwapLock } from "./store-swap.ts";
 import { readStoredCopy } from "./stored-copy.ts";
-import type { Duty } from "#agent/ports/duties.ts";
+import type { Controller } from "#agent/ports/duties.ts";
 import type {
-  HeldCopy,
+  LocalRegistryCopy,
   Registry,
   RegistryStatus,
   SubmitOptions,
@@ -30,9 +30,9 @@ import type { Change, RegistryState } from "#shared/registry/state.ts";
 import type { Topic } from "#shared/registry/tables.ts";
 
 /** Time allowed for a sole voter to become leader, which takes a few disk writes. */
-const LEAD_MS = 30_000;
+const SELF_ELECTION_TIMEOUT_MS = 30_000;
 
-const OUTSIDE: RegistryStatus = {
+const NO_CLUSTER_STATUS: RegistryStatus = {
   role: "learner",
   term: 0,
   leader: null,
@@ -51,15 +51,15 @@ const OUTSIDE: RegistryStatus = {
  * This agent's node of the replicated registry. `create`, `follow` and `resume` start participating in a cluster;
  * `stop` and `forget` end that. Outside a cluster the state is empty and requests reject with `not_in_cluster`.
  */
-export class Replica implements Registry, Voting {
-  readonly #deps: ReplicaDeps;
-  readonly #options: ReplicaOptions;
+export class RegistryNode implements Registry, Voting {
+  readonly #deps: RegistryNodeDeps;
+  readonly #options: RegistryNodeOptions;
   readonly #listeners: ChangeListeners;
   readonly #malformed: MalformedMessages;
-  readonly #swap: StoreSwap;
-  readonly #duties: readonly Duty[];
+  readonly #swap: StoreSwapLock;
+  readonly #controllers: readonly Controller[];
   /** State served while consensus is stopped: the last applied state, until `forget` clears it. */
-  #outside: Readonly<RegistryState> = emptyState();
+  #stoppedState: Readonly<RegistryState> = emptyState();
   #participant: Participant | null = null;
   #handlesRequests = false;
   readonly #session: SessionNumber;
@@ -71,13 +71,13 @@ export class Replica implements Registry, Voting {
   /** The damage found in the stores. The state in memory is still served. */
   #damage: StoreDamaged | null = null;
 
-  constructor(deps: ReplicaDeps, options: Partial<ReplicaOptions> = {}) {
+  constructor(deps: RegistryNodeDeps, options: Partial<RegistryNodeOptions> = {}) {
     this.#deps = deps;
-    this.#options = { ...REPLICA_DEFAULTS, ...options };
+    this.#options = { ...REGISTRY_NODE_DEFAULTS, ...options };
     this.#listeners = new ChangeListeners({ log: deps.log });
     this.#malformed = new MalformedMessages({ log: deps.log });
-    this.#swap = new StoreSwap(deps);
-    this.#duties = deps.duties?.(this) ?? [];
+    this.#swap = new StoreSwapLock(deps);
+    this.#controllers = deps.controllers?.(this) ?? [];
     this.#session = new SessionNumber(deps.session, deps.random());
   }
 
@@ -105,16 +105,16 @@ export class Replica implements Registry, Voting {
   }
 
   /** Starts a new cluster with this agent as its only voter. Durable and writable when it resolves. */
-  async found(cluster: ClusterIdentity): Promise<void> {
+  async create(cluster: ClusterIdentity): Promise<void> {
     const { stores, transport } = this.#deps;
     assert(this.#participant === null, "an agent is in one cluster at a time");
-    const { entry, hardState } = foundingEntry(transport.self);
+    const { entry, hardState } = initialConfigEntry(transport.self);
     await stores.forgetCluster(); // An interrupted attempt may have left data behind.
     await stores.log.append({ truncateFrom: null, entries: [entry], hardState, sync: true });
     await stores.identity.saveCluster(cluster);
     this.#cluster = cluster;
-    const participant = await this.#begin();
-    await participant.lead(LEAD_MS);
+    const participant = await this.#startParticipant();
+    await participant.lead(SELF_ELECTION_TIMEOUT_MS);
   }
 
   /** Becomes a member that pulls the registry from the peers that the transport reaches. Durable, but not caught up, when it resolves. */
@@ -124,14 +124,14 @@ export class Replica implements Registry, Voting {
     await stores.forgetCluster();
     await stores.identity.saveCluster(cluster);
     this.#cluster = cluster;
-    await this.#begin();
+    await this.#startParticipant();
   }
 
   /** Resumes from what the disk holds, after a restart. Rejects with StoreDamaged. */
   async resume(cluster: ClusterIdentity): Promise<void> {
     assert(this.#participant === null, "an agent is in one cluster at a time");
     this.#cluster = cluster;
-    await this.#begin(null, { resumes: true });
+    await this.#startParticipant(null, { resumes: true });
     const { clusterId, incarnation } = cluster;
     this.#deps.log.info({ clusterId, incarnation, applied: this.state.index }, "resumed cluster membership");
   }
@@ -140,7 +140,7 @@ export class Replica implements Registry, Voting {
    * Reads the registry from disk, even if consensus is stopped. Returns null without a cluster; rejects with
    * `StoreDamaged`.
    */
-  copy(): Promise<HeldCopy | null> {
+  copy(): Promise<LocalRegistryCopy | null> {
     return readStoredCopy(this.#deps.stores);
   }
 
@@ -159,23 +159,23 @@ export class Replica implements Registry, Voting {
       const stops = this.#stops;
       await former?.stop(new AppError("not_in_cluster", {}));
       try {
-        await stores.recover({ identity: cluster, ...recoveredBeginning(transport.self, state) });
+        await stores.recover({ identity: cluster, ...recoveredStoreContents(transport.self, state) });
       } catch (error) {
-        if (former !== null && this.#stops === stops) await this.#continue(former, error);
+        if (former !== null && this.#stops === stops) await this.#resumeFormer(former, error);
         throw error;
       }
       onDurable();
       this.#cluster = cluster;
       if (this.#stops !== stops) throw new AppError("not_in_cluster", {});
-      return this.#begin();
+      return this.#startParticipant();
     });
-    await participant.lead(LEAD_MS);
+    await participant.lead(SELF_ELECTION_TIMEOUT_MS);
   }
 
   /** Ends the participation. The disk keeps its data, and the state is still served. Waiting callers get not_in_cluster, or outcome_unknown. */
   async stop(): Promise<void> {
     const participant = this.#participant;
-    this.#outside = this.state;
+    this.#stoppedState = this.state;
     this.#participant = null;
     this.#stops += 1;
     await participant?.stop(new AppError("not_in_cluster", {}));
@@ -185,16 +185,16 @@ export class Replica implements Registry, Voting {
   async forget(): Promise<void> {
     await this.stop();
     await this.#deps.stores.forgetCluster();
-    this.#outside = emptyState();
+    this.#stoppedState = emptyState();
     this.#listeners.reset(0);
   }
 
   get state(): Readonly<RegistryState> {
-    return this.#participant?.state ?? this.#outside;
+    return this.#participant?.state ?? this.#stoppedState;
   }
 
   status(): RegistryStatus {
-    const status = this.#participant?.status() ?? OUTSIDE;
+    const status = this.#participant?.status() ?? NO_CLUSTER_STATUS;
     if (this.#damage !== null) return { ...status, halted: this.#damage.message };
     const full =
       this.#participant?.disk.failure?.full === true ||
@@ -207,22 +207,22 @@ export class Replica implements Registry, Voting {
   }
 
   async readBarrier(options: { readonly timeoutMs: number; readonly signal?: AbortSignal }): Promise<number> {
-    return this.#running().readBarrier(options);
+    return this.#requireParticipant().readBarrier(options);
   }
 
   async waitForIndex(
     index: number,
     options: { readonly timeoutMs: number; readonly signal?: AbortSignal },
   ): Promise<number> {
-    return this.#running().waitForIndex(index, options);
+    return this.#requireParticipant().waitForIndex(index, options);
   }
 
   onChange(listener: (changes: readonly Change[]) => void): Disposable {
     return this.#listeners.onChange(listener);
   }
 
-  watch(topics: readonly Topic[], look: (changes: readonly Change[] | null) => void): Disposable {
-    return this.#listeners.watch(topics, look);
+  watch(topics: readonly Topic[], listener: (changes: readonly Change[] | null) => void): Disposable {
+    return this.#listeners.watch(topics, listener);
   }
 
   onReset(listener: (index: number) => void): Disposable {
@@ -234,16 +234,16 @@ export class Replica implements Registry, Voting {
     return this.#listeners.onVoters(listener);
   }
 
-  async handOver(timeoutMs: number): Promise<void> {
+  async transferLeadership(timeoutMs: number): Promise<void> {
     await this.#participant?.handOver(timeoutMs);
   }
 
   async lead(to: MemberId | null): Promise<MemberId> {
-    return this.#running().requests.lead(to);
+    return this.#requireParticipant().requests.lead(to);
   }
 
-  async voteOut(peer: MemberId): Promise<void> {
-    await this.#running().requests.voteOut(peer);
+  async revokeVote(peer: MemberId): Promise<void> {
+    await this.#requireParticipant().requests.revokeVote(peer);
   }
 
   /** Consensus must not continue from damaged stores. */
@@ -261,12 +261,12 @@ export class Replica implements Registry, Voting {
     return this.#swapStores(async () => {
       const former = this.#participant;
       if (disk.failure !== null) former?.disk.fail(disk.failure);
-      await former?.stop(this.#failed());
+      await former?.stop(this.#unavailableError());
       try {
         await disk.reopen();
         if (former === null || this.#participant !== former) return;
         await this.#swap.check(this.#cluster);
-        await this.#begin(former.status().quarantined ? null : former.state);
+        await this.#startParticipant(former.status().quarantined ? null : former.state);
         this.#deps.log.info(
           { applied: this.state.index },
           "disk is writable again; resumed cluster membership",
@@ -279,17 +279,17 @@ export class Replica implements Registry, Voting {
   }
 
   #swapStores<T>(swap: () => Promise<T>): Promise<T> {
-    return this.#swap.exclusively(swap, () => this.#failed());
+    return this.#swap.exclusively(swap, () => this.#unavailableError());
   }
 
   /** Resumes the previous cluster after a recovery failed to be written. */
-  async #continue(former: Participant, error: unknown): Promise<void> {
+  async #resumeFormer(former: Participant, error: unknown): Promise<void> {
     if (error instanceof WriteFailed) former.disk.fail(error);
-    else await this.#begin(former.status().quarantined ? null : former.state);
+    else await this.#startParticipant(former.status().quarantined ? null : former.state);
   }
 
   /** Creates the error returned while the stores are unusable. */
-  #failed(): AppError {
+  #unavailableError(): AppError {
     const { leader, missing, halted } = this.status();
     if (this.#participant?.disk.failure?.full === true) return this.#diskFull();
     return new AppError("quorum_lost", { leader, missing }, halted ?? undefined);
@@ -303,18 +303,18 @@ export class Replica implements Registry, Voting {
   }
 
   /**
-   * Loads the stores and starts consensus. After reopening them, pass the state applied so far; see `loadBeginning`.
+   * Loads the stores and starts consensus. After reopening them, pass the state applied so far; see `loadInitialState`.
    */
-  async #begin(
-    held: Readonly<RegistryState> | null = null,
+  async #startParticipant(
+    previousState: Readonly<RegistryState> | null = null,
     how: { readonly resumes?: boolean } = {},
   ): Promise<Participant> {
-    const beginning = await loadBeginning(this.#deps.stores, held);
+    const initial = await loadInitialState(this.#deps.stores, previousState);
     this.#participant = new Participant(
       {
         ...this.#deps,
         session: this.#session,
-        duties: this.#duties,
+        controllers: this.#controllers,
         listeners: this.#listeners,
         malformed: this.#malformed,
         nextSeq: () => {
@@ -324,12 +324,13 @@ export class Replica implements Registry, Voting {
         refusal: () => (this.#disk?.space.refuses === true ? this.#diskFull() : null),
         diskFull: () => this.#diskFull(),
       },
-      beginning,
+      initial,
       this.#options,
     );
     this.#handleRequests();
     this.#participant.start(how);
-    if (beginning.state !== held && beginning.state.index > 0) this.#listeners.reset(beginning.state.index);
+    if (initial.state !== previousState && initial.state.index > 0)
+      this.#listeners.reset(initial.state.index);
     return this.#participant;
   }
 
@@ -339,22 +340,30 @@ export class Replica implements Registry, Voting {
     this.#handlesRequests = true;
     const { transport } = this.#deps;
     transport.onMessage(CONSENSUS, (from, body) => this.#participant?.onMessage(from, body));
-    transport.onRequest(METHOD.propose, async (from, body) => this.#running().propose(from, body));
-    transport.onRequest(METHOD.pull, async (from, body, signal) => this.#running().pull(from, body, signal));
-    transport.onRequest(METHOD.readIndex, async (from, body) => this.#running().readIndex(from, body));
-    transport.onRequest(METHOD.stateHash, async (_from, body) => this.#running().stateHash(body));
-    transport.onRequest(METHOD.lead, async (_from, body) => this.#running().requests.serveLead(body));
-    transport.onRequest(METHOD.voteOut, async (_from, body) => this.#running().requests.serveVoteOut(body));
-    transport.onRequest(METHOD.room, async () => ({ room: await this.#hasRoom() }));
-    transport.onRequest(METHOD.snapshot, async (_from, body) => this.#running().snapshot(body));
+    transport.onRequest(METHOD.propose, async (from, body) => this.#requireParticipant().propose(from, body));
+    transport.onRequest(METHOD.pull, async (from, body, signal) =>
+      this.#requireParticipant().pull(from, body, signal),
+    );
+    transport.onRequest(METHOD.readIndex, async (from, body) =>
+      this.#requireParticipant().readIndex(from, body),
+    );
+    transport.onRequest(METHOD.stateHash, async (_from, body) => this.#requireParticipant().stateHash(body));
+    transport.onRequest(METHOD.lead, async (_from, body) =>
+      this.#requireParticipant().requests.serveLead(body),
+    );
+    transport.onRequest(METHOD.voteOut, async (_from, body) =>
+      this.#requireParticipant().requests.serveVoteOut(body),
+    );
+    transport.onRequest(METHOD.room, async () => ({ room: await this.#hasDiskSpace() }));
+    transport.onRequest(METHOD.snapshot, async (_from, body) => this.#requireParticipant().snapshot(body));
   }
 
-  async #hasRoom(): Promise<boolean> {
+  async #hasDiskSpace(): Promise<boolean> {
     await this.#disk?.space.measure(); // Measure now, since followers check free space infrequently.
     return this.status().halted === null && this.#disk?.space.enough !== false;
   }
 
-  #running(): Participant {
+  #requireParticipant(): Participant {
     if (this.#participant === null) throw new AppError("not_in_cluster", {});
     return this.#participant;
   }

@@ -1,16 +1,16 @@
-import { StoreDamaged, type HeldStores, type Stores } from "#agent/ports/store.ts";
+import { StoreDamaged, type StoredClusterState, type Stores } from "#agent/ports/store.ts";
 import type { Entry, SnapshotMeta } from "#shared/consensus/messages.ts";
 import type { CoreStart, HardState } from "#shared/consensus/ready.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { emptyState } from "#shared/registry/empty-state.ts";
-import { decodeState, encodeState, TooNew } from "#shared/registry/snapshot.ts";
+import { decodeState, encodeState, SnapshotTooNewError } from "#shared/registry/snapshot.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const ADVICE =
   "stop this agent, move its data directory away and join it to the cluster again; the other members hold the registry";
 
 /** A member's startup state: the Raft core's input and the registry as of `core.applied`. */
-export interface Beginning {
+export interface InitialState {
   readonly core: CoreStart;
   readonly state: RegistryState;
   /** Size of the loaded snapshot, or 0 if there is none. */
@@ -18,7 +18,7 @@ export interface Beginning {
 }
 
 /** Index of the oldest entry on the disk, or of the next one where there is none. */
-export function firstEntryOf({ core: { entries, snapshot } }: Beginning): number {
+export function firstEntryOf({ core: { entries, snapshot } }: InitialState): number {
   return entries[0]?.index ?? (snapshot?.index ?? 0) + 1;
 }
 
@@ -26,7 +26,7 @@ export function firstEntryOf({ core: { entries, snapshot } }: Beginning): number
  * Returns a new cluster's first log entry, which holds the voter configuration. It counts as committed in term 1, which
  * has no elected leader.
  */
-export function foundingEntry(self: MemberId): { readonly entry: Entry; readonly hardState: HardState } {
+export function initialConfigEntry(self: MemberId): { readonly entry: Entry; readonly hardState: HardState } {
   const config = { voters: [self], outgoing: [], learners: [] };
   return {
     entry: { index: 1, term: 1, kind: "config", data: JSON.stringify(config) },
@@ -35,7 +35,7 @@ export function foundingEntry(self: MemberId): { readonly entry: Entry; readonly
 }
 
 /** Returns the initial snapshot and hard state for the sole voter of a recovered cluster. */
-export function recoveredBeginning(
+export function recoveredStoreContents(
   self: MemberId,
   state: RegistryState,
 ): { readonly meta: SnapshotMeta; readonly body: Uint8Array; readonly hardState: HardState } {
@@ -54,27 +54,31 @@ export function recoveredBeginning(
  * @param previousState State applied before the stores were reopened. It is committed, and is reused so that readers
  *   never see the state go backwards.
  */
-export async function loadBeginning(
+export async function loadInitialState(
   stores: Stores,
-  held: Readonly<RegistryState> | null = null,
-): Promise<Beginning> {
+  previousState: Readonly<RegistryState> | null = null,
+): Promise<InitialState> {
   const snapshot = await stores.snapshots.load();
-  return beginningOf({ ...(await stores.log.load()), snapshot }, held);
+  return initialStateOf({ ...(await stores.log.load()), snapshot }, previousState);
 }
 
 /** Builds the initial state from store contents that are already loaded. Throws `StoreDamaged`. */
-export function beginningOf(
-  stored: Omit<HeldStores, "identity">,
-  held: Readonly<RegistryState> | null = null,
-): Beginning {
+export function initialStateOf(
+  stored: Omit<StoredClusterState, "identity">,
+  previousState: Readonly<RegistryState> | null = null,
+): InitialState {
   const { snapshot, entries } = stored;
   const meta = snapshot?.meta ?? null;
   const at = meta?.index ?? 0;
-  const keeps = held !== null && held.index >= at;
-  const state = keeps ? held : snapshot === null ? emptyState() : decode(snapshot.body, snapshot.meta);
+  const reusesState = previousState !== null && previousState.index >= at;
+  const state = reusesState
+    ? previousState
+    : snapshot === null
+      ? emptyState()
+      : decode(snapshot.body, snapshot.meta);
   const hardState = {
     ...stored.hardState,
-    commit: Math.max(stored.hardState.commit, keeps ? held.index : 0),
+    commit: Math.max(stored.hardState.commit, reusesState ? previousState.index : 0),
   };
   const first = entries[0]?.index ?? at + 1;
   if (first > at + 1) {
@@ -99,7 +103,7 @@ function decode(body: Uint8Array, meta: SnapshotMeta): RegistryState {
   try {
     state = decodeState(Buffer.from(body.buffer, body.byteOffset, body.byteLength).toString("utf8"));
   } catch (error) {
-    if (error instanceof TooNew) throw new StoreDamaged(error.message, "nothing is lost");
+    if (error instanceof SnapshotTooNewError) throw new StoreDamaged(error.message, "nothing is lost");
     throw new StoreDamaged(
       `the snapshot at ${meta.index} cannot be read (${(error as Error).message})`,
       ADVICE,

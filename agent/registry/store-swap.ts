@@ -4,9 +4,9 @@ import { StoreDamaged, type ClusterIdentity, type Stores } from "#agent/ports/st
  * Mutual exclusion for the two operations that replace a running agent's stores: recovery, and reopening after a failed
  * write. A concurrent attempt fails immediately instead of queuing.
  */
-export class StoreSwap {
+export class StoreSwapLock {
   readonly #stores: Pick<Stores, "identity">;
-  #underWay = false;
+  #inProgress = false;
   #needsRestart = false;
 
   constructor(deps: { readonly stores: Pick<Stores, "identity"> }) {
@@ -20,12 +20,12 @@ export class StoreSwap {
 
   /** Rejects with the error of `busy` while another swap is under way. */
   async exclusively<T>(swap: () => Promise<T>, busy: () => Error): Promise<T> {
-    if (this.#underWay) throw busy();
-    this.#underWay = true;
+    if (this.#inProgress) throw busy();
+    this.#inProgress = true;
     try {
       return await swap();
     } finally {
-      this.#underWay = false;
+      this.#inProgress = false;
     }
   }
 

@@ -1,10 +1,10 @@
-import { beginningOf } from "./start.ts";
-import type { HeldCopy } from "#agent/ports/registry.ts";
+import { initialStateOf } from "./start.ts";
+import type { LocalRegistryCopy } from "#agent/ports/registry.ts";
 import { StoreDamaged, type Stores } from "#agent/ports/store.ts";
 import { applyEntry } from "#shared/registry/reduce.ts";
 
 /** Entries applied before yielding to the event loop. */
-const APPLY_AT_ONCE = 512;
+const APPLY_BATCH_SIZE = 512;
 
 /**
  * Reads the registry from this host's disk, with every entry of the log applied, also those not known to be committed. A majority that
@@ -13,11 +13,11 @@ const APPLY_AT_ONCE = 512;
  *
  * Null without a cluster. Rejects with StoreDamaged.
  */
-export async function readStoredCopy(stores: Pick<Stores, "held">): Promise<HeldCopy | null> {
-  const held = await stores.held();
-  if (held === null) return null;
-  const { state, core } = beginningOf(held);
-  let since = 0;
+export async function readStoredCopy(stores: Pick<Stores, "held">): Promise<LocalRegistryCopy | null> {
+  const stored = await stores.held();
+  if (stored === null) return null;
+  const { state, core } = initialStateOf(stored);
+  let count = 0;
   for (const entry of core.entries) {
     if (entry.index <= state.index) continue;
     const { halted } = applyEntry(state, entry);
@@ -27,8 +27,8 @@ export async function readStoredCopy(stores: Pick<Stores, "held">): Promise<Held
         "upgrade this agent, then try again",
       );
     }
-    since += 1;
-    if (since % APPLY_AT_ONCE === 0) await new Promise((resolve) => setImmediate(resolve));
+    count += 1;
+    if (count % APPLY_BATCH_SIZE === 0) await new Promise((resolve) => setImmediate(resolve));
   }
-  return { identity: held.identity, state };
+  return { identity: stored.identity, state };
 }

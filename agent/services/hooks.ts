@@ -1,30 +1,30 @@
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import type { Commands } from "#agent/services/commands/commands.ts";
-import { visible } from "#shared/lib/visible.ts";
-import { serviceClusterCalled } from "#shared/registry/queries/service-clusters.ts";
+import type { CommandRunner } from "#agent/services/commands/commands.ts";
+import { escapeControls } from "#shared/lib/visible.ts";
+import { findServiceCluster } from "#shared/registry/queries/service-clusters.ts";
 import type { ServiceSetting } from "#shared/services/setting.ts";
-import type { ServiceMemory } from "./memory.ts";
+import type { ServiceLocalState } from "./memory.ts";
 
 const HOOK_MS_MAX = 60_000;
 /** Retry delay after a hook fails. Doubles up to `BACKOFF_MS_MAX`. */
-const FIRST_WAIT_MS = 10_000;
-const LONGEST_WAIT_MS = 600_000;
+const BACKOFF_INITIAL_MS = 10_000;
+const BACKOFF_MS_MAX = 600_000;
 
 interface Deps {
   readonly registry: Registry;
-  readonly commands: Commands;
-  readonly memory: ServiceMemory;
+  readonly commands: CommandRunner;
+  readonly localState: ServiceLocalState;
   readonly clock: Clock;
   readonly log: Log;
 }
 
 /** Runs a service's hooks when it is disabled or enabled, even if that happened while the agent was down. */
-export class UseHooks implements AsyncDisposable {
+export class ServiceHooks implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #services: readonly ServiceSetting[];
-  readonly #following = new Map<ServiceSetting, Promise<void>>();
+  readonly #reconciling = new Map<ServiceSetting, Promise<void>>();
   readonly #stopped = new AbortController();
   readonly #stack = new DisposableStack();
 
@@ -36,31 +36,31 @@ export class UseHooks implements AsyncDisposable {
   start(): void {
     if (this.#services.length === 0) return;
     const { registry } = this.#deps;
-    const look = (): void => {
+    const reconcileAll = (): void => {
       for (const service of this.#services) {
-        if (this.#following.has(service)) continue;
-        const done = this.#follow(service).finally(() => this.#following.delete(service));
-        this.#following.set(service, done);
+        if (this.#reconciling.has(service)) continue;
+        const done = this.#reconcile(service).finally(() => this.#reconciling.delete(service));
+        this.#reconciling.set(service, done);
       }
     };
-    this.#stack.use(registry.watch(["serviceClusters"], look));
-    look();
+    this.#stack.use(registry.watch(["serviceClusters"], reconcileAll));
+    reconcileAll();
   }
 
   /** Runs hooks until the service is in its desired state. Never rejects. */
-  async #follow(service: ServiceSetting): Promise<void> {
-    const { memory, clock, log } = this.#deps;
+  async #reconcile(service: ServiceSetting): Promise<void> {
+    const { localState, clock, log } = this.#deps;
     const { signal } = this.#stopped;
-    let waitMs = FIRST_WAIT_MS;
+    let waitMs = BACKOFF_INITIAL_MS;
     while (!signal.aborted) {
-      const disabled = this.#wish(service);
-      if (disabled === null || disabled === memory.isDisabled(service.name)) break;
+      const disabled = this.#shouldBeDisabled(service);
+      if (disabled === null || disabled === localState.isDisabled(service.name)) break;
       try {
-        memory.setDisabled(service.name, null);
-        await memory.save();
+        localState.setDisabled(service.name, null);
+        await localState.save();
         await this.#run(service, disabled);
-        memory.setDisabled(service.name, disabled);
-        await memory.save();
+        localState.setDisabled(service.name, disabled);
+        await localState.save();
         log.info({ service: service.name, disabled }, "service was enabled or disabled");
       } catch (error) {
         if (signal.aborted) break;
@@ -69,16 +69,16 @@ export class UseHooks implements AsyncDisposable {
           "a service's hook failed",
         );
         await clock.sleep(waitMs, signal).catch(() => undefined);
-        waitMs = Math.min(2 * waitMs, LONGEST_WAIT_MS);
+        waitMs = Math.min(2 * waitMs, BACKOFF_MS_MAX);
       }
     }
   }
 
   /** Returns whether the service should be disabled, or null if the registry is not available yet. */
-  #wish({ cluster, binary, disabled }: ServiceSetting): boolean | null {
+  #shouldBeDisabled({ cluster, binary, disabled }: ServiceSetting): boolean | null {
     const { state } = this.#deps.registry;
     if (disabled || cluster === null) return disabled;
-    return state.cluster === null ? null : (serviceClusterCalled(state, cluster, binary)?.disabled ?? false);
+    return state.cluster === null ? null : (findServiceCluster(state, cluster, binary)?.disabled ?? false);
   }
 
   async #run({ name, binary, cluster, user, ...hooks }: ServiceSetting, disabled: boolean): Promise<void> {
@@ -93,12 +93,17 @@ export class UseHooks implements AsyncDisposable {
         () => undefined, // The hook finished before the timeout.
       );
     };
-    const reason = serviceClusterCalled(registry.state, cluster ?? "", binary)?.disabledReason ?? "";
-    const env = { MUSTER_SERVICE: name, MUSTER_CLUSTER: cluster ?? "", MUSTER_REASON: visible(reason) };
+    const reason = findServiceCluster(registry.state, cluster ?? "", binary)?.disabledReason ?? "";
+    const env = {
+      MUSTER_SERVICE: name,
+      MUSTER_CLUSTER: cluster ?? "",
+      MUSTER_REASON: escapeControls(reason),
+    };
     try {
       const signal = AbortSignal.any([late.signal, this.#stopped.signal]);
-      const end = await commands.run(command, { signal, begin }, { user, env, leaves: true });
-      if (end.code !== 0) throw new Error(`${end.signal ?? `exit code ${end.code}`}: ${visible(end.output)}`);
+      const end = await commands.run(command, { signal, begin }, { user, env, keepsChildren: true });
+      if (end.code !== 0)
+        throw new Error(`${end.signal ?? `exit code ${end.code}`}: ${escapeControls(end.output)}`);
     } finally {
       done.abort();
     }
@@ -107,6 +112,6 @@ export class UseHooks implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     this.#stopped.abort(new Error("the agent stops"));
     this.#stack.dispose();
-    await Promise.all(this.#following.values());
+    await Promise.all(this.#reconciling.values());
   }
 }

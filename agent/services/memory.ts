@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { Type, type Static } from "typebox";
 import { Value } from "typebox/value";
 
-import { writeWhole } from "#agent/files/whole-file.ts";
+import { writeFileAtomic } from "#agent/files/whole-file.ts";
 import type { Log } from "#agent/ports/log.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 import { epochMs } from "#shared/lib/time.ts";
@@ -12,7 +12,7 @@ import type { Health } from "#shared/services/health.ts";
 
 const AtOrNull = Type.Union([Type.Number(), Type.Null()]);
 
-const Known = Type.Object({
+const StoredHealth = Type.Object({
   state: Type.Enum(["pass", "warning", "fail"]),
   output: Type.String(),
   since: AtOrNull,
@@ -24,14 +24,14 @@ const Stored = Type.Object({
   /** Definitions of locally registered services, by name. */
   registered: Type.Record(Type.String(), Type.Record(Type.String(), Type.Unknown())),
   /** Each service's health as of its last change. */
-  known: Type.Record(Type.String(), Known),
+  known: Type.Record(Type.String(), StoredHealth),
   /** Whether the last hook run for each service disabled it. Null while a hook is in progress. */
   disabled: Type.Record(Type.String(), Type.Union([Type.Boolean(), Type.Null()])),
 });
 type Stored = Static<typeof Stored>;
 
 /** The agent's persistent service state, stored in a file in the data directory. */
-export class ServiceMemory {
+export class ServiceLocalState {
   readonly #path: string;
   readonly #stored: Stored;
   #written: string;
@@ -45,10 +45,10 @@ export class ServiceMemory {
   }
 
   /** Loads the state. An unreadable file is moved aside: re-registering services is better than failing to start. */
-  static async open(dataDir: string, log: Log): Promise<ServiceMemory> {
+  static async open(dataDir: string, log: Log): Promise<ServiceLocalState> {
     const path = join(dataDir, "services.json");
     try {
-      return new ServiceMemory(path, Value.Parse(Stored, JSON.parse(await readFile(path, "utf8"))));
+      return new ServiceLocalState(path, Value.Parse(Stored, JSON.parse(await readFile(path, "utf8"))));
     } catch (error) {
       if (errorCode(error) !== "ENOENT") {
         log.error(
@@ -58,15 +58,15 @@ export class ServiceMemory {
         await rename(path, `${path}.damaged`);
       }
     }
-    return new ServiceMemory(path, { version: 1, registered: {}, known: {}, disabled: {} });
+    return new ServiceLocalState(path, { version: 1, registered: {}, known: {}, disabled: {} });
   }
 
-  get registered(): readonly (readonly [name: string, described: Readonly<Record<string, unknown>>])[] {
+  get registered(): readonly (readonly [name: string, definition: Readonly<Record<string, unknown>>])[] {
     return Object.entries(this.#stored.registered);
   }
 
-  register(name: string, described: Readonly<Record<string, unknown>>): void {
-    this.#stored.registered[name] = { ...described };
+  register(name: string, definition: Readonly<Record<string, unknown>>): void {
+    this.#stored.registered[name] = { ...definition };
   }
 
   forget(name: string): void {
@@ -78,11 +78,11 @@ export class ServiceMemory {
     const known = Object.hasOwn(this.#stored.known, name) ? this.#stored.known[name] : undefined;
     if (known === undefined) return null;
     const at = (stamp: number | null) => (stamp === null ? null : epochMs(stamp));
-    return { ...known, since: at(known.since), wellAt: at(known.wellAt), doubt: null };
+    return { ...known, since: at(known.since), wellAt: at(known.wellAt), pendingChange: null };
   }
 
   /** Replaces the stored health of all services. */
-  remember(services: Iterable<readonly [name: string, health: Health]>): void {
+  setHealth(services: Iterable<readonly [name: string, health: Health]>): void {
     this.#stored.known = Object.fromEntries(
       [...services].map(([name, { state, output, since, wellAt }]) => [
         name,
@@ -106,7 +106,7 @@ export class ServiceMemory {
     const write = async (): Promise<void> => {
       const text = JSON.stringify(this.#stored);
       if (text === this.#written) return;
-      await writeWhole(this.#path, text, 0o600);
+      await writeFileAtomic(this.#path, text, 0o600);
       this.#written = text;
     };
     this.#last = this.#last.then(write, write);

@@ -7,12 +7,12 @@ import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 import type { EngineStatus } from "#shared/model/engines.ts";
 import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
 import type { DeclaredEngine } from "#shared/registry/records/member.ts";
-import type { Subject } from "./watched.ts";
+import type { MonitoredService } from "./watched.ts";
 
 /** The agent's own service name. */
 const AGENT = "muster-agent";
 
-const ALWAYS = { disabled: false, intervalMs: 10_000, timeoutMs: null, fall: 2, rise: 2 };
+const CHECK_DEFAULTS = { disabled: false, intervalMs: 10_000, timeoutMs: null, fall: 2, rise: 2 };
 
 interface Deps {
   readonly registry: Pick<Registry, "state" | "status">;
@@ -21,8 +21,8 @@ interface Deps {
   readonly self: MemberId;
 }
 
-export interface WatchedSubject {
-  readonly subject: Subject;
+export interface BuiltInService {
+  readonly subject: MonitoredService;
   readonly check: Check;
 }
 
@@ -30,11 +30,11 @@ export interface WatchedSubject {
  * Returns the implicit services: the agent, grouped under the cluster's name, and each database, grouped by replica
  * set.
  */
-export function ownServices(deps: Deps, engines: readonly DeclaredEngine[]): WatchedSubject[] {
+export function builtInServices(deps: Deps, engines: readonly DeclaredEngine[]): BuiltInService[] {
   const { registry } = deps;
-  const agent: WatchedSubject = {
+  const agent: BuiltInService = {
     subject: {
-      ...ALWAYS,
+      ...CHECK_DEFAULTS,
       name: AGENT,
       binary: AGENT,
       cluster: () => registry.state.cluster?.name ?? null,
@@ -46,8 +46,8 @@ export function ownServices(deps: Deps, engines: readonly DeclaredEngine[]): Wat
     },
   };
   const statuses = new SharedStatuses(deps);
-  const databases = engines.map(({ uuid, name, engine }): WatchedSubject => ({
-    subject: { ...ALWAYS, name, binary: engine, cluster: () => replicaSetOf(registry, uuid) },
+  const databases = engines.map(({ uuid, name, engine }): BuiltInService => ({
+    subject: { ...CHECK_DEFAULTS, name, binary: engine, cluster: () => replicaSetOf(registry, uuid) },
     check: async ({ begin }) => {
       begin();
       const status = (await statuses.now()).find((one) => one.uuid === uuid);
@@ -76,10 +76,10 @@ class SharedStatuses {
   now(): Promise<readonly EngineStatus[]> {
     const { clock, engines, self } = this.#deps;
     const atMs = clock.monotonicMs();
-    if (this.#last === null || atMs - this.#last.atMs > SHARED_MS)
+    if (this.#last === null || atMs - this.#last.atMs > CACHE_TTL_MS)
       this.#last = { atMs, statuses: engines.of(self) };
     return this.#last.statuses;
   }
 }
 
-const SHARED_MS = 500;
+const CACHE_TTL_MS = 500;

@@ -5,19 +5,19 @@ import { parseService, type ServiceSetting } from "#shared/services/setting.ts";
  * Parses a service registered over the Unix socket. The caller may not be the agent's user, so scripts and hooks are
  * accepted only from the configuration file. Throws `bad_request`.
  */
-export function registrationOf(name: string, described: Readonly<Record<string, unknown>>): ServiceSetting {
-  const given = { binary: name, ...described, name };
-  if (typeof described["name"] === "string" && described["name"] !== name)
-    throw refused(`\`name\`: ${described["name"]} is not the name in the path`);
+export function registrationOf(name: string, definition: Readonly<Record<string, unknown>>): ServiceSetting {
+  const given = { binary: name, ...definition, name };
+  if (typeof definition["name"] === "string" && definition["name"] !== name)
+    throw refused(`\`name\`: ${definition["name"]} is not the name in the path`);
   const parsed = parseService(given);
-  if (isBroken(parsed)) throw refused(parsed.join("; "));
+  if (isErrorList(parsed)) throw refused(parsed.join("; "));
   const { check, onDisable, onEnable, user } = parsed;
   if (check.kind === "script" || onDisable !== null || onEnable !== null || user !== null)
     throw refused("scripts and hooks are taken from the configuration file only");
   return parsed;
 }
 
-function isBroken(parsed: ServiceSetting | readonly string[]): parsed is readonly string[] {
+function isErrorList(parsed: ServiceSetting | readonly string[]): parsed is readonly string[] {
   return Array.isArray(parsed);
 }
 

@@ -1,5 +1,5 @@
-import { Gathering } from "#agent/clock/gathering.ts";
-import type { Beat, Clock } from "#agent/ports/clock.ts";
+import { Debouncer } from "#agent/clock/gathering.ts";
+import type { IntervalTimer, Clock } from "#agent/ports/clock.ts";
 import type { EngineReports } from "#agent/ports/engines.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
@@ -8,24 +8,24 @@ import { fail } from "#agent/services/checks/check.ts";
 import { checkOf, type CheckDeps } from "#agent/services/checks/checks.ts";
 import { Heartbeat } from "#agent/services/checks/heartbeat.ts";
 import { ProcessTable } from "#agent/services/checks/process-table.ts";
-import { Commands } from "#agent/services/commands/commands.ts";
+import { CommandRunner } from "#agent/services/commands/commands.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { SERVICES_PER_HOST_MAX, type ServiceReport } from "#shared/model/services.ts";
 import type { DeclaredEngine } from "#shared/registry/records/member.ts";
-import { unseen, type Verdict } from "#shared/services/health.ts";
-import { fitting } from "#shared/services/fitting.ts";
+import { uncheckedHealth, type Verdict } from "#shared/services/health.ts";
+import { truncateOutputs } from "#shared/services/fitting.ts";
 import type { ServiceSetting } from "#shared/services/setting.ts";
-import { UseHooks } from "./hooks.ts";
-import { ServiceMemory } from "./memory.ts";
-import { ownServices } from "./own.ts";
+import { ServiceHooks } from "./hooks.ts";
+import { ServiceLocalState } from "./memory.ts";
+import { builtInServices } from "./own.ts";
 import { registrationOf } from "./registration.ts";
-import { Watched } from "./watched.ts";
+import { ServiceMonitor } from "./watched.ts";
 
 /** Interval at which the scheduler starts due checks. */
 const TICK_MS = 1000;
 /** Changes within this window are published together. */
-const GATHER_MS = 200;
+const DEBOUNCE_MS = 200;
 
 interface Deps {
   readonly registry: Registry;
@@ -46,7 +46,7 @@ interface Options {
 }
 
 interface Entry {
-  readonly watched: Watched;
+  readonly monitor: ServiceMonitor;
   /** Set only for services with a heartbeat check. */
   readonly heartbeat: Heartbeat | null;
   /** How long a locally registered service may fail before it is removed. Null for other services. */
@@ -57,31 +57,31 @@ interface Entry {
 export class Services implements LocalServices, AsyncDisposable {
   readonly #deps: Deps;
   readonly #options: Options;
-  readonly #memory: ServiceMemory;
+  readonly #localState: ServiceLocalState;
   readonly #checks: CheckDeps;
   /** Services in report order. */
   readonly #entries = new Map<string, Entry>();
   readonly #listeners = new Set<() => void>();
   readonly #stack = new AsyncDisposableStack();
   readonly #stopped = new AbortController();
-  #beat: Beat | null = null;
-  #told = "";
-  readonly #changes: Gathering;
+  #timer: IntervalTimer | null = null;
+  #published = "";
+  readonly #changes: Debouncer;
 
-  private constructor(deps: Deps, options: Options, memory: ServiceMemory) {
+  private constructor(deps: Deps, options: Options, localState: ServiceLocalState) {
     const { clock } = deps;
     this.#deps = deps;
-    this.#changes = this.#stack.use(new Gathering(deps, () => this.#tell(), { afterMs: GATHER_MS }));
+    this.#changes = this.#stack.use(new Debouncer(deps, () => this.#publish(), { afterMs: DEBOUNCE_MS }));
     this.#options = options;
-    this.#memory = memory;
-    const commands = this.#stack.use(new Commands(deps, { owner: options.uuid }));
+    this.#localState = localState;
+    const commands = this.#stack.use(new CommandRunner(deps, { owner: options.uuid }));
     this.#checks = { clock, commands, processes: new ProcessTable(clock) };
   }
 
   /** Loads the services without running any checks. */
   static async open(deps: Deps, options: Options): Promise<Services> {
-    const memory = await ServiceMemory.open(options.dataDir, deps.log);
-    const services = new Services(deps, options, memory);
+    const localState = await ServiceLocalState.open(options.dataDir, deps.log);
+    const services = new Services(deps, options, localState);
     services.#addAll();
     return services;
   }
@@ -89,16 +89,16 @@ export class Services implements LocalServices, AsyncDisposable {
   #addAll(): void {
     const { engines, configured } = this.#options;
     const { clock, log } = this.#deps;
-    for (const { subject, check } of ownServices(this.#deps, engines)) {
-      const health = this.#memory.healthOf(subject.name) ?? unseen();
-      const watched = new Watched(clock, { subject, check, health });
-      this.#entries.set(subject.name, { watched, heartbeat: null, forgetAfterMs: null });
+    for (const { subject, check } of builtInServices(this.#deps, engines)) {
+      const health = this.#localState.healthOf(subject.name) ?? uncheckedHealth();
+      const monitor = new ServiceMonitor(clock, { subject, check, health });
+      this.#entries.set(subject.name, { monitor, heartbeat: null, forgetAfterMs: null });
     }
     for (const setting of configured) this.#entries.set(setting.name, this.#entryOf(setting, null));
-    for (const [name, described] of this.#memory.registered) {
+    for (const [name, definition] of this.#localState.registered) {
       try {
         if (this.#entries.has(name)) throw new Error("the configuration has it now");
-        const setting = registrationOf(name, described);
+        const setting = registrationOf(name, definition);
         this.#entries.set(name, this.#entryOf(setting, setting.forgetAfterMs));
       } catch (error) {
         log.warn({ service: name, err: error }, "ignoring a previously registered service");
@@ -108,33 +108,37 @@ export class Services implements LocalServices, AsyncDisposable {
 
   #entryOf(setting: ServiceSetting, forgetAfterMs: number | null): Entry {
     const { clock } = this.#deps;
-    const health = this.#memory.healthOf(setting.name) ?? unseen();
+    const health = this.#localState.healthOf(setting.name) ?? uncheckedHealth();
     const subject = { ...setting, cluster: () => setting.cluster };
     if (setting.check.kind !== "heartbeat") {
       const check = checkOf(this.#checks, setting.check, setting);
-      return { watched: new Watched(clock, { subject, check, health }), heartbeat: null, forgetAfterMs };
+      return {
+        monitor: new ServiceMonitor(clock, { subject, check, health }),
+        heartbeat: null,
+        forgetAfterMs,
+      };
     }
     const silentMs = setting.timeoutMs ?? this.#options.silentMs;
     const before = health.since === null ? fail("has not reported itself yet") : health;
     const heartbeat = new Heartbeat(clock, { silentMs, before });
     // A self-reported status takes effect immediately. Polling only detects missed heartbeats.
     const own = { ...subject, fall: 1, rise: 1, timeoutMs: null, intervalMs: Math.ceil(silentMs / 4) };
-    const watched = new Watched(clock, { subject: own, check: () => heartbeat.look(), health });
-    return { watched, heartbeat, forgetAfterMs };
+    const monitor = new ServiceMonitor(clock, { subject: own, check: () => heartbeat.check(), health });
+    return { monitor, heartbeat, forgetAfterMs };
   }
 
   start(): void {
     const { registry, clock } = this.#deps;
-    this.#beat = this.#stack.use(clock.every(TICK_MS, () => this.#tick()));
+    this.#timer = this.#stack.use(clock.every(TICK_MS, () => this.#tick()));
     // The service cluster that a service belongs to can depend on the registry.
-    this.#stack.use(registry.watch(["cluster", "configVersions"], () => this.#look()));
-    const hooks = { ...this.#deps, commands: this.#checks.commands, memory: this.#memory };
-    this.#stack.use(new UseHooks(hooks, this.#options.configured)).start();
+    this.#stack.use(registry.watch(["cluster", "configVersions"], () => this.#publishIfChanged()));
+    const hooks = { ...this.#deps, commands: this.#checks.commands, localState: this.#localState };
+    this.#stack.use(new ServiceHooks(hooks, this.#options.configured)).start();
     this.#tick();
   }
 
   reports(): readonly ServiceReport[] {
-    return fitting([...this.#entries.values()].map(({ watched }) => watched.report));
+    return truncateOutputs([...this.#entries.values()].map(({ monitor }) => monitor.report));
   }
 
   onChange(listener: () => void): Disposable {
@@ -142,8 +146,8 @@ export class Services implements LocalServices, AsyncDisposable {
     return { [Symbol.dispose]: () => this.#listeners.delete(listener) };
   }
 
-  async register(name: string, described: Readonly<Record<string, unknown>>): Promise<ServiceReport> {
-    const setting = registrationOf(name, described);
+  async register(name: string, definition: Readonly<Record<string, unknown>>): Promise<ServiceReport> {
+    const setting = registrationOf(name, definition);
     const known = this.#entries.get(name);
     if (known !== undefined && known.forgetAfterMs === null) {
       throw new AppError("change_refused", {
@@ -153,17 +157,17 @@ export class Services implements LocalServices, AsyncDisposable {
     }
     if (known === undefined && this.#entries.size >= SERVICES_PER_HOST_MAX)
       throw new AppError("limit_reached", { what: "services on one host", limit: SERVICES_PER_HOST_MAX });
-    known?.watched.end();
+    known?.monitor.end();
     const entry = this.#entryOf(setting, setting.forgetAfterMs);
     this.#entries.set(name, entry);
-    this.#memory.register(name, described);
-    await this.#memory.save();
+    this.#localState.register(name, definition);
+    await this.#localState.save();
     this.#tick();
-    return entry.watched.report;
+    return entry.monitor.report;
   }
 
   async deregister(name: string): Promise<void> {
-    const known = this.#demand(name);
+    const known = this.#requireEntry(name);
     if (known.forgetAfterMs === null) {
       throw new AppError("change_refused", {
         what: `forget ${name}`,
@@ -171,82 +175,82 @@ export class Services implements LocalServices, AsyncDisposable {
       });
     }
     this.#forget(name, known);
-    await this.#memory.save();
+    await this.#localState.save();
   }
 
-  beat(name: string, verdict: Verdict): ServiceReport {
-    const { heartbeat, watched } = this.#demand(name);
+  heartbeat(name: string, verdict: Verdict): ServiceReport {
+    const { heartbeat, monitor } = this.#requireEntry(name);
     if (heartbeat === null) {
       throw new AppError("change_refused", {
         what: `take a heartbeat of ${name}`,
         reason: "it does not report itself: its check is another one",
       });
     }
-    const before = watched.health;
-    heartbeat.said(verdict);
-    watched.judge(verdict);
-    if (before.since !== watched.health.since) this.#look();
-    return watched.report;
+    const before = monitor.health;
+    heartbeat.record(verdict);
+    monitor.recordVerdict(verdict);
+    if (before.since !== monitor.health.since) this.#publishIfChanged();
+    return monitor.report;
   }
 
-  #demand(name: string): Entry {
+  #requireEntry(name: string): Entry {
     const known = this.#entries.get(name);
     if (known === undefined) throw new AppError("not_found", { what: `the service ${name} on this host` });
     return known;
   }
 
-  #forget(name: string, { watched }: Entry): void {
-    watched.end();
+  #forget(name: string, { monitor }: Entry): void {
+    monitor.end();
     this.#entries.delete(name);
-    this.#memory.forget(name);
-    this.#look();
+    this.#localState.forget(name);
+    this.#publishIfChanged();
   }
 
   #tick(): void {
     // Run checks due within half a tick now, instead of delaying them to the next tick.
     const nowMs = this.#deps.clock.monotonicMs() + TICK_MS / 2;
     for (const [name, entry] of this.#entries) {
-      if (entry.watched.dueMs <= nowMs) void this.#visit(name, entry);
+      if (entry.monitor.dueMs <= nowMs) void this.#runCheck(name, entry);
     }
-    this.#rest();
+    this.#pauseUntilDue();
   }
 
-  async #visit(name: string, entry: Entry): Promise<void> {
-    const { watched, forgetAfterMs } = entry;
-    const before = watched.health;
-    await watched.look();
+  async #runCheck(name: string, entry: Entry): Promise<void> {
+    const { monitor, forgetAfterMs } = entry;
+    const before = monitor.health;
+    await monitor.poll();
     if (this.#stopped.signal.aborted || this.#entries.get(name) !== entry) return;
-    if (forgetAfterMs !== null && watched.failedMs >= forgetAfterMs) {
+    if (forgetAfterMs !== null && monitor.failedMs >= forgetAfterMs) {
       this.#deps.log.warn({ service: name }, "deregistering a service after a prolonged failure");
       this.#forget(name, entry);
-    } else if (before.since !== watched.health.since) this.#look();
-    this.#rest();
+    } else if (before.since !== monitor.health.since) this.#publishIfChanged();
+    this.#pauseUntilDue();
   }
 
   /** Pauses the timer until the next check is due, to avoid waking an idle agent. */
-  #rest(): void {
-    const due = Math.min(...[...this.#entries.values()].map(({ watched }) => watched.dueMs));
+  #pauseUntilDue(): void {
+    const due = Math.min(...[...this.#entries.values()].map(({ monitor }) => monitor.dueMs));
     const restMs = due - this.#deps.clock.monotonicMs() - TICK_MS / 2;
     if (due === Infinity) return;
-    if (restMs > TICK_MS) this.#beat?.rest(restMs);
-    else this.#beat?.rouse();
+    if (restMs > TICK_MS) this.#timer?.pause(restMs);
+    else this.#timer?.resume();
   }
 
-  #look(): void {
-    if (JSON.stringify(this.reports()) !== this.#told) this.#changes.add();
+  #publishIfChanged(): void {
+    if (JSON.stringify(this.reports()) !== this.#published) this.#changes.schedule();
   }
 
-  #tell(): void {
-    this.#told = JSON.stringify(this.reports());
+  #publish(): void {
+    this.#published = JSON.stringify(this.reports());
     for (const listener of this.#listeners) listener();
-    void this.#keep();
+    void this.#persist();
   }
 
   /** Never rejects. */
-  async #keep(): Promise<void> {
-    this.#memory.remember([...this.#entries].map(([name, { watched }]) => [name, watched.health]));
+  async #persist(): Promise<void> {
+    this.#localState.setHealth([...this.#entries].map(([name, { monitor }]) => [name, monitor.health]));
     try {
-      await this.#memory.save();
+      await this.#localState.save();
     } catch (error) {
       this.#deps.log.warn({ err: error }, "failed to save the service state");
     }
@@ -255,8 +259,8 @@ export class Services implements LocalServices, AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     this.#stopped.abort(new Error("the agent stops"));
     this.#changes[Symbol.dispose]();
-    for (const { watched } of this.#entries.values()) watched.end();
+    for (const { monitor } of this.#entries.values()) monitor.end();
     await this.#stack.disposeAsync();
-    await this.#keep();
+    await this.#persist();
   }
 }

@@ -2,16 +2,16 @@ import type { Check } from "#agent/services/checks/check.ts";
 import { fail } from "#agent/services/checks/check.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { ServiceReport } from "#shared/model/services.ts";
-import { judged, type Health, type Verdict } from "#shared/services/health.ts";
+import { applyVerdict, type Health, type Verdict } from "#shared/services/health.ts";
 import type { ServiceSetting } from "#shared/services/setting.ts";
 
 /** Default check timeout. */
 const TIMEOUT_MS = 5000;
 /** Delay before rechecking when a result differs from the published state. */
-const DOUBT_MS = 1000;
+const RECHECK_MS = 1000;
 
 /** The settings needed to monitor a service. */
-export interface Subject extends Pick<
+export interface MonitoredService extends Pick<
   ServiceSetting,
   "name" | "binary" | "disabled" | "intervalMs" | "timeoutMs" | "fall" | "rise"
 > {
@@ -20,23 +20,23 @@ export interface Subject extends Pick<
 }
 
 /** Runs one service's health check and tracks its health. */
-export class Watched {
-  readonly subject: Subject;
+export class ServiceMonitor {
+  readonly subject: MonitoredService;
   readonly #clock: Clock;
   readonly #check: Check;
   #health: Health;
   /** All timestamps in this class are monotonic. */
   #dueMs = 0;
   #failedFromMs: number;
-  #isLooking = false;
+  #isChecking = false;
   /** True while a timed-out check is still running. */
   #hangs = false;
-  #judged = 0;
+  #verdictCount = 0;
   readonly #ended = new AbortController();
 
   constructor(
     clock: Clock,
-    options: { readonly subject: Subject; readonly check: Check; readonly health: Health },
+    options: { readonly subject: MonitoredService; readonly check: Check; readonly health: Health },
   ) {
     this.#clock = clock;
     this.subject = options.subject;
@@ -51,7 +51,7 @@ export class Watched {
 
   /** Monotonic time of the next check, or Infinity while one is running. */
   get dueMs(): number {
-    return this.#isLooking ? Infinity : this.#dueMs;
+    return this.#isChecking ? Infinity : this.#dueMs;
   }
 
   /** How long the service has been failing since this agent started. */
@@ -60,29 +60,29 @@ export class Watched {
   }
 
   /** Runs one check and records its result. Never rejects. */
-  async look(): Promise<void> {
-    if (this.#isLooking) return;
-    this.#isLooking = true;
+  async poll(): Promise<void> {
+    if (this.#isChecking) return;
+    this.#isChecking = true;
     const startMs = this.#clock.monotonicMs();
-    const before = this.#judged;
-    const verdict = this.#hangs ? fail("the check before has not ended yet") : await this.#ask();
-    this.#isLooking = false;
+    const before = this.#verdictCount;
+    const verdict = this.#hangs ? fail("the check before has not ended yet") : await this.#runCheck();
+    this.#isChecking = false;
     if (this.#ended.signal.aborted) return;
     // Discard the result if a newer heartbeat arrived during the check.
-    if (this.#judged === before) this.judge(verdict);
-    const isSure = this.#health.doubt === null;
-    this.#dueMs = isSure ? startMs + this.subject.intervalMs : this.#clock.monotonicMs() + DOUBT_MS;
+    if (this.#verdictCount === before) this.recordVerdict(verdict);
+    const isSure = this.#health.pendingChange === null;
+    this.#dueMs = isSure ? startMs + this.subject.intervalMs : this.#clock.monotonicMs() + RECHECK_MS;
   }
 
-  judge(verdict: Verdict): void {
+  recordVerdict(verdict: Verdict): void {
     const { fall, rise } = this.subject;
-    this.#judged += 1;
+    this.#verdictCount += 1;
     const before = this.#health.state;
-    this.#health = judged(this.#health, verdict, { at: this.#clock.now(), fall, rise });
+    this.#health = applyVerdict(this.#health, verdict, { at: this.#clock.now(), fall, rise });
     if (before !== "fail") this.#failedFromMs = this.#clock.monotonicMs();
   }
 
-  async #ask(): Promise<Verdict> {
+  async #runCheck(): Promise<Verdict> {
     const timeoutMs = this.subject.timeoutMs ?? TIMEOUT_MS;
     const late = Promise.withResolvers<Verdict>();
     const done = new AbortController();
@@ -98,13 +98,13 @@ export class Watched {
       // The timeout is canceled when the check finishes.
       this.#clock.sleep(timeoutMs, done.signal).then(giveUp, () => undefined);
     };
-    const answer = this.#check({ signal, begin })
-      .catch((error: unknown) => fail(wordsOf(error)))
+    const response = this.#check({ signal, begin })
+      .catch((error: unknown) => fail(errorMessageOf(error)))
       .finally(() => {
         done.abort();
         this.#hangs = false;
       });
-    return Promise.race([answer, late.promise]);
+    return Promise.race([response, late.promise]);
   }
 
   get report(): ServiceReport {
@@ -130,7 +130,7 @@ export class Watched {
 }
 
 /** Unwraps an `AggregateError` from trying several addresses, which has no message of its own. */
-function wordsOf(error: unknown): string {
-  if (error instanceof AggregateError && error.errors.length > 0) return wordsOf(error.errors[0]);
+function errorMessageOf(error: unknown): string {
+  if (error instanceof AggregateError && error.errors.length > 0) return errorMessageOf(error.errors[0]);
   return error instanceof Error ? error.message : String(error);
 }

@@ -1,9 +1,9 @@
 import { Type } from "typebox";
 
-import { checkerOf } from "#shared/lib/checker.ts";
-import type { CountedWrites } from "./counted-writes.ts";
+import { lazyValidator } from "#shared/lib/checker.ts";
+import type { JournaledWriter } from "./counted-writes.ts";
 import { KEYS } from "./keys.ts";
-import { openJson, sealRecord, type Checker } from "./record.ts";
+import { decodeJsonRecord, encodeRecord, type Checker } from "./record.ts";
 import type { Database } from "./database.ts";
 import type { BootstrapStore } from "#agent/ports/store.ts";
 import { BOOTSTRAP_ACTIONS, BOOTSTRAP_ERROR_CODES, type BootstrapState } from "#shared/bootstrap/machine.ts";
@@ -40,7 +40,7 @@ const recovery = Type.Optional(
 );
 
 /** On-disk schema of the states in shared/bootstrap/machine.ts. */
-const StateRecord = checkerOf(
+const StateRecord = lazyValidator(
   Type.Union([
     Type.Object({
       name: Type.Literal("idle"),
@@ -59,20 +59,20 @@ const IDLE: BootstrapState = { name: "idle" };
 /** Persists this host's bootstrap state, which is `idle` on a fresh disk. */
 export class LevelBootstrapStore implements BootstrapStore {
   readonly #db: Database;
-  readonly #writes: CountedWrites;
+  readonly #writes: JournaledWriter;
 
-  constructor(deps: { readonly db: Database; readonly writes: CountedWrites }) {
+  constructor(deps: { readonly db: Database; readonly writes: JournaledWriter }) {
     this.#db = deps.db;
     this.#writes = deps.writes;
   }
 
   async load(): Promise<BootstrapState> {
     const record = await this.#db.get(KEYS.bootstrap);
-    return record === undefined ? IDLE : openJson(record, StateRecord, "the bootstrap state");
+    return record === undefined ? IDLE : decodeJsonRecord(record, StateRecord, "the bootstrap state");
   }
 
   async save(state: BootstrapState): Promise<void> {
-    const value = sealRecord(JSON.stringify(state));
+    const value = encodeRecord(JSON.stringify(state));
     await this.#writes.write([{ type: "put", key: KEYS.bootstrap, value }]);
   }
 }

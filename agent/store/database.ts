@@ -1,6 +1,6 @@
 import { Level } from "level";
 
-import { OpenReads } from "./open-reads.ts";
+import { ActiveReads } from "./open-reads.ts";
 import { REJOIN_ADVICE } from "./record.ts";
 import { StoreDamaged } from "#agent/ports/store.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
@@ -15,12 +15,12 @@ import { errorCode } from "#shared/lib/error-code.ts";
  */
 export type Database = Level<string, Uint8Array>;
 
-export type Step =
+export type BatchOperation =
   | { readonly type: "put"; readonly key: string; readonly value: Uint8Array }
   | { readonly type: "del"; readonly key: string };
 
 /** Selects what to read: a LevelDB snapshot, or the current data if none is given. */
-export type View = Pick<GetOptions, "snapshot">;
+export type ReadView = Pick<GetOptions, "snapshot">;
 
 type GetOptions = NonNullable<Parameters<Database["get"]>[1]>;
 
@@ -30,48 +30,48 @@ interface Closing {
 
 /** The internal methods of abstract-level that read from disk. */
 interface Reader {
-  _get(...given: unknown[]): Promise<unknown>;
-  _snapshot(...given: unknown[]): Closing;
-  _iterator(...given: unknown[]): Closing & {
-    _next(...given: unknown[]): Promise<unknown>;
-    _nextv(...given: unknown[]): Promise<unknown>;
+  _get(...args: unknown[]): Promise<unknown>;
+  _snapshot(...args: unknown[]): Closing;
+  _iterator(...args: unknown[]): Closing & {
+    _next(...args: unknown[]): Promise<unknown>;
+    _nextv(...args: unknown[]): Promise<unknown>;
   };
 }
 
-const READS = new WeakMap<Database, OpenReads>();
+const READS = new WeakMap<Database, ActiveReads>();
 
 /** Returns the tracker of in-progress reads for a database from `createLevelDatabase`. */
-export function readsOf(db: Database): OpenReads {
-  const reads = READS.get(db) ?? new OpenReads();
+export function readsOf(db: Database): ActiveReads {
+  const reads = READS.get(db) ?? new ActiveReads();
   READS.set(db, reads);
   return reads;
 }
 
 /** Creates an unopened database in this directory. Its reads reject with `StoreDamaged` if files are corrupt. */
-export function databaseIn(dir: string): Database {
+export function createLevelDatabase(dir: string): Database {
   const db: Database = new Level(dir, { keyEncoding: "utf8", valueEncoding: "view" });
   const reader = db as unknown as Reader;
   const get = reader._get.bind(reader);
   const iterator = reader._iterator.bind(reader);
   const snapshot = reader._snapshot.bind(reader);
   const reads = readsOf(db);
-  const noted = <Read extends Closing>(read: Read): Read => {
+  const tracked = <Read extends Closing>(read: Read): Read => {
     const close = read._close.bind(read);
     const end = reads.begin();
     read._close = () => close().finally(end);
     return read;
   };
-  reader._get = (...given) =>
-    get(...given)
-      .catch(tellDamage)
+  reader._get = (...args) =>
+    get(...args)
+      .catch(rethrowAsDamage)
       .finally(reads.begin());
-  reader._snapshot = (...given) => noted(snapshot(...given));
-  reader._iterator = (...given) => {
-    const found = noted(iterator(...given));
+  reader._snapshot = (...args) => tracked(snapshot(...args));
+  reader._iterator = (...args) => {
+    const found = tracked(iterator(...args));
     const next = found._next.bind(found);
     const nextv = found._nextv.bind(found);
-    found._next = (...of) => next(...of).catch(tellDamage);
-    found._nextv = (...of) => nextv(...of).catch(tellDamage);
+    found._next = (...of) => next(...of).catch(rethrowAsDamage);
+    found._nextv = (...of) => nextv(...of).catch(rethrowAsDamage);
     return found;
   };
   return db;
@@ -81,7 +81,7 @@ export function databaseIn(dir: string): Database {
  * Converts a LevelDB corruption error to `StoreDamaged`. Returns null for other errors, e.g. a full disk or too many
  * open files.
  */
-export function damageIn(error: unknown): StoreDamaged | null {
+export function asStoreDamage(error: unknown): StoreDamaged | null {
   if (error instanceof StoreDamaged) return error;
   if (!(error instanceof Error)) return null;
   const code = errorCode(error);
@@ -93,6 +93,6 @@ export function damageIn(error: unknown): StoreDamaged | null {
   return new StoreDamaged(`the database cannot be read (${error.message})`, REJOIN_ADVICE);
 }
 
-function tellDamage(error: unknown): never {
-  throw damageIn(error) ?? error;
+function rethrowAsDamage(error: unknown): never {
+  throw asStoreDamage(error) ?? error;
 }

@@ -1,22 +1,22 @@
 import { constants, open, unlink, type FileHandle } from "node:fs/promises";
 
-import { saysFull, type CountedWrites } from "./counted-writes.ts";
+import { isDiskFullError, type JournaledWriter } from "./counted-writes.ts";
 import type { Scrub } from "./scrub.ts";
-import { spaceUnder } from "#agent/files/space.ts";
+import { readDiskSpace } from "#agent/files/space.ts";
 import { WriteFailed, type StoreDamaged, type StoreDisk } from "#agent/ports/store.ts";
 import type { Log } from "#agent/ports/log.ts";
 
 /** Bytes overwritten by a disk probe: one block on most file systems. */
 const CANARY_BYTES = 4096;
 /** Size of the test write that confirms free space; larger than a few freed blocks. */
-const PROOF_BYTES = 256 * 1024;
+const WRITE_TEST_BYTES = 256 * 1024;
 
 interface Deps {
-  readonly writes: CountedWrites;
+  readonly writes: JournaledWriter;
   readonly scrub: Scrub;
   readonly log: Log;
   /** Closes and reopens the database, and invalidates cached contents. */
-  readonly openAgain: () => Promise<void>;
+  readonly reopenDatabase: () => Promise<void>;
 }
 
 /** Health checks for the database's disk. Uses the sibling files `DIR.canary` for probes and, briefly, `DIR.proof`. */
@@ -35,7 +35,7 @@ export class LevelDisk implements StoreDisk, AsyncDisposable {
   }
 
   space(): Promise<{ freeBytes: number; totalBytes: number }> {
-    return spaceUnder(this.path);
+    return readDiskSpace(this.path);
   }
 
   async probe(): Promise<void> {
@@ -45,13 +45,13 @@ export class LevelDisk implements StoreDisk, AsyncDisposable {
       await this.#canary.datasync();
     } catch (error) {
       await this.#closeCanary();
-      throw new WriteFailed(error, { full: saysFull(error) });
+      throw new WriteFailed(error, { full: isDiskFullError(error) });
     }
   }
 
   async scrub(): Promise<StoreDamaged | null> {
     // Flush first: the scrub does not read the journal, so data should not stay there for long.
-    await this.#deps.writes.settled().catch(() => undefined);
+    await this.#deps.writes.flush().catch(() => undefined);
     return this.#deps.writes.damage ?? this.#deps.scrub.next();
   }
 
@@ -60,12 +60,12 @@ export class LevelDisk implements StoreDisk, AsyncDisposable {
   }
 
   async reopen(): Promise<void> {
-    const { writes, scrub, openAgain, log } = this.#deps;
-    await this.#prove();
+    const { writes, scrub, reopenDatabase, log } = this.#deps;
+    await this.#testWrite();
     await writes.idle();
-    await openAgain();
+    await reopenDatabase();
     await writes.reopened();
-    scrub.forget();
+    scrub.reset();
     log.info({ path: this.path }, "reopened the stores");
   }
 
@@ -74,19 +74,19 @@ export class LevelDisk implements StoreDisk, AsyncDisposable {
   }
 
   /** Tests that the disk can allocate and sync new blocks. */
-  async #prove(): Promise<void> {
+  async #testWrite(): Promise<void> {
     const path = `${this.path}.proof`;
     try {
       const file = await open(path, "w", 0o600);
       try {
-        await file.write(Buffer.alloc(PROOF_BYTES, 1));
+        await file.write(Buffer.alloc(WRITE_TEST_BYTES, 1));
         await file.sync();
       } finally {
         await file.close();
         await unlink(path);
       }
     } catch (error) {
-      throw new WriteFailed(error, { full: saysFull(error) });
+      throw new WriteFailed(error, { full: isDiskFullError(error) });
     }
   }
 

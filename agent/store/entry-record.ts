@@ -1,5 +1,5 @@
-import { KEYS, numberIn } from "./keys.ts";
-import { REJOIN_ADVICE, hashOf, openRecord, sealHashed } from "./record.ts";
+import { KEYS, parseKeyNumber } from "./keys.ts";
+import { REJOIN_ADVICE, hashOf, decodeRecord, encodeRecordWithHash } from "./record.ts";
 import { StoreDamaged } from "#agent/ports/store.ts";
 import type { Entry } from "#shared/consensus/messages.ts";
 
@@ -21,11 +21,11 @@ export interface LinkedEntry {
   readonly hash: string;
 }
 
-export function sealEntry(
+export function encodeEntry(
   { index, term, kind, data }: Entry,
   before: string,
 ): { readonly record: Buffer; readonly hash: string } {
-  return sealHashed(`${index} ${term} ${before} ${kind} ${data}`);
+  return encodeRecordWithHash(`${index} ${term} ${before} ${kind} ${data}`);
 }
 
 /**
@@ -33,7 +33,7 @@ export function sealEntry(
  * expected entry.
  */
 export function readEntry(index: number, record: Uint8Array): LinkedEntry | "torn" {
-  const text = openRecord(record);
+  const text = decodeRecord(record);
   if (text === null) return "torn";
   const match = ENTRY.exec(text);
   if (match === null || Number(match[1]) !== index) {
@@ -61,7 +61,7 @@ export function checkLink(
 }
 
 export function indexOf(key: string): number {
-  const index = numberIn(KEYS.entry, key);
+  const index = parseKeyNumber(KEYS.entry, key);
   if (index === null) throw new StoreDamaged(`${key} is no key of a log entry`, REJOIN_ADVICE);
   return index;
 }

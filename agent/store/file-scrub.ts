@@ -7,18 +7,18 @@ import { StoreDamaged } from "#agent/ports/store.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 
 /** Matches LevelDB's append-only files: write-ahead logs, tables, manifests and `CURRENT`. */
-const GROWING = /^(?:\d+\.(?:ldb|sst|log)|MANIFEST-\d+|CURRENT)$/;
+const APPEND_ONLY_FILE = /^(?:\d+\.(?:ldb|sst|log)|MANIFEST-\d+|CURRENT)$/;
 /** Bytes covered by one checksum, and the size of each read. */
-const PIECE_BYTES = 256 * 1024;
+const CHUNK_BYTES = 256 * 1024;
 
 /** Target number of `next` calls for one pass over all files. */
-const CALLS = 5;
+const CALLS_PER_PASS = 5;
 /** Bounds on the bytes scrubbed per call; the maximum takes a few milliseconds. */
-const CALL_BYTES_MIN = 2 * PIECE_BYTES;
+const CALL_BYTES_MIN = 2 * CHUNK_BYTES;
 const CALL_BYTES_MAX = 16 * 1024 * 1024;
 
 /** Length and checksum of a chunk as previously read. A file's last chunk may have grown since. */
-interface Piece {
+interface Chunk {
   readonly bytes: number;
   readonly crc: number;
 }
@@ -29,8 +29,8 @@ interface Piece {
  */
 export class FileScrub {
   readonly #dir: string;
-  readonly #buffer = Buffer.allocUnsafe(PIECE_BYTES);
-  #known = new Map<string, Piece[]>();
+  readonly #buffer = Buffer.allocUnsafe(CHUNK_BYTES);
+  #known = new Map<string, Chunk[]>();
   /** Files remaining in this pass, and the next chunk index in the first of them. */
   #files: string[] = [];
   #next = 0;
@@ -45,7 +45,7 @@ export class FileScrub {
   }
 
   /** Discards all checksums, because reopening the database changes its files. */
-  forget(): void {
+  reset(): void {
     this.#known = new Map();
     this.#files = [];
     this.#next = 0;
@@ -67,18 +67,18 @@ export class FileScrub {
   /** Bytes to read per call. Reading starts at full speed, since corruption is undetectable until a baseline exists. */
   get #budget(): number {
     let known = 0;
-    for (const pieces of this.#known.values()) for (const { bytes } of pieces) known += bytes;
+    for (const chunks of this.#known.values()) for (const { bytes } of chunks) known += bytes;
     if (known === 0) return CALL_BYTES_MAX;
-    return Math.min(CALL_BYTES_MAX, Math.max(CALL_BYTES_MIN, Math.ceil(known / CALLS)));
+    return Math.min(CALL_BYTES_MAX, Math.max(CALL_BYTES_MIN, Math.ceil(known / CALLS_PER_PASS)));
   }
 
   async #begin(): Promise<void> {
-    this.#files = (await readdir(this.#dir)).filter((name) => GROWING.test(name));
-    const there = new Set(this.#files);
-    for (const name of this.#known.keys()) if (!there.has(name)) this.#known.delete(name);
+    this.#files = (await readdir(this.#dir)).filter((name) => APPEND_ONLY_FILE.test(name));
+    const existing = new Set(this.#files);
+    for (const name of this.#known.keys()) if (!existing.has(name)) this.#known.delete(name);
   }
 
-  async #readFile(name: string, most: number): Promise<{ bytes: number; done: boolean }> {
+  async #readFile(name: string, bytesMax: number): Promise<{ bytes: number; done: boolean }> {
     let file: FileHandle;
     try {
       file = await open(join(this.#dir, name), "r");
@@ -87,32 +87,36 @@ export class FileScrub {
       throw error;
     }
     try {
-      return await this.#readPieces(file, name, most);
+      return await this.#readChunks(file, name, bytesMax);
     } finally {
       await file.close();
     }
   }
 
-  async #readPieces(file: FileHandle, name: string, most: number): Promise<{ bytes: number; done: boolean }> {
+  async #readChunks(
+    file: FileHandle,
+    name: string,
+    bytesMax: number,
+  ): Promise<{ bytes: number; done: boolean }> {
     const { size } = await file.stat();
-    const pieces = this.#known.get(name) ?? [];
-    this.#known.set(name, pieces);
-    if (size < pieces.reduce((sum, piece) => sum + piece.bytes, 0)) throw changed(name);
+    const chunks = this.#known.get(name) ?? [];
+    this.#known.set(name, chunks);
+    if (size < chunks.reduce((sum, chunk) => sum + chunk.bytes, 0)) throw fileChangedError(name);
     let total = 0;
-    while (this.#next * PIECE_BYTES < size && total < most) {
+    while (this.#next * CHUNK_BYTES < size && total < bytesMax) {
       const at = this.#next;
-      const { bytesRead } = await file.read(this.#buffer, 0, PIECE_BYTES, at * PIECE_BYTES);
-      const known = pieces[at];
+      const { bytesRead } = await file.read(this.#buffer, 0, CHUNK_BYTES, at * CHUNK_BYTES);
+      const known = chunks[at];
       if (known !== undefined && crc32(this.#buffer.subarray(0, known.bytes)) !== known.crc)
-        throw changed(name);
-      pieces[at] = { bytes: bytesRead, crc: crc32(this.#buffer.subarray(0, bytesRead)) };
+        throw fileChangedError(name);
+      chunks[at] = { bytes: bytesRead, crc: crc32(this.#buffer.subarray(0, bytesRead)) };
       total += bytesRead;
       this.#next += 1;
     }
-    return { bytes: total, done: this.#next * PIECE_BYTES >= size };
+    return { bytes: total, done: this.#next * CHUNK_BYTES >= size };
   }
 }
 
-function changed(name: string): StoreDamaged {
+function fileChangedError(name: string): StoreDamaged {
   return new StoreDamaged(`the file ${name} of the database has changed since it was written`, REJOIN_ADVICE);
 }

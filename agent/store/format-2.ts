@@ -1,8 +1,8 @@
-import type { Database, Step } from "./database.ts";
+import type { Database, BatchOperation } from "./database.ts";
 import { CHAIN_START, indexOf } from "./entry-record.ts";
-import { KEYS, under } from "./keys.ts";
+import { KEYS, prefixRange } from "./keys.ts";
 import { anchorStep } from "./log-store.ts";
-import { hashOf, openRecord, sealRecord } from "./record.ts";
+import { hashOf, decodeRecord, encodeRecord } from "./record.ts";
 
 /** Matches a format 1 entry, `INDEX TERM KIND DATA`. Format 2 has a hash before the kind, so it never matches. */
 const ENTRY_1 = /^(\d{1,16} \d{1,16}) ((?:noop|command|config) )/;
@@ -16,13 +16,13 @@ const BATCH_BYTES = 1024 * 1024;
  * after a crash continues where it stopped. Records with a bad checksum are left for log loading to handle.
  */
 export async function chainEntries(db: Database): Promise<void> {
-  await using records = db.iterator({ ...under(KEYS.entry), highWaterMarkBytes: BATCH_BYTES });
+  await using records = db.iterator({ ...prefixRange(KEYS.entry), highWaterMarkBytes: BATCH_BYTES });
   let before: string | null = null;
   for (;;) {
-    const some = await records.nextv(BATCH_ENTRIES);
-    if (some.length === 0) return;
-    const steps: Step[] = [];
-    for (const [key, record] of some) {
+    const batch = await records.nextv(BATCH_ENTRIES);
+    if (batch.length === 0) return;
+    const steps: BatchOperation[] = [];
+    for (const [key, record] of batch) {
       if (before === null && (await db.get(KEYS.anchor)) === undefined) {
         steps.push(anchorStep({ index: indexOf(key) - 1, hash: CHAIN_START }));
       }
@@ -36,8 +36,8 @@ export async function chainEntries(db: Database): Promise<void> {
 
 /** Converts a record to format 2. Returns null if it is already converted or unreadable. */
 function chain(record: Uint8Array, before: string): Buffer | null {
-  const text = openRecord(record);
+  const text = decodeRecord(record);
   const match = text === null ? null : ENTRY_1.exec(text);
   if (text === null || match === null) return null;
-  return sealRecord(`${match[1]} ${before} ${match[2]}${text.slice(match[0].length)}`);
+  return encodeRecord(`${match[1]} ${before} ${match[2]}${text.slice(match[0].length)}`);
 }

@@ -1,8 +1,8 @@
 import { open, rm } from "node:fs/promises";
 
-import { countOf, lost } from "./counted-writes.ts";
+import { readBatchCount, lostWritesError } from "./counted-writes.ts";
 import type { Database } from "./database.ts";
-import { openRecord } from "./record.ts";
+import { decodeRecord } from "./record.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 
 const MARK_BYTES = 24;
@@ -11,10 +11,10 @@ const MARK_BYTES = 24;
  * Migrates format 2 to 3, which journals synced writes. Checks the write count in `DIR.written` one last time and
  * deletes that file; a missing or torn file is ignored. Throws `StoreDamaged` if writes were lost.
  */
-export async function retireMark(db: Database, dir: string): Promise<void> {
+export async function removeWriteCountFile(db: Database, dir: string): Promise<void> {
   const path = `${dir}.written`;
-  const [held, told] = [await countOf(db), await readMark(path)];
-  if (held < told) throw lost(held, told);
+  const [actual, expected] = [await readBatchCount(db), await readMark(path)];
+  if (actual < expected) throw lostWritesError(actual, expected);
   await rm(path, { force: true });
 }
 
@@ -23,7 +23,7 @@ async function readMark(path: string): Promise<number> {
   try {
     await using file = await open(path, "r");
     const { buffer, bytesRead } = await file.read(Buffer.alloc(MARK_BYTES), 0, MARK_BYTES, 0);
-    text = openRecord(buffer.subarray(0, bytesRead));
+    text = decodeRecord(buffer.subarray(0, bytesRead));
   } catch (error) {
     if (errorCode(error) !== "ENOENT") throw error;
     return 0;

@@ -1,11 +1,11 @@
 import { Type } from "typebox";
 
-import { checkerOf } from "#shared/lib/checker.ts";
+import { lazyValidator } from "#shared/lib/checker.ts";
 import type { Database } from "./database.ts";
 import { chainEntries } from "./format-2.ts";
-import { retireMark } from "./format-3.ts";
+import { removeWriteCountFile } from "./format-3.ts";
 import { KEYS } from "./keys.ts";
-import { openJson, sealRecord } from "./record.ts";
+import { decodeJsonRecord, encodeRecord } from "./record.ts";
 import type { Log } from "#agent/ports/log.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 
@@ -28,23 +28,23 @@ interface Migration {
 
 const MIGRATIONS: readonly Migration[] = [
   { from: 1, run: chainEntries },
-  { from: 2, run: retireMark },
+  { from: 2, run: removeWriteCountFile },
 ];
 
-const FormatRecord = checkerOf(Type.Object({ format: Type.Integer({ minimum: 1 }) }));
+const FormatRecord = lazyValidator(Type.Object({ format: Type.Integer({ minimum: 1 }) }));
 
 /**
  * Migrates the database to the current format. Returns true if it did; the database must then be reopened to move the
  * changes from LevelDB's log, where corruption goes unreported, into a table. Throws `path_error` for a newer format,
  * since misreading it could lose data.
  */
-export async function settleFormat(db: Database, dir: string, log: Log): Promise<boolean> {
+export async function migrateFormat(db: Database, dir: string, log: Log): Promise<boolean> {
   const record = await db.get(KEYS.format);
   if (record === undefined) {
     await writeFormat(db, FORMAT);
     return false;
   }
-  const { format } = openJson(record, FormatRecord, "the format version");
+  const { format } = decodeJsonRecord(record, FormatRecord, "the format version");
   if (format > FORMAT) {
     throw new AppError("path_error", {
       path: dir,
@@ -61,5 +61,5 @@ export async function settleFormat(db: Database, dir: string, log: Log): Promise
 }
 
 async function writeFormat(db: Database, format: number): Promise<void> {
-  await db.put(KEYS.format, sealRecord(JSON.stringify({ format })), { sync: true });
+  await db.put(KEYS.format, encodeRecord(JSON.stringify({ format })), { sync: true });
 }

@@ -2,11 +2,11 @@ import { randomUUID } from "node:crypto";
 
 import { Type, type Static } from "typebox";
 
-import { checkerOf } from "#shared/lib/checker.ts";
-import type { CountedWrites } from "./counted-writes.ts";
+import { lazyValidator } from "#shared/lib/checker.ts";
+import type { JournaledWriter } from "./counted-writes.ts";
 import { KEYS } from "./keys.ts";
-import { openJson, sealRecord } from "./record.ts";
-import type { Database, Step, View } from "./database.ts";
+import { decodeJsonRecord, encodeRecord } from "./record.ts";
+import type { Database, BatchOperation, ReadView } from "./database.ts";
 import type { ClusterIdentity, IdentityStore } from "#agent/ports/store.ts";
 import { assert } from "#shared/lib/assert.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
@@ -19,9 +19,9 @@ const Host = Type.Object({
   peer: Type.Optional(Type.String({ minLength: 1 })),
 });
 type Host = Static<typeof Host>;
-const HostRecord = checkerOf(Host);
+const HostRecord = lazyValidator(Host);
 
-const ClusterRecord = checkerOf(
+const ClusterRecord = lazyValidator(
   Type.Object({
     clusterId: Type.String({ minLength: 1 }),
     incarnation: Type.Integer({ minimum: 1 }),
@@ -50,10 +50,10 @@ const ClusterRecord = checkerOf(
 /** Persists this host's identity and its cluster identity. */
 export class LevelIdentityStore implements IdentityStore {
   readonly #db: Database;
-  readonly #writes: CountedWrites;
+  readonly #writes: JournaledWriter;
   #host: Promise<Host> | null = null;
 
-  constructor(deps: { readonly db: Database; readonly writes: CountedWrites }) {
+  constructor(deps: { readonly db: Database; readonly writes: JournaledWriter }) {
     this.#db = deps.db;
     this.#writes = deps.writes;
   }
@@ -81,9 +81,9 @@ export class LevelIdentityStore implements IdentityStore {
     return this.clusterAt({});
   }
 
-  async clusterAt(view: View): Promise<ClusterIdentity | null> {
+  async clusterAt(view: ReadView): Promise<ClusterIdentity | null> {
     const record = await this.#db.get(KEYS.cluster, view);
-    return record === undefined ? null : openJson(record, ClusterRecord, "the cluster's identity");
+    return record === undefined ? null : decodeJsonRecord(record, ClusterRecord, "the cluster's identity");
   }
 
   async saveCluster(identity: ClusterIdentity): Promise<void> {
@@ -100,15 +100,15 @@ export class LevelIdentityStore implements IdentityStore {
 
   async #readHost(): Promise<Host | null> {
     const record = await this.#db.get(KEYS.host);
-    return record === undefined ? null : openJson(record, HostRecord, "the host's identity");
+    return record === undefined ? null : decodeJsonRecord(record, HostRecord, "the host's identity");
   }
 
   async #writeHost(host: Host): Promise<void> {
-    const value = sealRecord(JSON.stringify(host));
+    const value = encodeRecord(JSON.stringify(host));
     await this.#writes.write([{ type: "put", key: KEYS.host, value }]);
   }
 }
 
-export function clusterStep(identity: ClusterIdentity): Step {
-  return { type: "put", key: KEYS.cluster, value: sealRecord(JSON.stringify(identity)) };
+export function clusterStep(identity: ClusterIdentity): BatchOperation {
+  return { type: "put", key: KEYS.cluster, value: encodeRecord(JSON.stringify(identity)) };
 }

@@ -2,8 +2,8 @@ import { write } from "node:fs";
 import { constants, open, type FileHandle } from "node:fs/promises";
 import { crc32 } from "node:zlib";
 
-import type { Step } from "./database.ts";
-import { writeWhole } from "#agent/files/whole-file.ts";
+import type { BatchOperation } from "./database.ts";
+import { writeFileAtomic } from "#agent/files/whole-file.ts";
 import { assert } from "#shared/lib/assert.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 
@@ -34,7 +34,7 @@ const OPERATION = { put: 0, del: 1 } as const;
  * Identifies one opening of the database. The key is random, so stored user data cannot be mistaken for a journal
  * record.
  */
-export interface Life {
+export interface JournalGeneration {
   /** Generation number, starting at 1. */
   readonly number: number;
   /** Random key of 16 hex digits. */
@@ -44,7 +44,7 @@ export interface Life {
 export interface JournalRecord {
   readonly number: number;
   /** The batch's operations, or null for a marker of a batch that must already be in the database. */
-  readonly steps: readonly Step[] | null;
+  readonly steps: readonly BatchOperation[] | null;
 }
 
 type Half = 0 | 1;
@@ -52,7 +52,7 @@ type Half = 0 | 1;
 /** Durably stores numbered batches until they reach the database. Supports one write at a time. */
 export class Journal implements AsyncDisposable {
   readonly #file: FileHandle;
-  #life: Life | null = null;
+  #generation: JournalGeneration | null = null;
   #half: Half = 0;
   /** Bytes used in the journal's active half. */
   #used = 0;
@@ -76,28 +76,28 @@ export class Journal implements AsyncDisposable {
 
   /** Atomically creates an empty, full-size journal file. */
   static async create(path: string): Promise<Journal> {
-    await writeWhole(path, Buffer.alloc(2 * HALF_BYTES), 0o600);
+    await writeFileAtomic(path, Buffer.alloc(2 * HALF_BYTES), 0o600);
     const journal = await Journal.open(path);
     assert(journal !== null, "a file that was just made is there");
     return journal;
   }
 
   /** Returns the generation of the file's first record, or 0 if that is unreadable. */
-  async newestLife(): Promise<number> {
+  async newestGeneration(): Promise<number> {
     const bytes = await this.#read(0, HEADER_BYTES + JOURNALED_BYTES_MAX);
     return recordAt(bytes, 0) === null ? 0 : bytes.readUInt32BE(16);
   }
 
   /** Returns a generation's intact records, sorted by batch number. */
-  async records(life: Life): Promise<JournalRecord[]> {
-    const key = Buffer.from(life.key, "hex");
+  async records(generation: JournalGeneration): Promise<JournalRecord[]> {
+    const key = Buffer.from(generation.key, "hex");
     const found: JournalRecord[] = [];
     for (const half of [0, 1]) {
       const bytes = await this.#read(half * HALF_BYTES, HALF_BYTES);
       for (let at = 0; at < bytes.length;) {
         const record = bytes.subarray(at + 8, at + 16).equals(key) ? recordAt(bytes, at) : null;
         if (record !== null) found.push(decode(record));
-        at += record === null ? SECTOR_BYTES : inSectors(record.length);
+        at += record === null ? SECTOR_BYTES : roundUpToSector(record.length);
       }
     }
     return found.toSorted((a, b) => a.number - b.number);
@@ -106,8 +106,8 @@ export class Journal implements AsyncDisposable {
   /**
    * Restarts the journal with a marker record. The database must already hold all earlier records and this generation.
    */
-  async begin(life: Life, number: number): Promise<void> {
-    this.#life = life;
+  async begin(generation: JournalGeneration, number: number): Promise<void> {
+    this.#generation = generation;
     this.#half = 0;
     this.#used = 0;
     this.#newest.fill(number);
@@ -119,18 +119,18 @@ export class Journal implements AsyncDisposable {
    * database.
    */
   async clear(number: number): Promise<void> {
-    assert(this.#life !== null, "a journal is cleared in some life");
+    assert(this.#generation !== null, "a journal is cleared in some life");
     await this.#write(Buffer.alloc(2 * HALF_BYTES), 0);
-    await this.begin(this.#life, number);
+    await this.begin(this.#generation, number);
   }
 
   /** Highest batch number in the journal's inactive half. */
-  get behind(): number {
+  get lastInOtherHalf(): number {
     return this.#newest[this.#half === 0 ? 1 : 0];
   }
 
   /** Returns whether the batch fits in the active half. If not, flush up to `lastInOtherHalf` before appending it. */
-  takes(steps: readonly Step[]): boolean {
+  hasSpaceFor(steps: readonly BatchOperation[]): boolean {
     return this.#fits(HEADER_BYTES + bytesOf(steps));
   }
 
@@ -138,15 +138,15 @@ export class Journal implements AsyncDisposable {
    * Durably appends a batch, or a marker if `steps` is null. Rejects with the OS error, after which the disk contents
    * are unknown.
    */
-  append(number: number, steps: readonly Step[] | null): Promise<void> {
-    assert(this.#life !== null, "a journal is written in some life");
-    const record = encode(this.#life, number, steps);
+  append(number: number, steps: readonly BatchOperation[] | null): Promise<void> {
+    assert(this.#generation !== null, "a journal is written in some life");
+    const record = encode(this.#generation, number, steps);
     if (!this.#fits(record.length)) {
       this.#half = this.#half === 0 ? 1 : 0;
       this.#used = 0;
     }
     const at = this.#half * HALF_BYTES + this.#used;
-    this.#used += inSectors(record.length);
+    this.#used += roundUpToSector(record.length);
     this.#newest[this.#half] = number;
     return this.#write(record, at);
   }
@@ -176,7 +176,7 @@ export class Journal implements AsyncDisposable {
 }
 
 /** Returns the encoded size of these operations in a journal record. */
-export function bytesOf(steps: readonly Step[]): number {
+export function bytesOf(steps: readonly BatchOperation[]): number {
   let bytes = 0;
   for (const step of steps) {
     bytes += KEY_HEADER_BYTES + step.key.length;
@@ -185,11 +185,15 @@ export function bytesOf(steps: readonly Step[]): number {
   return bytes;
 }
 
-function encode(life: Life, number: number, steps: readonly Step[] | null): Buffer {
+function encode(
+  generation: JournalGeneration,
+  number: number,
+  steps: readonly BatchOperation[] | null,
+): Buffer {
   const record = Buffer.allocUnsafe(HEADER_BYTES + bytesOf(steps ?? []));
   record.writeUInt32BE(record.length, 4);
-  record.write(life.key, 8, "hex");
-  record.writeUInt32BE(life.number, 16);
+  record.write(generation.key, 8, "hex");
+  record.writeUInt32BE(generation.number, 16);
   record.writeUIntBE(number, 20, 6);
   record.writeUInt8(steps === null ? KIND.note : KIND.steps, 26);
   let at = HEADER_BYTES;
@@ -220,7 +224,7 @@ function recordAt(bytes: Buffer, at: number): Buffer | null {
 function decode(record: Buffer): JournalRecord {
   const number = record.readUIntBE(20, 6);
   if (record.readUInt8(26) === KIND.note) return { number, steps: null };
-  const steps: Step[] = [];
+  const steps: BatchOperation[] = [];
   for (let at = HEADER_BYTES; at < record.length;) {
     const type = record.readUInt8(at);
     const keyEnd = at + KEY_HEADER_BYTES + record.readUInt16BE(at + 1);
@@ -237,6 +241,6 @@ function decode(record: Buffer): JournalRecord {
   return { number, steps };
 }
 
-function inSectors(length: number): number {
+function roundUpToSector(length: number): number {
   return Math.ceil(length / SECTOR_BYTES) * SECTOR_BYTES;
 }

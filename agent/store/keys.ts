@@ -37,18 +37,18 @@ export const CLUSTER_RANGES: readonly string[] = ["cluster/", "log/", "snapshot/
 const DIGITS = String(Number.MAX_SAFE_INTEGER).length;
 
 /** `prefix` followed by the number, padded. */
-export function numbered(prefix: string, number: number): string {
+export function numberedKey(prefix: string, number: number): string {
   assert(Number.isSafeInteger(number) && number >= 0, "a number in a key is a safe integer");
   return prefix + String(number).padStart(DIGITS, "0");
 }
 
 /** The number that follows `prefix` in a key; null when the key has another form. */
-export function numberIn(prefix: string, key: string): number | null {
+export function parseKeyNumber(prefix: string, key: string): number | null {
   const digits = key.slice(prefix.length, prefix.length + DIGITS);
   return key.startsWith(prefix) && /^\d{16}$/.test(digits) ? Number(digits) : null;
 }
 
 /** All keys that begin with a prefix (which ends in `/`), as a range for Level. */
-export function under(prefix: string): { readonly gte: string; readonly lt: string } {
+export function prefixRange(prefix: string): { readonly gte: string; readonly lt: string } {
   return { gte: prefix, lt: `${prefix.slice(0, -1)}0` }; // "0" is the character after "/".
 }

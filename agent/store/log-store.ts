@@ -1,11 +1,11 @@
 import { Type, type Static } from "typebox";
 
-import { checkerOf } from "#shared/lib/checker.ts";
-import type { CountedWrites } from "./counted-writes.ts";
-import type { Database, Step, View } from "./database.ts";
-import { CHAIN_START, checkLink, indexOf, readEntry, sealEntry, type LinkedEntry } from "./entry-record.ts";
-import { KEYS, numbered, under } from "./keys.ts";
-import { REJOIN_ADVICE, hashOf, openJson, openRecord, sealRecord } from "./record.ts";
+import { lazyValidator } from "#shared/lib/checker.ts";
+import type { JournaledWriter } from "./counted-writes.ts";
+import type { Database, BatchOperation, ReadView } from "./database.ts";
+import { CHAIN_START, checkLink, indexOf, readEntry, encodeEntry, type LinkedEntry } from "./entry-record.ts";
+import { KEYS, numberedKey, prefixRange } from "./keys.ts";
+import { REJOIN_ADVICE, hashOf, decodeJsonRecord, decodeRecord, encodeRecord } from "./record.ts";
 import type { Log } from "#agent/ports/log.ts";
 import { StoreDamaged, type LogStore } from "#agent/ports/store.ts";
 import type { Entry } from "#shared/consensus/messages.ts";
@@ -13,7 +13,7 @@ import type { HardState } from "#shared/consensus/ready.ts";
 import { assert } from "#shared/lib/assert.ts";
 
 const Count = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
-const HardStateRecord = checkerOf(
+const HardStateRecord = lazyValidator(
   Type.Object({ term: Count, vote: Type.Union([Type.String(), Type.Null()]), commit: Count }),
 );
 const FRESH: HardState = { term: 0, vote: null, commit: 0 };
@@ -21,13 +21,13 @@ const FRESH: HardState = { term: 0, vote: null, commit: 0 };
 const Anchor = Type.Object({ index: Count, hash: Type.String({ pattern: "^[0-9a-f]{8}$" }) });
 /** Start of the log's hash chain: the last compacted entry, or `CHAIN_START` for a new log. */
 type Anchor = Static<typeof Anchor>;
-const AnchorRecord = checkerOf(Anchor);
+const AnchorRecord = lazyValidator(Anchor);
 
 /** Maximum bytes and entries per read. */
 const READ_BYTES = 1024 * 1024;
 const READ_ENTRIES = 1000;
 /** Entries deleted per batch; small because a synced write may have to wait for one. */
-const FORGET_ENTRIES = 512;
+const DELETE_BATCH_ENTRIES = 512;
 
 /** First and last entry on disk, and the hash of the last. */
 interface Extent {
@@ -57,21 +57,21 @@ interface Scanned {
  */
 export class LevelLogStore implements LogStore {
   readonly #db: Database;
-  readonly #writes: CountedWrites;
+  readonly #writes: JournaledWriter;
   readonly #log: Log;
   /** Cached range of stored entries: null if the log is empty, undefined until loaded. */
   #extent: Extent | null | undefined;
 
-  constructor(deps: { readonly db: Database; readonly writes: CountedWrites; readonly log: Log }) {
+  constructor(deps: { readonly db: Database; readonly writes: JournaledWriter; readonly log: Log }) {
     this.#db = deps.db;
     this.#writes = deps.writes;
     this.#log = deps.log;
   }
 
   async load(): Promise<{ hardState: HardState; entries: Entry[]; cut: number }> {
-    await this.#writes.settled();
+    await this.#writes.flush();
     const { hardState, anchor, entries, torn, hash } = await this.#scan({});
-    if (anchor !== null) await this.#forget(0, anchor.index);
+    if (anchor !== null) await this.#deleteEntries(0, anchor.index);
     if (torn.length > 0) await this.#cutTail(torn);
     const [first] = entries;
     this.#extent =
@@ -80,18 +80,18 @@ export class LevelLogStore implements LogStore {
   }
 
   /** Read-only variant of `load`, safe during writes. A torn tail is skipped but not deleted. */
-  async read(view: View): Promise<{ hardState: HardState; entries: Entry[] }> {
+  async read(view: ReadView): Promise<{ hardState: HardState; entries: Entry[] }> {
     const { hardState, entries } = await this.#scan(view);
     return { hardState, entries };
   }
 
   async append(batch: Parameters<LogStore["append"]>[0]): Promise<void> {
-    const steps: Step[] = [];
-    const before = this.#extent === undefined ? await this.#known() : this.#extent;
+    const steps: BatchOperation[] = [];
+    const before = this.#extent === undefined ? await this.#loadExtent() : this.#extent;
     let extent = before;
     if (batch.truncateFrom !== null && before !== null && batch.truncateFrom <= before.last) {
       for (let index = batch.truncateFrom; index <= before.last; index += 1) {
-        steps.push({ type: "del", key: numbered(KEYS.entry, index) });
+        steps.push({ type: "del", key: numberedKey(KEYS.entry, index) });
       }
       const last = batch.truncateFrom - 1;
       extent = last < before.first ? null : { ...before, last, hash: await this.#hashAt(last) };
@@ -100,55 +100,55 @@ export class LevelLogStore implements LogStore {
       const { index } = entry;
       assert(extent === null || index === extent.last + 1, "the log on disk has no gap and no overlap");
       if (extent === null) steps.push(anchorStep({ index: index - 1, hash: CHAIN_START }));
-      const { record, hash }: { record: Buffer; hash: string } = sealEntry(
+      const { record, hash }: { record: Buffer; hash: string } = encodeEntry(
         entry,
         extent?.hash ?? CHAIN_START,
       );
-      steps.push({ type: "put", key: numbered(KEYS.entry, index), value: record });
+      steps.push({ type: "put", key: numberedKey(KEYS.entry, index), value: record });
       extent = { first: extent?.first ?? index, last: index, hash };
     }
     if (batch.hardState !== null) steps.push(hardStateStep(batch.hardState));
     if (steps.length === 0) return;
-    await (batch.sync ? this.#writes.ahead(steps) : this.#writes.aside(steps));
-    this.#extent = this.#sinceForgotten(before, extent);
+    await (batch.sync ? this.#writes.writeAhead(steps) : this.#writes.writeUnsynced(steps));
+    this.#extent = this.#adjustForCompaction(before, extent);
   }
 
   async compact(upTo: number): Promise<void> {
-    const extent = await this.#known();
+    const extent = await this.#loadExtent();
     if (extent === null || upTo < extent.first) return;
     const index = Math.min(upTo, extent.last);
     // Sync the anchor before the unsynced deletes, or a power loss could persist the deletes without it.
     await this.#writes.write([anchorStep({ index, hash: await this.#hashAt(index) })]);
-    await this.#forget(extent.first, index);
+    await this.#deleteEntries(extent.first, index);
     // Concurrent appends may have moved the end of the log, so read the range again.
-    const now = await this.#known();
+    const now = await this.#loadExtent();
     if (now !== null) this.#extent = index >= now.last ? null : { ...now, first: index + 1 };
   }
 
   async reset(hardState: HardState): Promise<void> {
-    await this.#writes.settled();
-    const keys = await this.#db.keys(under(KEYS.entry)).all();
-    const steps: Step[] = [...keys, KEYS.anchor].map((key) => ({ type: "del", key }));
+    await this.#writes.flush();
+    const keys = await this.#db.keys(prefixRange(KEYS.entry)).all();
+    const steps: BatchOperation[] = [...keys, KEYS.anchor].map((key) => ({ type: "del", key }));
     await this.#writes.write([...steps, hardStateStep(hardState)]);
     this.#extent = null;
   }
 
   /** Discards the cached log range after the database was modified externally. */
-  forgotten(): void {
+  invalidateCache(): void {
     this.#extent = undefined;
   }
 
   /** Returns the log range after an append, allowing for a concurrent compaction that moved its start. */
-  #sinceForgotten(before: Extent | null, after: Extent | null): Extent | null {
+  #adjustForCompaction(before: Extent | null, after: Extent | null): Extent | null {
     const now = this.#extent;
     if (after === null || before === null || now === null || now === undefined) return after;
     return after.first === before.first ? { ...after, first: now.first } : after;
   }
 
-  async #known(): Promise<Extent | null> {
+  async #loadExtent(): Promise<Extent | null> {
     if (this.#extent !== undefined) return this.#extent;
-    await this.#writes.settled();
-    const [key] = await this.#db.keys({ ...under(KEYS.entry), limit: 1, reverse: true }).all();
+    await this.#writes.flush();
+    const [key] = await this.#db.keys({ ...prefixRange(KEYS.entry), limit: 1, reverse: true }).all();
     const anchor = await this.#anchor();
     const last = key === undefined ? 0 : indexOf(key);
     if (key !== undefined && anchor === null) throw noAnchor();
@@ -159,14 +159,15 @@ export class LevelLogStore implements LogStore {
     return this.#extent;
   }
 
-  async #anchor(view: View = {}): Promise<Anchor | null> {
+  async #anchor(view: ReadView = {}): Promise<Anchor | null> {
     const record = await this.#db.get(KEYS.anchor, view);
-    return record === undefined ? null : openJson(record, AnchorRecord, "the log's beginning");
+    return record === undefined ? null : decodeJsonRecord(record, AnchorRecord, "the log's beginning");
   }
 
-  async #scan(view: View): Promise<Scanned> {
+  async #scan(view: ReadView): Promise<Scanned> {
     const record = await this.#db.get(KEYS.hardState, view);
-    const hardState = record === undefined ? FRESH : openJson(record, HardStateRecord, "term and vote");
+    const hardState =
+      record === undefined ? FRESH : decodeJsonRecord(record, HardStateRecord, "term and vote");
     const anchor = await this.#anchor(view);
     const entries: Entry[] = [];
     const torn: number[] = [];
@@ -191,23 +192,23 @@ export class LevelLogStore implements LogStore {
   }
 
   async #hashAt(index: number): Promise<string> {
-    await this.#writes.settled();
-    const record = await this.#db.get(numbered(KEYS.entry, index));
+    await this.#writes.flush();
+    const record = await this.#db.get(numberedKey(KEYS.entry, index));
     if (record === undefined) throw new StoreDamaged(`the log entry ${index} is missing`, REJOIN_ADVICE);
-    if (openRecord(record) === null) throw failsChecksum(index);
+    if (decodeRecord(record) === null) throw failsChecksum(index);
     return hashOf(record);
   }
 
   /** Index and record of each entry in order. */
-  async *#read(from: number, view: View): AsyncGenerator<[number, LinkedEntry | "torn"]> {
-    const range = { ...under(KEYS.entry), gte: numbered(KEYS.entry, from) };
+  async *#read(from: number, view: ReadView): AsyncGenerator<[number, LinkedEntry | "torn"]> {
+    const range = { ...prefixRange(KEYS.entry), gte: numberedKey(KEYS.entry, from) };
     await using records = this.#db.iterator({ ...range, ...view, highWaterMarkBytes: READ_BYTES });
     for (
-      let some = await records.nextv(READ_ENTRIES);
-      some.length > 0;
-      some = await records.nextv(READ_ENTRIES)
+      let page = await records.nextv(READ_ENTRIES);
+      page.length > 0;
+      page = await records.nextv(READ_ENTRIES)
     ) {
-      for (const [key, value] of some) {
+      for (const [key, value] of page) {
         const index = indexOf(key);
         yield [index, readEntry(index, value)];
       }
@@ -215,29 +216,29 @@ export class LevelLogStore implements LogStore {
   }
 
   /** Removes entries in small batches, from the oldest on. */
-  async #forget(from: number, upTo: number): Promise<void> {
-    const range = { gte: numbered(KEYS.entry, from), lte: numbered(KEYS.entry, upTo) };
+  async #deleteEntries(from: number, upTo: number): Promise<void> {
+    const range = { gte: numberedKey(KEYS.entry, from), lte: numberedKey(KEYS.entry, upTo) };
     const keys = await this.#db.keys(range).all();
-    for (let at = 0; at < keys.length; at += FORGET_ENTRIES) {
-      const steps = keys.slice(at, at + FORGET_ENTRIES).map((key) => ({ type: "del" as const, key }));
-      await this.#writes.aside(steps);
+    for (let at = 0; at < keys.length; at += DELETE_BATCH_ENTRIES) {
+      const steps = keys.slice(at, at + DELETE_BATCH_ENTRIES).map((key) => ({ type: "del" as const, key }));
+      await this.#writes.writeUnsynced(steps);
     }
   }
 
   /** Deletes torn records from the end of the log. */
   async #cutTail(torn: readonly number[]): Promise<void> {
     this.#log.warn({ from: torn[0], entries: torn.length }, "truncated a torn log tail");
-    await this.#writes.write(torn.map((index) => ({ type: "del", key: numbered(KEYS.entry, index) })));
+    await this.#writes.write(torn.map((index) => ({ type: "del", key: numberedKey(KEYS.entry, index) })));
   }
 }
 
-export function hardStateStep({ term, vote, commit }: HardState): Step {
-  return { type: "put", key: KEYS.hardState, value: sealRecord(JSON.stringify({ term, vote, commit })) };
+export function hardStateStep({ term, vote, commit }: HardState): BatchOperation {
+  return { type: "put", key: KEYS.hardState, value: encodeRecord(JSON.stringify({ term, vote, commit })) };
 }
 
 /** Returns the operation that stores the hash chain's anchor. Also used by agent/store/format-2.ts. */
-export function anchorStep(anchor: Anchor): Step {
-  return { type: "put", key: KEYS.anchor, value: sealRecord(JSON.stringify(anchor)) };
+export function anchorStep(anchor: Anchor): BatchOperation {
+  return { type: "put", key: KEYS.anchor, value: encodeRecord(JSON.stringify(anchor)) };
 }
 
 function failsChecksum(index: number): StoreDamaged {

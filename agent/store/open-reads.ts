@@ -1,5 +1,5 @@
 /** Tracks in-progress database reads. LevelDB retains all data visible to such a read, even if it is deleted. */
-export class OpenReads {
+export class ActiveReads {
   readonly #open = new Set<Promise<void>>();
 
   /** Registers a read. Call the returned function when it ends. */

@@ -2,15 +2,15 @@ import { chmod, mkdir, open, readdir } from "node:fs/promises";
 import { join } from "node:path";
 
 import { LevelBootstrapStore } from "./bootstrap-store.ts";
-import { CountedWrites, beginCount, saysFull } from "./counted-writes.ts";
-import { damageIn, databaseIn, type Database, type Step } from "./database.ts";
-import { settleFormat } from "./format.ts";
+import { JournaledWriter, initBatchCounter, isDiskFullError } from "./counted-writes.ts";
+import { asStoreDamage, createLevelDatabase, type Database, type BatchOperation } from "./database.ts";
+import { migrateFormat } from "./format.ts";
 import { LevelDisk } from "./disk.ts";
 import { LevelIdentityStore, clusterStep } from "./identity-store.ts";
-import { CLUSTER_RANGES, KEYS, under } from "./keys.ts";
+import { CLUSTER_RANGES, KEYS, prefixRange } from "./keys.ts";
 import { LevelLogStore, hardStateStep } from "./log-store.ts";
 import { REJOIN_ADVICE } from "./record.ts";
-import { Remains } from "./remains.ts";
+import { DeletedDataPurger } from "./remains.ts";
 import { Scrub } from "./scrub.ts";
 import { LevelSnapshotStore } from "./snapshot-store.ts";
 import type { Log } from "#agent/ports/log.ts";
@@ -28,19 +28,19 @@ export type DiskStores = Stores & { readonly disk: StoreDisk } & AsyncDisposable
  */
 export async function openStores(dir: string, deps: { readonly log: Log }): Promise<DiskStores> {
   await makePrivate(dir);
-  await checkNotHeadless(dir);
-  const db = databaseIn(dir);
+  await requireCurrentFile(dir);
+  const db = createLevelDatabase(dir);
   await openDatabase(db, dir);
   try {
-    const migrated = await settleFormat(db, dir, deps.log);
-    if ((await beginCount(db)) || migrated) {
+    const migrated = await migrateFormat(db, dir, deps.log);
+    if ((await initBatchCounter(db)) || migrated) {
       await db.close();
       await openDatabase(db, dir);
     }
-    return storesOn(db, await CountedWrites.open(db, `${dir}.journal`), deps.log, dir);
+    return createStores(db, await JournaledWriter.open(db, `${dir}.journal`), deps.log, dir);
   } catch (error) {
     await db.close();
-    throw saysFull(error) ? new WriteFailed(error, { full: true }) : (damageIn(error) ?? error);
+    throw isDiskFullError(error) ? new WriteFailed(error, { full: true }) : (asStoreDamage(error) ?? error);
   }
 }
 
@@ -53,19 +53,19 @@ async function openDatabase(db: Database, dir: string): Promise<void> {
   }
 }
 
-function storesOn(db: Database, writes: CountedWrites, log: Log, dir: string): DiskStores {
+function createStores(db: Database, writes: JournaledWriter, log: Log, dir: string): DiskStores {
   const logStore = new LevelLogStore({ db, writes, log });
   const snapshots = new LevelSnapshotStore({ db, writes, log });
-  const openAgain = async (): Promise<void> => {
+  const reopenDatabase = async (): Promise<void> => {
     await db.close();
-    await checkNotHeadless(dir);
+    await requireCurrentFile(dir);
     await openDatabase(db, dir);
-    logStore.forgotten();
+    logStore.invalidateCache();
   };
   const scrub = new Scrub({ db, snapshots }, { dir });
   const identity = new LevelIdentityStore({ db, writes });
-  const remains = new Remains({ db, writes, log });
-  const disk = new LevelDisk({ writes, scrub, log, openAgain }, { dir });
+  const purger = new DeletedDataPurger({ db, writes, log });
+  const disk = new LevelDisk({ writes, scrub, log, reopenDatabase }, { dir });
   return {
     log: logStore,
     snapshots,
@@ -73,7 +73,7 @@ function storesOn(db: Database, writes: CountedWrites, log: Log, dir: string): D
     bootstrap: new LevelBootstrapStore({ db, writes }),
     disk,
     async held() {
-      await writes.settled();
+      await writes.flush();
       await using snapshot = db.snapshot();
       const cluster = await identity.clusterAt({ snapshot });
       if (cluster === null) return null;
@@ -81,26 +81,26 @@ function storesOn(db: Database, writes: CountedWrites, log: Log, dir: string): D
       return { identity: cluster, ...held, snapshot: await snapshots.read({ snapshot }) };
     },
     async recover(recovered) {
-      await writes.settled();
+      await writes.flush();
       await snapshots.replace(recovered.meta, recovered.body, async (steps) => {
-        const former: Step[] = [];
-        for (const key of await db.keys(under(KEYS.entry)).all()) former.push({ type: "del", key });
+        const former: BatchOperation[] = [];
+        for (const key of await db.keys(prefixRange(KEYS.entry)).all()) former.push({ type: "del", key });
         former.push({ type: "del", key: KEYS.anchor });
         const now = [hardStateStep(recovered.hardState), clusterStep(recovered.identity)];
         await writes.write([...former, ...steps, ...now]);
       });
-      logStore.forgotten();
+      logStore.invalidateCache();
     },
-    clearRemains: () => remains.clear({ removed: true }),
+    purgeDeletedData: () => purger.clear({ removed: true }),
     async forgetCluster() {
-      await writes.settled();
-      const steps: Step[] = [];
+      await writes.flush();
+      const steps: BatchOperation[] = [];
       for (const prefix of CLUSTER_RANGES) {
-        for (const key of await db.keys(under(prefix)).all()) steps.push({ type: "del", key });
+        for (const key of await db.keys(prefixRange(prefix)).all()) steps.push({ type: "del", key });
       }
       await writes.write(steps);
-      logStore.forgotten();
-      await remains.clear({ removed: steps.length > 0 });
+      logStore.invalidateCache();
+      await purger.clear({ removed: steps.length > 0 });
     },
     async [Symbol.asyncDispose]() {
       await disk[Symbol.asyncDispose]();
@@ -123,7 +123,7 @@ async function makePrivate(dir: string): Promise<void> {
  * Throws if LevelDB's `CURRENT` file is missing but data files exist. LevelDB would start an empty database, and a
  * voter would lose its votes and log. An interrupted first start leaves only the first manifest, which is allowed.
  */
-async function checkNotHeadless(dir: string): Promise<void> {
+async function requireCurrentFile(dir: string): Promise<void> {
   const files = await readdir(dir);
   if (files.includes("CURRENT")) return;
   const left = files.find((file) => /^(?:\d+\.(?:ldb|sst|log)|MANIFEST-(?!0*1$)\d+)$/.test(file));

@@ -6,26 +6,26 @@ import { StoreDamaged } from "#agent/ports/store.ts";
 // silently; this checksum detects corruption, and log indexes reveal what is missing.
 
 const CRC_CHARS = 8;
-const PLACE_OF_CRC = "0".repeat(CRC_CHARS);
+const CRC_PLACEHOLDER = "0".repeat(CRC_CHARS);
 
 /** Advice for the operator when the local store is damaged; other members hold the same registry. */
 export const REJOIN_ADVICE =
   "stop this agent, move its data directory away and join it to the cluster again; the other members hold the registry";
 
 /** Prefixes the text with its checksum. */
-export function sealRecord(text: string): Buffer {
-  return sealHashed(text).record;
+export function encodeRecord(text: string): Buffer {
+  return encodeRecordWithHash(text).record;
 }
 
-export function sealHashed(text: string): { readonly record: Buffer; readonly hash: string } {
-  const record = Buffer.from(PLACE_OF_CRC + text);
+export function encodeRecordWithHash(text: string): { readonly record: Buffer; readonly hash: string } {
+  const record = Buffer.from(CRC_PLACEHOLDER + text);
   const hash = hex(crc32(record.subarray(CRC_CHARS)));
   record.write(hash, 0, "latin1");
   return { record, hash };
 }
 
 /** Returns the record's text, or null if its checksum does not match. */
-export function openRecord(record: Uint8Array): string | null {
+export function decodeRecord(record: Uint8Array): string | null {
   const bytes = Buffer.from(record.buffer, record.byteOffset, record.byteLength);
   if (bytes.length < CRC_CHARS) return null;
   const body = bytes.subarray(CRC_CHARS);
@@ -43,8 +43,8 @@ export interface Checker<T> {
 }
 
 /** Parses a JSON record. Throws `StoreDamaged` if it fails its checksum or schema. */
-export function openJson<T>(record: Uint8Array, checker: Checker<T>, what: string): T {
-  const text = openRecord(record);
+export function decodeJsonRecord<T>(record: Uint8Array, checker: Checker<T>, what: string): T {
+  const text = decodeRecord(record);
   if (text === null) throw new StoreDamaged(`the record of ${what} fails its checksum`, REJOIN_ADVICE);
   const value: unknown = JSON.parse(text);
   if (!checker.Check(value))

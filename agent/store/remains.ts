@@ -1,10 +1,10 @@
-import type { CountedWrites } from "./counted-writes.ts";
+import type { JournaledWriter } from "./counted-writes.ts";
 import { type Database, readsOf } from "./database.ts";
 import type { Log } from "#agent/ports/log.ts";
 
 interface Deps {
   readonly db: Database;
-  readonly writes: Pick<CountedWrites, "clearJournal">;
+  readonly writes: Pick<JournaledWriter, "clearJournal">;
   readonly log: Log;
 }
 
@@ -12,7 +12,7 @@ interface Deps {
  * Erases deleted records, such as password verifiers and database logins, from the store's files. The journal retains
  * them until overwritten, and LevelDB until compaction.
  */
-export class Remains {
+export class DeletedDataPurger {
   readonly #deps: Deps;
   /** Initially false, because an earlier process may have left deleted data. */
   #cleared = false;
@@ -30,7 +30,7 @@ export class Remains {
     const { db, writes, log } = this.#deps;
     try {
       await writes.clearJournal();
-      await mergeTables(db);
+      await compactTables(db);
       this.#cleared = true;
     } catch (error) {
       log.warn({ err: error }, "store files may still contain deleted data");
@@ -42,7 +42,7 @@ export class Remains {
  * Compacts twice, each time after active reads end. A read that predates the deletion pins the old values, and one
  * during compaction pins the old tables, which the second, trivial compaction removes.
  */
-async function mergeTables(db: Database): Promise<void> {
+async function compactTables(db: Database): Promise<void> {
   for (const [first, last] of [
     ["!", "~"],
     ["!", "!"],

@@ -1,8 +1,8 @@
 import type { Database } from "./database.ts";
 import { checkLink, indexOf, readEntry } from "./entry-record.ts";
 import { FileScrub } from "./file-scrub.ts";
-import { KEYS, numbered, under } from "./keys.ts";
-import { REJOIN_ADVICE, openRecord } from "./record.ts";
+import { KEYS, numberedKey, prefixRange } from "./keys.ts";
+import { REJOIN_ADVICE, decodeRecord } from "./record.ts";
 import type { LevelSnapshotStore } from "./snapshot-store.ts";
 import { StoreDamaged } from "#agent/ports/store.ts";
 
@@ -10,7 +10,7 @@ import { StoreDamaged } from "#agent/ports/store.ts";
 const ENTRIES = 1200;
 const ENTRY_BYTES = 1024 * 1024;
 
-const NOTHING = { files: false, entries: false, parts: false };
+const NONE_FINISHED = { files: false, entries: false, parts: false };
 
 /**
  * Continuously re-reads stored data in small chunks, so that corruption is found while other members still have the
@@ -34,10 +34,10 @@ export class Scrub {
   readonly #snapshots: LevelSnapshotStore;
   readonly #files: FileScrub;
   /** Key of the last verified log entry, or null to start from the beginning. */
-  #at: string | null = null;
+  #cursor: string | null = null;
   #part = 0;
   /** Which kinds of data have been fully verified in this pass. */
-  #through = { ...NOTHING };
+  #finished = { ...NONE_FINISHED };
 
   constructor(
     deps: { readonly db: Database; readonly snapshots: LevelSnapshotStore },
@@ -49,33 +49,33 @@ export class Scrub {
   }
 
   /** Restarts the scrub after the database was reopened. */
-  forget(): void {
-    this.#files.forget();
-    this.#at = null;
+  reset(): void {
+    this.#files.reset();
+    this.#cursor = null;
     this.#part = 0;
-    this.#through = { ...NOTHING };
+    this.#finished = { ...NONE_FINISHED };
   }
 
   /** Whether the last call completed a pass over all data. */
   get roundIsOver(): boolean {
-    const { files, entries, parts } = this.#through;
+    const { files, entries, parts } = this.#finished;
     return files && entries && parts;
   }
 
   /** Verifies the next chunk and returns any damage. Returns null if it is intact or the database is closed. */
   async next(): Promise<StoreDamaged | null> {
-    if (this.roundIsOver) this.#through = { ...NOTHING };
-    const through = this.#through;
+    if (this.roundIsOver) this.#finished = { ...NONE_FINISHED };
+    const finished = this.#finished;
     try {
-      if (!through.files) {
+      if (!finished.files) {
         await this.#files.next();
-        through.files = this.#files.passIsOver;
-        if (!through.files) return null;
+        finished.files = this.#files.passIsOver;
+        if (!finished.files) return null;
       }
       await this.#readEntries();
-      through.entries ||= this.#at === null;
+      finished.entries ||= this.#cursor === null;
       this.#part = (await this.#snapshots.check(this.#part)) ?? 0;
-      through.parts ||= this.#part === 0;
+      finished.parts ||= this.#part === 0;
       return null;
     } catch (error) {
       if (error instanceof StoreDamaged) return error;
@@ -89,27 +89,27 @@ export class Scrub {
    * compacted.
    */
   async #readEntries(): Promise<void> {
-    const range = { ...under(KEYS.entry), ...(this.#at === null ? {} : { gte: this.#at }) };
+    const range = { ...prefixRange(KEYS.entry), ...(this.#cursor === null ? {} : { gte: this.#cursor }) };
     await using records = this.#db.iterator({ ...range, fillCache: false, highWaterMarkBytes: ENTRY_BYTES });
     let last: { index: number; hash: string } | null = null;
-    const some = await records.nextv(ENTRIES);
-    for (const [key, record] of some) {
+    const batch = await records.nextv(ENTRIES);
+    for (const [key, record] of batch) {
       const index = indexOf(key);
       const read = readEntry(index, record);
       if (read === "torn") throw new StoreDamaged(`the log entry ${index} fails its checksum`, REJOIN_ADVICE);
       if (last !== null) checkLink(read, last);
       last = { index, hash: read.hash };
     }
-    const on: boolean = last !== null && some.length > 1;
-    this.#at = on && last !== null ? numbered(KEYS.entry, last.index) : null;
-    if (!on) await this.#readSingles();
+    const hasMore: boolean = last !== null && batch.length > 1;
+    this.#cursor = hasMore && last !== null ? numberedKey(KEYS.entry, last.index) : null;
+    if (!hasMore) await this.#readSingles();
   }
 
   /** Verifies the singleton records: hard state, log anchor, identities and bootstrap state. */
   async #readSingles(): Promise<void> {
     for (const key of [KEYS.hardState, KEYS.anchor, KEYS.host, KEYS.cluster, KEYS.bootstrap]) {
       const record = await this.#db.get(key);
-      if (record !== undefined && openRecord(record) === null) {
+      if (record !== undefined && decodeRecord(record) === null) {
         throw new StoreDamaged(`the record ${key} fails its checksum`, REJOIN_ADVICE);
       }
     }

@@ -5,12 +5,12 @@ import { crc32, zstdCompress, zstdDecompress } from "node:zlib";
 
 import { Type, type Static } from "typebox";
 
-import { checkerOf } from "#shared/lib/checker.ts";
-import { piecesOf } from "#shared/lib/steps.ts";
-import type { CountedWrites } from "./counted-writes.ts";
-import { KEYS, numberIn, numbered, under } from "./keys.ts";
-import { REJOIN_ADVICE, openJson, sealRecord } from "./record.ts";
-import type { Database, Step, View } from "./database.ts";
+import { lazyValidator } from "#shared/lib/checker.ts";
+import { byteChunks } from "#shared/lib/steps.ts";
+import type { JournaledWriter } from "./counted-writes.ts";
+import { KEYS, parseKeyNumber, numberedKey, prefixRange } from "./keys.ts";
+import { REJOIN_ADVICE, decodeJsonRecord, encodeRecord } from "./record.ts";
+import type { Database, BatchOperation, ReadView } from "./database.ts";
 import type { Log } from "#agent/ports/log.ts";
 import { StoreDamaged, type SnapshotStore } from "#agent/ports/store.ts";
 import { SnapshotMeta } from "#shared/consensus/messages.ts";
@@ -18,7 +18,7 @@ import { SnapshotMeta } from "#shared/consensus/messages.ts";
 /** Bytes of the compressed body in one record. */
 const PART_BYTES = 1024 * 1024;
 /** Snapshots kept: the newest, and the one before it in case the disk damages the newest. */
-const KEPT = 2;
+const RETAINED_SNAPSHOTS = 2;
 
 /** Log message for orphaned snapshot parts, usually left by a crash during a save. */
 const UNFINISHED = "swept a snapshot that was never finished";
@@ -33,7 +33,7 @@ const Head = Type.Object({
   crcs: Type.Optional(Type.Array(Type.Integer({ minimum: 0 }))),
 });
 type Head = Static<typeof Head>;
-const HeadRecord = checkerOf(Head);
+const HeadRecord = lazyValidator(Head);
 
 // Off the main thread: a state of many megabytes takes long enough to delay a heartbeat. One job at a time, so that
 // three of the pool's four threads stay free for the log.
@@ -46,26 +46,26 @@ const decompress = promisify(zstdDecompress);
  */
 export class LevelSnapshotStore implements SnapshotStore {
   readonly #db: Database;
-  readonly #writes: CountedWrites;
+  readonly #writes: JournaledWriter;
   readonly #log: Log;
-  #turn: Promise<unknown> = Promise.resolve();
+  #queue: Promise<unknown> = Promise.resolve();
 
-  constructor(deps: { readonly db: Database; readonly writes: CountedWrites; readonly log: Log }) {
+  constructor(deps: { readonly db: Database; readonly writes: JournaledWriter; readonly log: Log }) {
     this.#db = deps.db;
     this.#writes = deps.writes;
     this.#log = deps.log;
   }
 
   load(): Promise<{ meta: SnapshotMeta; body: Uint8Array } | null> {
-    return this.#inTurn(() => this.#load());
+    return this.#enqueue(() => this.#load());
   }
 
   save(meta: SnapshotMeta, body: Uint8Array): Promise<void> {
-    return this.#inTurn(() => this.#save(meta, body));
+    return this.#enqueue(() => this.#save(meta, body));
   }
 
   /** Read-only variant of `load`, safe during writes. Rejects with `StoreDamaged`. */
-  async read(view: View): Promise<{ meta: SnapshotMeta; body: Uint8Array } | null> {
+  async read(view: ReadView): Promise<{ meta: SnapshotMeta; body: Uint8Array } | null> {
     return this.#newest(await this.#generations(view), view);
   }
 
@@ -76,12 +76,12 @@ export class LevelSnapshotStore implements SnapshotStore {
   replace(
     meta: SnapshotMeta,
     body: Uint8Array,
-    commit: (steps: readonly Step[]) => Promise<void>,
+    commit: (steps: readonly BatchOperation[]) => Promise<void>,
   ): Promise<void> {
-    return this.#inTurn(async () => {
+    return this.#enqueue(async () => {
       const generations = await this.#generations();
       const { generation, head } = await this.#stage(meta, body, generations);
-      const heads = generations.map((old): Step => ({ type: "del", key: headKey(old) }));
+      const heads = generations.map((old): BatchOperation => ({ type: "del", key: headKey(old) }));
       await commit([...heads, head]);
       await this.#sweep(new Set([generation]), "swept the snapshots of the former cluster");
     });
@@ -92,14 +92,14 @@ export class LevelSnapshotStore implements SnapshotStore {
    * Rejects with StoreDamaged.
    */
   check(part: number): Promise<number | null> {
-    return this.#inTurn(async () => {
+    return this.#enqueue(async () => {
       const generation = (await this.#generations()).at(-1);
       if (generation === undefined) return null;
       const head = await this.#head(generation);
       if (part >= head.parts) return null;
-      const piece = await this.#part(generation, part);
+      const chunk = await this.#part(generation, part);
       const crc = head.crcs?.[part];
-      if (crc !== undefined && crc32(piece) !== crc) {
+      if (crc !== undefined && crc32(chunk) !== crc) {
         throw new StoreDamaged(`part ${part} of snapshot ${generation} fails its checksum`, REJOIN_ADVICE);
       }
       return part + 1;
@@ -107,9 +107,9 @@ export class LevelSnapshotStore implements SnapshotStore {
   }
 
   /** Serializes snapshot operations, so that cleanup never deletes the parts of a save in progress. */
-  #inTurn<T>(work: () => Promise<T>): Promise<T> {
-    const turn = this.#turn.then(work);
-    this.#turn = turn.catch(() => undefined);
+  #enqueue<T>(work: () => Promise<T>): Promise<T> {
+    const turn = this.#queue.then(work);
+    this.#queue = turn.catch(() => undefined);
     return turn;
   }
 
@@ -122,7 +122,7 @@ export class LevelSnapshotStore implements SnapshotStore {
   /** Returns the newest undamaged snapshot among these generations. */
   async #newest(
     generations: readonly number[],
-    view: View = {},
+    view: ReadView = {},
   ): Promise<{ meta: SnapshotMeta; body: Uint8Array } | null> {
     if (generations.length === 0) return null;
     let damage: unknown;
@@ -141,10 +141,10 @@ export class LevelSnapshotStore implements SnapshotStore {
   async #save(meta: SnapshotMeta, body: Uint8Array): Promise<void> {
     const generations = await this.#generations();
     const { head } = await this.#stage(meta, body, generations);
-    const steps: Step[] = [head];
-    for (const old of generations.slice(0, Math.max(0, generations.length - KEPT + 1))) {
+    const steps: BatchOperation[] = [head];
+    for (const old of generations.slice(0, Math.max(0, generations.length - RETAINED_SNAPSHOTS + 1))) {
       steps.push({ type: "del", key: headKey(old) });
-      const keys = await this.#db.keys(under(`${numbered(KEYS.snapshotPart, old)}/`)).all();
+      const keys = await this.#db.keys(prefixRange(`${numberedKey(KEYS.snapshotPart, old)}/`)).all();
       for (const key of keys) steps.push({ type: "del", key });
     }
     await this.#writes.write(steps);
@@ -155,7 +155,7 @@ export class LevelSnapshotStore implements SnapshotStore {
     meta: SnapshotMeta,
     body: Uint8Array,
     generations: readonly number[],
-  ): Promise<{ readonly generation: number; readonly head: Step }> {
+  ): Promise<{ readonly generation: number; readonly head: BatchOperation }> {
     const generation = (generations.at(-1) ?? 0) + 1;
     await this.#sweep(new Set(generations), UNFINISHED); // Parts left by a failed save would have the same generation number.
     const packed = await compress(body);
@@ -168,52 +168,52 @@ export class LevelSnapshotStore implements SnapshotStore {
       await this.#writes.write([{ type: "put", key: partKey(generation, part), value }]);
     }
     const head: Head = { meta, bytes: body.length, sha256: await sha256(body), parts, crcs };
-    const value = sealRecord(JSON.stringify(head));
+    const value = encodeRecord(JSON.stringify(head));
     return { generation, head: { type: "put", key: headKey(generation), value } };
   }
 
   /** Returns the generation numbers of complete snapshots, oldest first. */
-  async #generations(view: View = {}): Promise<number[]> {
-    const keys = await this.#db.keys({ ...under(KEYS.snapshotHead), ...view }).all();
-    return keys.map((key) => numberIn(KEYS.snapshotHead, key)).filter((number) => number !== null);
+  async #generations(view: ReadView = {}): Promise<number[]> {
+    const keys = await this.#db.keys({ ...prefixRange(KEYS.snapshotHead), ...view }).all();
+    return keys.map((key) => parseKeyNumber(KEYS.snapshotHead, key)).filter((number) => number !== null);
   }
 
   /** Deletes snapshot parts that have no head record. */
-  async #sweep(whole: ReadonlySet<number>, why: string): Promise<void> {
-    const keys = await this.#db.keys(under(KEYS.snapshotPart)).all();
-    const steps: Step[] = [];
+  async #sweep(complete: ReadonlySet<number>, why: string): Promise<void> {
+    const keys = await this.#db.keys(prefixRange(KEYS.snapshotPart)).all();
+    const steps: BatchOperation[] = [];
     for (const key of keys) {
-      const generation = numberIn(KEYS.snapshotPart, key);
-      if (generation === null || !whole.has(generation)) steps.push({ type: "del", key });
+      const generation = parseKeyNumber(KEYS.snapshotPart, key);
+      if (generation === null || !complete.has(generation)) steps.push({ type: "del", key });
     }
     if (steps.length === 0) return;
     this.#log.info({ parts: steps.length }, why);
-    await this.#writes.aside(steps);
+    await this.#writes.writeUnsynced(steps);
   }
 
-  async #read(generation: number, view: View): Promise<{ meta: SnapshotMeta; body: Uint8Array }> {
+  async #read(generation: number, view: ReadView): Promise<{ meta: SnapshotMeta; body: Uint8Array }> {
     const head = await this.#head(generation, view);
-    const pieces: Uint8Array[] = [];
-    for (let part = 0; part < head.parts; part += 1) pieces.push(await this.#part(generation, part, view));
-    const body = await unpack(Buffer.concat(pieces), head.bytes);
+    const chunks: Uint8Array[] = [];
+    for (let part = 0; part < head.parts; part += 1) chunks.push(await this.#part(generation, part, view));
+    const body = await unpack(Buffer.concat(chunks), head.bytes);
     if (body === null || (await sha256(body)) !== head.sha256) {
       throw new StoreDamaged(`the body of snapshot ${generation} does not match its hash`, REJOIN_ADVICE);
     }
     return { meta: head.meta, body };
   }
 
-  async #head(generation: number, view: View = {}): Promise<Head> {
+  async #head(generation: number, view: ReadView = {}): Promise<Head> {
     const record = await this.#db.get(headKey(generation), view);
     if (record === undefined) throw new StoreDamaged(`snapshot ${generation} has vanished`, REJOIN_ADVICE);
-    return openJson(record, HeadRecord, `snapshot ${generation}`);
+    return decodeJsonRecord(record, HeadRecord, `snapshot ${generation}`);
   }
 
-  async #part(generation: number, part: number, view: View = {}): Promise<Uint8Array> {
-    const piece = await this.#db.get(partKey(generation, part), view);
-    if (piece === undefined) {
+  async #part(generation: number, part: number, view: ReadView = {}): Promise<Uint8Array> {
+    const chunk = await this.#db.get(partKey(generation, part), view);
+    if (chunk === undefined) {
       throw new StoreDamaged(`snapshot ${generation} lacks its part ${part}`, REJOIN_ADVICE);
     }
-    return piece;
+    return chunk;
   }
 }
 
@@ -227,19 +227,19 @@ async function unpack(packed: Buffer, bytes: number): Promise<Buffer | null> {
 }
 
 function headKey(generation: number): string {
-  return numbered(KEYS.snapshotHead, generation);
+  return numberedKey(KEYS.snapshotHead, generation);
 }
 
 function partKey(generation: number, part: number): string {
-  return numbered(`${numbered(KEYS.snapshotPart, generation)}/`, part);
+  return numberedKey(`${numberedKey(KEYS.snapshotPart, generation)}/`, part);
 }
 
 /** Hashes in chunks, yielding in between: tens of megabytes would block the event loop for about 0.1 s. */
 async function sha256(body: Uint8Array): Promise<string> {
   const hash = createHash("sha256");
-  for (const piece of piecesOf(body)) {
-    hash.update(piece);
-    if (piece.length < body.length) await setImmediate();
+  for (const chunk of byteChunks(body)) {
+    hash.update(chunk);
+    if (chunk.length < body.length) await setImmediate();
   }
   return hash.digest("hex");
 }

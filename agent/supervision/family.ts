@@ -7,8 +7,8 @@ interface Relation {
 }
 
 /** Returns the pids of a session leader, the other processes in its session, and all their descendants. */
-export async function familyOf(pid: number): Promise<ReadonlySet<number>> {
-  const relations = await Promise.all((await processes()).map(relationOf));
+export async function processTreeOf(pid: number): Promise<ReadonlySet<number>> {
+  const relations = await Promise.all((await listPids()).map(relationOf));
   const family = new Set([pid]);
   let before = 0;
   while (family.size > before) {
@@ -20,7 +20,7 @@ export async function familyOf(pid: number): Promise<ReadonlySet<number>> {
 }
 
 /** Returns the ids of all visible processes. */
-export async function processes(): Promise<readonly number[]> {
+export async function listPids(): Promise<readonly number[]> {
   return (await readdir("/proc")).map(Number).filter(Number.isInteger);
 }
 

@@ -2,11 +2,11 @@ import { existsSync } from "node:fs";
 import { stat } from "node:fs/promises";
 import { connect, type NetConnectOpts } from "node:net";
 
-import { writeWhole } from "#agent/files/whole-file.ts";
+import { writeFileAtomic } from "#agent/files/whole-file.ts";
 import type { Clock } from "#agent/ports/clock.ts";
-import type { SharedFolder } from "#agent/ports/privileged.ts";
+import type { SharedDirectory } from "#agent/ports/privileged.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
-import { isPlain } from "#shared/lib/paths.ts";
+import { isSafeUnitPath } from "#shared/lib/paths.ts";
 
 /** A process passes the isolation trial if it accepts a connection between `SETTLED_MS` and `TRIAL_MS_MAX`. */
 const SETTLED_MS = 3000;
@@ -14,9 +14,9 @@ const TRIAL_MS_MAX = 60_000;
 const PROBE_MS = 500;
 
 /** Why the root helper would not give these directories to a unit; null if it would. */
-export async function whyNotShareable(folders: readonly SharedFolder[]): Promise<string | null> {
-  for (const { path } of folders) {
-    if (!isPlain(path)) return `systemd cannot mount a path like ${JSON.stringify(path)}`;
+export async function whyNotShareable(directories: readonly SharedDirectory[]): Promise<string | null> {
+  for (const { path } of directories) {
+    if (!isSafeUnitPath(path)) return `systemd cannot mount a path like ${JSON.stringify(path)}`;
     if ((await stat(path)).uid !== process.getuid?.()) return `${path} does not belong to the agent's user`;
   }
   return null;
@@ -74,7 +74,7 @@ export class IsolationTrial {
       if (this.#isUnreachable) return false;
       await this.#clock.sleep(PROBE_MS, signal);
     }
-    await writeWhole(marker, "", 0o600);
+    await writeFileAtomic(marker, "", 0o600);
     return true;
   }
 }

@@ -1,15 +1,15 @@
 import type { Registry } from "#agent/ports/registry.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { ENGINE_LEASE_MS, ENGINE_SEAL_MS } from "#shared/lib/limits.ts";
+import { ENGINE_LEASE_MS, ENGINE_FENCE_MS } from "#shared/lib/limits.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /** All database and instance leases on a host renew together, at multiples of this interval since boot. */
-export const LEASE_BEAT_MS = 500;
+export const LEASE_TICK_MS = 500;
 /**
  * Renewals within this window share one read barrier. The window covers only one tick, so that a lost response does not
  * block later renewals.
  */
-const TOGETHER_MS = 50;
+const COALESCE_MS = 50;
 /** Tolerance for waking before a tick, since system uptime has a resolution of 10 ms. */
 const EARLY_MS = 20;
 
@@ -19,11 +19,11 @@ interface Deps {
   readonly uptimeMs: () => number;
 }
 
-interface Question {
+interface Barrier {
   readonly fromMs: number;
   /** The state that the barrier applies to. It proves nothing about a state installed from a snapshot. */
   readonly state: WeakRef<Readonly<RegistryState>>;
-  readonly answered: Promise<unknown>;
+  readonly completed: Promise<unknown>;
 }
 
 /**
@@ -31,9 +31,9 @@ interface Question {
  * period after the registry requests a release, and a read barrier proves that none was requested before it began. One
  * barrier serves all leases, since the registry records their holders.
  */
-export class LeaseOffice {
+export class LeaseManager {
   readonly #deps: Deps;
-  #last: Question | null = null;
+  #last: Barrier | null = null;
 
   constructor(deps: Deps) {
     this.#deps = deps;
@@ -48,30 +48,30 @@ export class LeaseOffice {
   async renew(leaseMs = ENGINE_LEASE_MS): Promise<number> {
     const { registry, uptimeMs } = this.#deps;
     const last = this.#last;
-    const isFresh = last !== null && uptimeMs() - last.fromMs < TOGETHER_MS;
-    const question = isFresh && last.state.deref() === registry.state ? last : this.#ask();
-    await question.answered;
+    const isFresh = last !== null && uptimeMs() - last.fromMs < COALESCE_MS;
+    const barrier = isFresh && last.state.deref() === registry.state ? last : this.#startBarrier();
+    await barrier.completed;
     if (registry.status().quarantined)
       throw new AppError("overloaded", { what: "a damaged copy of the registry" });
-    return question.fromMs + leaseMs - ENGINE_SEAL_MS;
+    return barrier.fromMs + leaseMs - ENGINE_FENCE_MS;
   }
 
   /** Returns the delay until the renewal after the one at `fromMs`, aligned so that all leases renew together. */
-  restMs(fromMs: number, everyMs = LEASE_BEAT_MS): number {
-    const beats = Math.floor((fromMs + everyMs + EARLY_MS) / LEASE_BEAT_MS);
-    return Math.max(0, beats * LEASE_BEAT_MS - this.#deps.uptimeMs());
+  nextRenewalInMs(fromMs: number, everyMs = LEASE_TICK_MS): number {
+    const ticks = Math.floor((fromMs + everyMs + EARLY_MS) / LEASE_TICK_MS);
+    return Math.max(0, ticks * LEASE_TICK_MS - this.#deps.uptimeMs());
   }
 
-  #ask(): Question {
+  #startBarrier(): Barrier {
     const { registry, uptimeMs } = this.#deps;
     const [fromMs, state] = [uptimeMs(), new WeakRef(registry.state)];
-    const answered = registry.readBarrier({ timeoutMs: ENGINE_LEASE_MS });
-    const question = { fromMs, state, answered };
-    this.#last = question;
+    const completed = registry.readBarrier({ timeoutMs: ENGINE_LEASE_MS });
+    const barrier = { fromMs, state, completed };
+    this.#last = barrier;
     // Do not reuse a failed barrier.
-    answered.catch(() => {
-      if (this.#last === question) this.#last = null;
+    completed.catch(() => {
+      if (this.#last === barrier) this.#last = null;
     });
-    return question;
+    return barrier;
   }
 }

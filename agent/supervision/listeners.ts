@@ -3,7 +3,7 @@ import { endianness } from "node:os";
 import { basename } from "node:path";
 
 import { errorCode } from "#shared/lib/error-code.ts";
-import { processes } from "./family.ts";
+import { listPids } from "./family.ts";
 
 /** A socket, identified by its inode as in `/proc/PID/fd`. */
 export interface Socket {
@@ -20,7 +20,7 @@ export interface Listener extends Socket {
 const LISTENING = "0A";
 /** The SO_ACCEPTCON flag, which marks a listening socket in `/proc/net/unix`. */
 const ACCEPTS = "00010000";
-const EVERY = ["0.0.0.0", "[::]"];
+const WILDCARDS = ["0.0.0.0", "[::]"];
 
 /** Returns the IPv4 and IPv6 listeners on a port. Empty for a redirected port, such as a container's. */
 export async function listenersOn(port: number): Promise<readonly Listener[]> {
@@ -29,20 +29,20 @@ export async function listenersOn(port: number): Promise<readonly Listener[]> {
 }
 
 /** Returns the listener that receives connections to `address` (the most specific match), or null. */
-export function answering(listeners: readonly Listener[], address: string): Listener | null {
-  const own = spelled(address);
-  const every = own.startsWith("[") ? EVERY.slice(1) : EVERY;
-  for (const wanted of [own, ...every]) {
-    const found = listeners.find((listener) => listener.address === wanted);
+export function listenerFor(listeners: readonly Listener[], address: string): Listener | null {
+  const own = normalizeAddress(address);
+  const wildcards = own.startsWith("[") ? WILDCARDS.slice(1) : WILDCARDS;
+  for (const desired of [own, ...wildcards]) {
+    const found = listeners.find((listener) => listener.address === desired);
     if (found !== undefined) return found;
   }
   return null;
 }
 
 /** Returns a listener that prevents binding `address`, or null. */
-export function inTheWay(listeners: readonly Listener[], address: string): Listener | null {
-  const isEvery = EVERY.includes(spelled(address));
-  return (isEvery ? listeners[0] : undefined) ?? answering(listeners, address);
+export function conflictingListener(listeners: readonly Listener[], address: string): Listener | null {
+  const isWildcard = WILDCARDS.includes(normalizeAddress(address));
+  return (isWildcard ? listeners[0] : undefined) ?? listenerFor(listeners, address);
 }
 
 /** Returns listening Unix sockets by base name, since proc_net_unix(5) lists their paths unresolved. */
@@ -56,10 +56,10 @@ export async function unixListeners(name: string): Promise<readonly Socket[]> {
 
 /** Returns whether a process has the socket open, or null if it cannot be inspected. */
 export async function hasSocket(pid: number, { inode }: Socket): Promise<boolean | null> {
-  const folder = `/proc/${pid}/fd`;
+  const directory = `/proc/${pid}/fd`;
   try {
-    for (const fd of await readdir(folder)) {
-      const target = await readlink(`${folder}/${fd}`).catch(() => "");
+    for (const fd of await readdir(directory)) {
+      const target = await readlink(`${directory}/${fd}`).catch(() => "");
       if (target === `socket:[${inode}]`) return true;
     }
     return false;
@@ -73,7 +73,7 @@ export async function hasSocket(pid: number, { inode }: Socket): Promise<boolean
 export async function holderOf(
   socket: Socket,
 ): Promise<{ readonly pid: number; readonly program: string } | null> {
-  for (const pid of await processes()) {
+  for (const pid of await listPids()) {
     if ((await hasSocket(pid, socket)) !== true) continue;
     const program = await readFile(`/proc/${pid}/comm`, "utf8").catch(() => "");
     return { pid, program: program.trim() };
@@ -92,23 +92,23 @@ async function listenersIn(path: string, port: number): Promise<readonly Listene
     if (!isHeading && state !== LISTENING) break;
     const [address = "", at = ""] = local.split(":");
     if (!isHeading && Number.parseInt(at, 16) === port)
-      found.push({ address: addressIn(address), uid: Number(uid), inode });
+      found.push({ address: parseHexAddress(address), uid: Number(uid), inode });
     isHeading = false;
   }
   return found;
 }
 
 /** Decodes an address written as 32-bit hex words in host byte order. */
-function addressIn(hex: string): string {
+function parseHexAddress(hex: string): string {
   const words = Array.from({ length: hex.length / 8 }, (_, at) =>
     Buffer.from(hex.slice(8 * at, 8 * at + 8), "hex"),
   );
   const bytes = Buffer.concat(words.map((word) => (endianness() === "LE" ? word.toReversed() : word)));
   if (bytes.length === 4) return bytes.join(".");
-  return spelled(bytes.toString("hex").replaceAll(/(.{4})(?!$)/g, "$1:"));
+  return normalizeAddress(bytes.toString("hex").replaceAll(/(.{4})(?!$)/g, "$1:"));
 }
 
-function spelled(address: string): string {
+function normalizeAddress(address: string): string {
   if (!address.includes(":")) return address;
   const { hostname } = new URL(`http://[${address}]`);
   const [, high, low] = /^\[::ffff:(\w+):(\w+)\]$/.exec(hostname) ?? [];

@@ -7,19 +7,19 @@ import { OUTPUT_BYTES_MAX } from "#agent/programs/surroundings.ts";
 const { hosted: BYTES_MAX, lastWords: TAIL_BYTES } = OUTPUT_BYTES_MAX;
 
 /** Returns the path of a process's output log. For an isolated process it holds only the output before exit. */
-export const outputIn = (folder: string): string => join(folder, "output.log");
+export const outputLogPath = (directory: string): string => join(directory, "output.log");
 
 /** Opens a process's output log in append mode, so that it can be truncated while in use. */
-export async function openOutput(folder: string): Promise<FileHandle> {
-  const path = WorkloadPath.entry(outputIn(folder));
+export async function openOutput(directory: string): Promise<FileHandle> {
+  const path = WorkloadPath.entry(outputLogPath(directory));
   if ((await path.stat())?.isFile() === false) await path.remove();
   return path.open("append");
 }
 
 /** Returns the tail of a process's output log, or an empty string if there is none. */
-export async function endOfOutput(folder: string): Promise<string> {
+export async function readOutputTail(directory: string): Promise<string> {
   try {
-    await using file = await WorkloadPath.entry(outputIn(folder)).open();
+    await using file = await WorkloadPath.entry(outputLogPath(directory)).open();
     const from = Math.max(0, (await file.stat()).size - TAIL_BYTES);
     const { buffer, bytesRead } = await file.read(Buffer.alloc(TAIL_BYTES), 0, TAIL_BYTES, from);
     return buffer.toString("utf8", 0, bytesRead);
@@ -31,8 +31,8 @@ export async function endOfOutput(folder: string): Promise<string> {
 /**
  * If the log exceeds `bytesMax`, copies its tail over `output.log.1` and truncates it. The process may keep writing.
  */
-export async function boundOutput(folder: string, bytesMax: number = BYTES_MAX): Promise<void> {
-  const path = WorkloadPath.entry(outputIn(folder));
+export async function rotateOutput(directory: string, bytesMax: number = BYTES_MAX): Promise<void> {
+  const path = WorkloadPath.entry(outputLogPath(directory));
   const found = await path.stat().catch(() => null);
   if (found?.isFile() !== true || found.size <= bytesMax) return;
   await using file = await path.open("update");

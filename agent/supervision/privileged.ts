@@ -5,12 +5,12 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import PQueue from "p-queue";
 
-import type { InstallOrder, PrivilegedAnswer, PrivilegedOrder } from "#agent/ports/privileged.ts";
+import type { InstallOsRequest, PrivilegedResponse, PrivilegedRequest } from "#agent/ports/privileged.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 
 /** Where the root helper listens, when it is installed: see agent/privileged/main.ts. */
 const SOCKET = "/run/muster-privileged.sock";
-const ANSWER_MS_MAX = 60_000;
+const RESPONSE_MS_MAX = 60_000;
 /** Per-queue limits. Each running request is a process and counts against the socket's `MaxConnections=`. */
 const RUNNING_MAX = 8;
 const WAITING_MAX = 2048;
@@ -21,7 +21,7 @@ const RETRY_MS = 200;
 const RETRYING_MS_MAX = 15_000;
 
 /** Executes a request as root. Rejects with the reason if it fails. */
-export type Privileged = (order: PrivilegedOrder) => Promise<PrivilegedAnswer>;
+export type Privileged = (request: PrivilegedRequest) => Promise<PrivilegedResponse>;
 
 /** One client per process. It is kept while the socket is away, so that nothing falls back to the agent's user then. */
 let client: Privileged | null = null;
@@ -39,18 +39,18 @@ export async function findPrivileged(): Promise<Privileged | null> {
 /** Queues requests, and resends those that did not reach the root helper. */
 export function privilegedClient(socket: string): Privileged {
   const queues: Partial<Record<ReturnType<typeof queueOf>, PQueue>> = {};
-  return async (order) => {
-    const queue = (queues[queueOf(order)] ??= new PQueue({ concurrency: RUNNING_MAX }));
+  return async (request) => {
+    const queue = (queues[queueOf(request)] ??= new PQueue({ concurrency: RUNNING_MAX }));
     if (queue.size >= WAITING_MAX) throw new Error("too many orders are waiting for the root helper");
     const deadlineMs = performance.now() + WAIT_MS_MAX;
     const reply = await queue.add(async () => {
       if (performance.now() > deadlineMs) throw new Error("the order waited too long for the root helper");
-      return deliver(socket, order);
+      return deliver(socket, request);
     });
     if (reply === "") throw new Error("the root helper ended without an answer");
-    const answer = JSON.parse(reply) as PrivilegedAnswer;
-    if (answer.error !== undefined) throw new Error(answer.error);
-    return answer;
+    const response = JSON.parse(reply) as PrivilegedResponse;
+    if (response.error !== undefined) throw new Error(response.error);
+    return response;
   };
 }
 
@@ -58,25 +58,25 @@ export function privilegedClient(socket: string): Privileged {
  * Signals fence workloads and starts race a lease, so each has its own queue. Instances also have one, so that
  * databases do not wait behind hundreds of them.
  */
-function queueOf(order: PrivilegedOrder): "signals" | "starts" | "storage" | "instances" | "others" {
-  if (order.do === "signal") return "signals";
-  if (order.do === "start" || order.do === "tap" || order.do === "fence") return "starts";
-  if (order.do === "lvm" || order.do === "volume" || order.do === "weigh") return "storage";
-  return order.unit.startsWith("instance-") ? "instances" : "others";
+function queueOf(request: PrivilegedRequest): "signals" | "starts" | "storage" | "instances" | "others" {
+  if (request.do === "signal") return "signals";
+  if (request.do === "start" || request.do === "tap" || request.do === "fence") return "starts";
+  if (request.do === "lvm" || request.do === "volume" || request.do === "weigh") return "storage";
+  return request.unit.startsWith("instance-") ? "instances" : "others";
 }
 
 /** Sends a request without queuing. The caller reads the reply, which is streamed for an installation. */
-export function sendPrivileged(order: InstallOrder | PrivilegedOrder, socket = SOCKET): Socket {
+export function sendPrivileged(request: InstallOsRequest | PrivilegedRequest, socket = SOCKET): Socket {
   const connection = connect(socket);
-  connection.write(`${JSON.stringify(order)}\n`);
+  connection.write(`${JSON.stringify(request)}\n`);
   return connection;
 }
 
-async function deliver(socket: string, order: PrivilegedOrder): Promise<string> {
+async function deliver(socket: string, request: PrivilegedRequest): Promise<string> {
   const deadlineMs = performance.now() + RETRYING_MS_MAX;
   for (;;) {
-    const connection = sendPrivileged(order, socket);
-    connection.setTimeout(ANSWER_MS_MAX, () =>
+    const connection = sendPrivileged(request, socket);
+    connection.setTimeout(RESPONSE_MS_MAX, () =>
       connection.destroy(new Error("the root helper does not answer")),
     );
     try {

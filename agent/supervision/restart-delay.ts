@@ -4,11 +4,11 @@ const LONGEST_MS = 60_000;
 const STEADY_MS = 60_000;
 
 /** Returns the updated count of consecutive exits after a run of `ranMs`. */
-export function endsInRow(before: number, ranMs: number): number {
+export function consecutiveExits(before: number, ranMs: number): number {
   return ranMs >= STEADY_MS ? 1 : before + 1;
 }
 
 /** Returns the restart delay, which doubles with each consecutive exit. */
-export function restartDelayMs(endsInRow: number): number {
-  return Math.min(LONGEST_MS, FIRST_MS * 2 ** (endsInRow - 1));
+export function restartDelayMs(consecutiveExits: number): number {
+  return Math.min(LONGEST_MS, FIRST_MS * 2 ** (consecutiveExits - 1));
 }

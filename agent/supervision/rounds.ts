@@ -1,17 +1,17 @@
 import type { Clock } from "#agent/ports/clock.ts";
 
 /** Runs a function repeatedly, after the delay that it returns or when woken. Iterations never overlap. */
-export class Rounds implements AsyncDisposable {
+export class Loop implements AsyncDisposable {
   readonly #clock: Clock;
-  readonly #round: (signal: AbortSignal) => Promise<number>;
+  readonly #iteration: (signal: AbortSignal) => Promise<number>;
   readonly #stop = new AbortController();
   #woken = Promise.withResolvers<void>();
   #work: Promise<void> | null = null;
 
   /** @param iteration Resolves with the delay until the next iteration, in milliseconds. Must not reject. */
-  constructor(deps: { readonly clock: Clock }, round: (signal: AbortSignal) => Promise<number>) {
+  constructor(deps: { readonly clock: Clock }, iteration: (signal: AbortSignal) => Promise<number>) {
     this.#clock = deps.clock;
-    this.#round = round;
+    this.#iteration = iteration;
   }
 
   start(): void {
@@ -32,7 +32,7 @@ export class Rounds implements AsyncDisposable {
   async #run(signal: AbortSignal): Promise<void> {
     while (!signal.aborted) {
       this.#woken = Promise.withResolvers();
-      const waitMs = await this.#round(signal);
+      const waitMs = await this.#iteration(signal);
       const over = new AbortController();
       const rest = this.#clock.sleep(waitMs, over.signal).catch(() => undefined);
       await Promise.race([this.#woken.promise, rest]);

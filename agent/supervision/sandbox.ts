@@ -3,7 +3,7 @@ import { open, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { OUTPUT_BYTES_MAX, variablesFor } from "#agent/programs/surroundings.ts";
+import { OUTPUT_BYTES_MAX, childEnvironment } from "#agent/programs/surroundings.ts";
 import { runTool } from "#agent/programs/tool.ts";
 import { identify, isAlive } from "./identity.ts";
 import { findPrivileged, type Privileged } from "./privileged.ts";
@@ -63,10 +63,10 @@ async function runAsUnit(
 ): Promise<Result> {
   // Named after the directory, so that the next attempt finds a unit that a killed agent left running.
   const unit = `sandbox-${createHash("sha256").update(cwd).digest("hex").slice(0, 16)}`;
-  const folders = [{ path: cwd }];
+  const directories = [{ path: cwd }];
   const stop = async (): Promise<void> => {
     const deadline = AbortSignal.timeout(STOP_MS_MAX);
-    while ((await privileged({ do: "take", unit, folders, forget: true })).pid !== undefined) {
+    while ((await privileged({ do: "take", unit, folders: directories, forget: true })).pid !== undefined) {
       if (deadline.aborted) throw new Error(`the unit muster-${unit} does not stop`);
       // The signal fails if the unit has just ended.
       await privileged({ do: "signal", unit, signal: "SIGKILL" }).catch(() => {});
@@ -81,8 +81,8 @@ async function runAsUnit(
       unit,
       command: ["/bin/sh", "-c", WRAPPER, "sh", ...command],
       workDir: cwd,
-      folders,
-      variables: variablesFor("tool"),
+      folders: directories,
+      variables: childEnvironment("tool"),
     });
     const identity = identify(pid);
     // systemd enforces the deadline.

@@ -3,9 +3,9 @@ import { once } from "node:events";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import { activityOf, isAlive, type Activity, type ProcessIdentity } from "./identity.ts";
-import { boundOutput } from "./output.ts";
+import { rotateOutput } from "./output.ts";
 import { readOwnPidFile, removePidFile } from "./pid-file.ts";
-import { endsInRow, restartDelayMs } from "./restart-delay.ts";
+import { consecutiveExits, restartDelayMs } from "./restart-delay.ts";
 import { adopt, isolationObstacle, start } from "./running.ts";
 import type { Command } from "./running.ts";
 import type { Privileged } from "./privileged.ts";
@@ -20,13 +20,13 @@ interface SupervisorDeps {
 const NOT_YET_TRIED =
   "isolating its command is tried at its next start: end its process when its clients can wait";
 const OUTPUT_CHECK_MS = 10_000;
-const END_CHECK_MS = 20;
+const EXIT_POLL_MS = 20;
 
-export interface EndPatience {
+export interface StopOptions {
   /** Grace period before SIGKILL. */
   readonly timeoutMs: number;
   /** Interval for repeating SIGTERM. By default it is sent once, since many programs abort on a second one. */
-  readonly askEveryMs?: number;
+  readonly sigtermIntervalMs?: number;
 }
 
 /** Lifecycle callbacks for a supervised process. */
@@ -65,8 +65,8 @@ export class Supervisor implements AsyncDisposable {
   }
 
   /** Returns whether the process runs as the agent's user because an agent without isolation started it. */
-  isBeside(workDir: string): boolean {
-    return this.#processes.get(workDir)?.isBeside ?? false;
+  isLegacyUnisolated(workDir: string): boolean {
+    return this.#processes.get(workDir)?.isLegacyUnisolated ?? false;
   }
 
   /**
@@ -94,18 +94,18 @@ export class Supervisor implements AsyncDisposable {
     const identity = await readOwnPidFile(workDir);
     if (identity === null || !isAlive(identity)) return;
     await this.#signal(identity, "SIGKILL");
-    if (!(await hasEnded(identity, timeoutMs, this.#deps.clock))) throw notEnding(identity);
+    if (!(await hasEnded(identity, timeoutMs, this.#deps.clock))) throw stopTimeoutError(identity);
   }
 
   /**
    * Stops a process permanently, even one from a previous agent run. Kills it after the timeout, and rejects if that
    * fails too.
    */
-  async end(workDir: string, patience: EndPatience): Promise<void> {
+  async end(workDir: string, options: StopOptions): Promise<void> {
     const known = this.#processes.get(workDir);
     await known?.[Symbol.asyncDispose]();
     this.#processes.delete(workDir);
-    await this.#endProcess(workDir, patience, known?.command);
+    await this.#endProcess(workDir, options, known?.command);
   }
 
   /** Stops supervising, and leaves all processes running. */
@@ -115,23 +115,23 @@ export class Supervisor implements AsyncDisposable {
 
   /** Stops a directory's process with its group or unit, and returns its files to the agent's ownership. */
   async #endProcess(
-    folder: string,
-    { timeoutMs, askEveryMs = timeoutMs }: EndPatience,
+    directory: string,
+    { timeoutMs, sigtermIntervalMs = timeoutMs }: StopOptions,
     command: Command | undefined,
   ): Promise<void> {
     const { clock, privileged } = this.#deps;
-    const identity = await readOwnPidFile(folder);
+    const identity = await readOwnPidFile(directory);
     if (identity !== null && isAlive(identity)) {
-      const lateMs = clock.monotonicMs() + timeoutMs;
+      const deadlineMs = clock.monotonicMs() + timeoutMs;
       do await this.#signal(identity, "SIGTERM");
-      while (!(await hasEnded(identity, askEveryMs, clock)) && clock.monotonicMs() < lateMs);
+      while (!(await hasEnded(identity, sigtermIntervalMs, clock)) && clock.monotonicMs() < deadlineMs);
       await this.#signal(identity, "SIGKILL");
-      if (!(await hasEnded(identity, timeoutMs, clock))) throw notEnding(identity);
+      if (!(await hasEnded(identity, timeoutMs, clock))) throw stopTimeoutError(identity);
     }
     const { unit } = identity ?? {};
-    const folders = command?.apart?.folders ?? [{ path: folder }];
-    if (unit !== undefined) await privileged?.({ do: "take", unit, folders, forget: true });
-    await removePidFile(folder);
+    const directories = command?.isolated?.folders ?? [{ path: directory }];
+    if (unit !== undefined) await privileged?.({ do: "take", unit, folders: directories, forget: true });
+    await removePidFile(directory);
   }
 
   async #signal({ pid, unit }: ProcessIdentity, signal: "SIGTERM" | "SIGKILL"): Promise<void> {
@@ -143,70 +143,70 @@ export class Supervisor implements AsyncDisposable {
 class SupervisedProcess implements AsyncDisposable {
   command: Command;
   pid: number | null = null;
-  isBeside = false;
+  isLegacyUnisolated = false;
   whyNotIsolated: string | null = null;
   readonly #deps: { readonly clock: Clock; readonly privileged: Privileged | null };
   readonly #log: Log;
   readonly #watcher: ProcessWatcher;
-  readonly #left = new AbortController();
-  readonly #kept: Promise<void>;
-  #isBounding = false;
+  readonly #detached = new AbortController();
+  readonly #supervision: Promise<void>;
+  #isRotating = false;
 
   constructor({ clock, log, privileged = null }: SupervisorDeps, command: Command, watcher: ProcessWatcher) {
     this.#watcher = watcher;
     this.#deps = { clock, privileged };
     this.#log = log.child({ workDir: command.workDir });
     this.command = command;
-    this.#kept = this.#keep(this.#left.signal);
+    this.#supervision = this.#supervise(this.#detached.signal);
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    this.#left.abort();
-    await this.#kept;
+    this.#detached.abort();
+    await this.#supervision;
   }
 
-  async #keep(left: AbortSignal): Promise<void> {
-    using _check = this.#deps.clock.every(OUTPUT_CHECK_MS, () => void this.#boundOutput());
+  async #supervise(detached: AbortSignal): Promise<void> {
+    using _check = this.#deps.clock.every(OUTPUT_CHECK_MS, () => void this.#rotateOutput());
     let ends = 0;
-    while (!left.aborted) {
+    while (!detached.aborted) {
       const fromMs = this.#deps.clock.monotonicMs();
-      const reason = await this.#live(left);
+      const reason = await this.#runOnce(detached);
       this.pid = null;
-      if (left.aborted) return;
+      if (detached.aborted) return;
       this.command.trial?.ended(reason, { wasIsolated: this.whyNotIsolated === null });
       this.#watcher.ended?.(reason);
-      ends = endsInRow(ends, this.#deps.clock.monotonicMs() - fromMs);
+      ends = consecutiveExits(ends, this.#deps.clock.monotonicMs() - fromMs);
       const delayMs = restartDelayMs(ends);
       this.#log.warn({ reason, delayMs }, "process exited and will be restarted");
-      await this.#deps.clock.sleep(delayMs, left).catch(() => {});
+      await this.#deps.clock.sleep(delayMs, detached).catch(() => {});
     }
   }
 
   /** Starts or adopts the process, waits for it to exit, and returns the exit reason. */
-  async #live(left: AbortSignal): Promise<string> {
+  async #runOnce(detached: AbortSignal): Promise<string> {
     const over = new AbortController();
     try {
-      const found = await adopt(this.command.workDir, this.#deps, left);
-      const { apart, trial } = this.command;
-      const obstacle = found?.isApart === true ? null : await isolationObstacle(this.command, this.#deps);
+      const found = await adopt(this.command.workDir, this.#deps, detached);
+      const { isolated, trial } = this.command;
+      const obstacle = found?.isIsolated === true ? null : await isolationObstacle(this.command, this.#deps);
       const couldBeIsolated =
-        found?.isApart === false &&
+        found?.isIsolated === false &&
         this.#deps.privileged !== null &&
-        apart !== undefined &&
+        isolated !== undefined &&
         obstacle === null;
       // An operator's running command is not restarted just for an isolation trial, since the trial may fail.
-      this.isBeside = couldBeIsolated && trial === undefined;
+      this.isLegacyUnisolated = couldBeIsolated && trial === undefined;
       this.whyNotIsolated = couldBeIsolated && trial !== undefined ? NOT_YET_TRIED : obstacle;
       const running =
-        found ?? (await start(this.command, this.#deps, { mayIsolate: obstacle === null, signal: left }));
+        found ?? (await start(this.command, this.#deps, { mayIsolate: obstacle === null, signal: detached }));
       this.pid = running.pid;
-      if (running.isApart) void this.#watchTrial(over.signal);
+      if (running.isIsolated) void this.#watchTrial(over.signal);
       this.#log.info(
         { pid: running.pid },
         found === null ? "started a process" : "adopted a running process",
       );
       this.#watcher.started?.();
-      return await Promise.race([running.ended, aborted(left, over.signal)]);
+      return await Promise.race([running.ended, aborted(detached, over.signal)]);
     } catch (error) {
       return error instanceof Error ? error.message : String(error);
     } finally {
@@ -215,24 +215,24 @@ class SupervisedProcess implements AsyncDisposable {
   }
 
   async #watchTrial(signal: AbortSignal): Promise<void> {
-    const { apart, trial } = this.command;
+    const { isolated, trial } = this.command;
     try {
-      if (apart !== undefined && (await trial?.passes(signal)) === false)
-        await this.#deps.privileged?.({ do: "signal", unit: apart.unit, signal: "SIGKILL" });
+      if (isolated !== undefined && (await trial?.passes(signal)) === false)
+        await this.#deps.privileged?.({ do: "signal", unit: isolated.unit, signal: "SIGKILL" });
     } catch (err) {
       if (!signal.aborted) this.#log.warn({ err }, "the isolation trial of a process could not be finished");
     }
   }
 
-  async #boundOutput(): Promise<void> {
-    if (this.pid === null || this.#isBounding) return;
-    this.#isBounding = true;
+  async #rotateOutput(): Promise<void> {
+    if (this.pid === null || this.#isRotating) return;
+    this.#isRotating = true;
     try {
-      await boundOutput(this.command.workDir);
+      await rotateOutput(this.command.workDir);
     } catch (err) {
       this.#log.warn({ err }, "failed to rotate a process's output log");
     } finally {
-      this.#isBounding = false;
+      this.#isRotating = false;
     }
   }
 }
@@ -245,12 +245,12 @@ async function aborted(signal: AbortSignal, over: AbortSignal): Promise<string> 
 
 /** Waits up to `timeoutMs` for a process to exit, and returns whether it did. */
 async function hasEnded(identity: ProcessIdentity, timeoutMs: number, clock: Clock): Promise<boolean> {
-  const lateMs = clock.monotonicMs() + timeoutMs;
-  while (isAlive(identity) && clock.monotonicMs() < lateMs) await clock.sleep(END_CHECK_MS);
+  const deadlineMs = clock.monotonicMs() + timeoutMs;
+  while (isAlive(identity) && clock.monotonicMs() < deadlineMs) await clock.sleep(EXIT_POLL_MS);
   return !isAlive(identity);
 }
 
-function notEnding({ pid }: ProcessIdentity): Error {
+function stopTimeoutError({ pid }: ProcessIdentity): Error {
   return new Error(`process ${pid} does not end`);
 }
 

@@ -13,7 +13,7 @@ export interface TimedCall {
 export function timedCalls<T extends object>(
   target: T,
   clock: Pick<Clock, "monotonicMs">,
-  told: (call: TimedCall) => void,
+  onCall: (call: TimedCall) => void,
 ): T {
   return new Proxy(target, {
     get: (of, key): unknown => {
@@ -22,19 +22,19 @@ export function timedCalls<T extends object>(
       if (typeof key === "symbol") return value.bind(of) as unknown;
       return (...args: unknown[]): unknown => {
         const sinceMs = clock.monotonicMs();
-        const over = (ok: boolean): void =>
-          told({ call: key, args, seconds: (clock.monotonicMs() - sinceMs) / 1000, ok });
+        const finish = (ok: boolean): void =>
+          onCall({ call: key, args, seconds: (clock.monotonicMs() - sinceMs) / 1000, ok });
         try {
-          const answer: unknown = Reflect.apply(value, of, args);
-          if (answer instanceof Promise)
-            answer.then(
-              () => over(true),
-              () => over(false),
+          const result: unknown = Reflect.apply(value, of, args);
+          if (result instanceof Promise)
+            result.then(
+              () => finish(true),
+              () => finish(false),
             );
-          else over(true);
-          return answer;
+          else finish(true);
+          return result;
         } catch (error) {
-          over(false);
+          finish(false);
           throw error;
         }
       };

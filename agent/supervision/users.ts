@@ -16,14 +16,14 @@ export interface SystemUser {
  */
 export async function userOf(
   name: string | null,
-  ask: (command: CommandLine) => Promise<string> = async (command) => (await runTool(command)).stdout,
+  runCommand: (command: CommandLine) => Promise<string> = async (command) => (await runTool(command)).stdout,
 ): Promise<SystemUser | null> {
   if (name === null) return null;
   const own = userInfo();
   if (own.username === name) return null;
   if (own.uid !== 0)
     throw new Error(`only an agent that runs as root can run it as ${name}; this one is ${own.username}`);
-  const [, uid, gid] = /^uid=(\d+)\S* gid=(\d+)/.exec(await ask(["id", name])) ?? [];
+  const [, uid, gid] = /^uid=(\d+)\S* gid=(\d+)/.exec(await runCommand(["id", name])) ?? [];
   if (uid === undefined) throw new Error(`there is no user ${name}`);
   return { uid: Number(uid), gid: Number(gid) };
 }

@@ -21,8 +21,8 @@ export function notifySettings(
   const socket = env["NOTIFY_SOCKET"];
   if (socket === undefined || socket === "") return null;
   const usec = Number(env["WATCHDOG_USEC"] ?? "0");
-  const meant = env["WATCHDOG_PID"] === undefined || Number(env["WATCHDOG_PID"]) === pid;
-  return { socket, watchdogMs: meant && Number.isFinite(usec) && usec > 0 ? usec / 1000 : null };
+  const isForThisProcess = env["WATCHDOG_PID"] === undefined || Number(env["WATCHDOG_PID"]) === pid;
+  return { socket, watchdogMs: isForThisProcess && Number.isFinite(usec) && usec > 0 ? usec / 1000 : null };
 }
 
 /** systemd notification variables, which are removed from the environment that child processes inherit. */
@@ -52,7 +52,7 @@ export class Notifier {
    */
   ready(status: () => string, healthy: () => boolean): Promise<void> {
     const watchdogMs = this.#settings?.watchdogMs ?? null;
-    let told = status();
+    let reported = status();
     if (watchdogMs !== null) {
       this.#watchdog = this.#deps.clock.every(watchdogMs / 2, () => {
         if (!healthy()) {
@@ -60,11 +60,11 @@ export class Notifier {
           return;
         }
         const now = status();
-        void this.#send(["WATCHDOG=1", ...(now === told ? [] : [`STATUS=${now}`])]);
-        told = now;
+        void this.#send(["WATCHDOG=1", ...(now === reported ? [] : [`STATUS=${now}`])]);
+        reported = now;
       });
     }
-    return this.#send(["READY=1", `STATUS=${told}`]);
+    return this.#send(["READY=1", `STATUS=${reported}`]);
   }
 
   /** Reports shutdown and stops the watchdog keep-alives, because systemd has a separate stop timeout. */
@@ -89,7 +89,7 @@ export class Notifier {
 }
 
 /** Sets the failure reason shown by `systemctl status`, whose log excerpt ends with systemd's own lines. */
-export async function tellFailure(settings: NotifySettings | null, reason: string): Promise<void> {
+export async function notifyFailure(settings: NotifySettings | null, reason: string): Promise<void> {
   if (settings !== null) await send(settings.socket, [`STATUS=${reason.replaceAll(/\s+/g, " ")}`]);
 }
 

@@ -4,7 +4,7 @@ import type { RegistryStatus } from "#agent/ports/registry.ts";
  * Formats the agent's one-line status for `systemctl status`. `cluster` is the cluster's name, or null for a
  * non-member.
  */
-export function summaryOf(
+export function systemdStatusLine(
   urls: readonly string[],
   cluster: string | null,
   { role, quorum, halted, diskFull }: Pick<RegistryStatus, "role" | "quorum" | "halted" | "diskFull">,

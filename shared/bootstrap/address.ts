@@ -1,5 +1,5 @@
 /** A parsed address of this host. `text` is canonical, so equal addresses have equal strings. */
-export interface Candidate {
+export interface AddressCandidate {
   readonly text: string;
   readonly family: "ipv4" | "ipv6";
   readonly loopback: boolean;
@@ -13,11 +13,11 @@ export interface AddressChoice {
   /** The requested address (`node.identity.addr`), in canonical form. */
   readonly requested: string | null;
   /** Required address family; null allows both. */
-  readonly family?: Candidate["family"] | null;
+  readonly family?: AddressCandidate["family"] | null;
   /** The host's addresses, in the order of its interfaces. */
-  readonly host: readonly Candidate[];
+  readonly host: readonly AddressCandidate[];
   /** Mesh listen addresses with wildcards resolved. Unlike `host`, includes loopback. */
-  readonly mesh: readonly Candidate[];
+  readonly mesh: readonly AddressCandidate[];
 }
 
 export type ChosenAddress =
@@ -41,8 +41,11 @@ export function chooseAddress({ requested, family = null, host, mesh }: AddressC
 }
 
 /** Merges both address lists, preferring host entries because only they identify bridges. */
-function merge(host: readonly Candidate[], mesh: readonly Candidate[]): readonly Candidate[] {
-  const known = new Map<string, Candidate>();
+function merge(
+  host: readonly AddressCandidate[],
+  mesh: readonly AddressCandidate[],
+): readonly AddressCandidate[] {
+  const known = new Map<string, AddressCandidate>();
   for (const one of [...host, ...mesh]) {
     if (!known.has(one.text)) known.set(one.text, one);
   }
@@ -50,6 +53,6 @@ function merge(host: readonly Candidate[], mesh: readonly Candidate[]): readonly
 }
 
 /** Ranks an address; lower is better, and ties keep their order. */
-function rank({ loopback, bridge, private: inner, family }: Candidate): number {
-  return (loopback ? 8 : 0) + (bridge ? 4 : 0) + (inner ? 0 : 2) + (family === "ipv4" ? 0 : 1);
+function rank({ loopback, bridge, private: isPrivate, family }: AddressCandidate): number {
+  return (loopback ? 8 : 0) + (bridge ? 4 : 0) + (isPrivate ? 0 : 2) + (family === "ipv4" ? 0 : 1);
 }

@@ -3,12 +3,12 @@ import { HOST_ADDRESSES_MAX } from "#shared/lib/limits.ts";
 import { byText, canonicalJson } from "#shared/lib/order.ts";
 import type { HostFacts } from "#shared/model/hardware.ts";
 import type { CommandOf } from "#shared/registry/commands.ts";
-import { namesake } from "#shared/registry/queries/members.ts";
+import { findNameConflict } from "#shared/registry/queries/members.ts";
 import type { DeclaredEngine, Member } from "#shared/registry/records/member.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /** The host's own details that are stored in its member record. */
-export interface OwnFacts {
+export interface OwnMemberFacts {
   readonly peer: MemberId;
   readonly name: string;
   readonly meshAddrs: readonly string[];
@@ -33,7 +33,7 @@ const SIZE_NOISE = 1 / 64;
 export function sizesOf({
   static: { memory_total },
   live,
-}: HostFacts): Pick<OwnFacts, "memoryBytes" | "flashBytes"> {
+}: HostFacts): Pick<OwnMemberFacts, "memoryBytes" | "flashBytes"> {
   const flash = live.storage.find(({ kind }) => kind === "bigstore")?.size ?? null;
   return {
     memoryBytes: Math.floor(memory_total),
@@ -51,18 +51,18 @@ const NAMES_SINCE = 2;
  * missing (the local registry lags, or the host was removed). Ignores address order. `level` is the registry's rules
  * level.
  */
-export function announcement(
+export function nextMemberUpdate(
   record: Member | undefined,
-  own: OwnFacts,
+  own: OwnMemberFacts,
   level: number,
 ): CommandOf<"member.activate" | "member.update"> | null {
   if (record === undefined) return null;
   const meshAddrs = own.meshAddrs.slice(0, HOST_ADDRESSES_MAX);
   const { engines = [] } = own;
-  const knowsEngines =
+  const enginesMatch =
     level < ENGINES_SINCE || canonicalJson(record.engines ?? []) === canonicalJson(engines);
   const same =
-    knowsEngines &&
+    enginesMatch &&
     sameSet(record.mesh_addrs, meshAddrs) &&
     sameSet(record.api_urls, own.apiUrls) &&
     record.software_version === own.softwareVersion &&
@@ -81,27 +81,32 @@ export function announcement(
       ...(record.socket_directory === own.socketDirectory
         ? {}
         : { socket_directory: own.socketDirectory ?? "" }),
-      ...(knowsEngines ? {} : { engines: [...engines] }),
+      ...(enginesMatch ? {} : { engines: [...engines] }),
     };
   }
   return record.status === "joining" ? { type: "member.activate", peer: own.peer } : null;
 }
 
 /** Matches the temporary host name used during boot, which must not become a member name. */
-const NAMELESS = /^localhost(?:\.|$)/i;
+const PLACEHOLDER_NAME = /^localhost(?:\.|$)/i;
 
 /**
  * Returns a rename command if the host name has changed, `taken` if another member has that name, or null if there is
  * nothing to do.
  */
-export function renaming(
+export function planMemberRename(
   state: Readonly<RegistryState>,
-  { peer, name }: Pick<OwnFacts, "peer" | "name">,
+  { peer, name }: Pick<OwnMemberFacts, "peer" | "name">,
 ): CommandOf<"member.update"> | { readonly taken: string } | null {
   const record = state.members.get(peer);
-  if (record === undefined || record.name === name || state.level < NAMES_SINCE || NAMELESS.test(name))
+  if (
+    record === undefined ||
+    record.name === name ||
+    state.level < NAMES_SINCE ||
+    PLACEHOLDER_NAME.test(name)
+  )
     return null;
-  const other = namesake(state, { peer, name });
+  const other = findNameConflict(state, { peer, name });
   return other === undefined ? { type: "member.update", peer, name } : { taken: other.name };
 }
 

@@ -88,15 +88,15 @@ function isGiven(text: string | undefined): boolean {
 
 /** Returns the validation error for a user name, or null if it is valid. */
 export function userNameRule(name: string): string | null {
-  const fits = name.length > 0 && name.length <= USER_NAME_CHARS_MAX && !NOT_IN_USER_NAMES.test(name);
-  return fits ? null : USERNAME_RULE;
+  const isValid = name.length > 0 && name.length <= USER_NAME_CHARS_MAX && !NOT_IN_USER_NAMES.test(name);
+  return isValid ? null : USERNAME_RULE;
 }
 
 /** Returns the validation error for a password, or null if it is valid. `minLength` is the cluster's minimum. */
 export function passwordRule(password: string, minLength = 1): string | null {
   if (minLength > 1 && password.length < minLength) return `must have at least ${minLength} characters`;
-  const fits = password.length > 0 && password.length <= PASSWORD_CHARS_MAX && !/\p{Cc}/u.test(password);
-  return fits ? null : PASSWORD_RULE;
+  const isValid = password.length > 0 && password.length <= PASSWORD_CHARS_MAX && !/\p{Cc}/u.test(password);
+  return isValid ? null : PASSWORD_RULE;
 }
 
 function isPem(text: string, form: RegExp): boolean {

@@ -32,7 +32,7 @@ export function attemptMsMax(request: BootstrapRequest): number {
 }
 
 /** State of the receiving host that affects request validation. */
-export interface AskedHost {
+export interface TargetHost {
   /** Whether the host is a cluster member and thus has its own registry copy. */
   readonly member: boolean;
 }
@@ -44,7 +44,7 @@ export interface AskedHost {
 export function requestError(
   action: BootstrapAction,
   request: BootstrapRequest,
-  host: AskedHost,
+  host: TargetHost,
 ): AppError | null {
   for (const [wrong, field, rule] of rules(action, request, host)) {
     if (wrong) return new AppError("config_error", { field, rule });
@@ -53,7 +53,7 @@ export function requestError(
   return violation === null ? null : new AppError("invalid_license", { violation });
 }
 
-function rules(action: BootstrapAction, request: BootstrapRequest, host: AskedHost): readonly Rule[] {
+function rules(action: BootstrapAction, request: BootstrapRequest, host: TargetHost): readonly Rule[] {
   const { nodes, identity, limits, bigstore, requiredVersion, maxRetries, retryTimeS, apiPort } = request;
   const { rackId, secondRackId, name, uid } = identity;
   return [
@@ -85,23 +85,23 @@ function rules(action: BootstrapAction, request: BootstrapRequest, host: AskedHo
       "must be a version of muster such as 1.2.3 or 1.2.3-4",
     ],
     [
-      !within(maxRetries, BOOTSTRAP_RETRIES_MAX),
+      !isIntegerUpTo(maxRetries, BOOTSTRAP_RETRIES_MAX),
       "max_retries",
       `must be a whole number from 0 to ${BOOTSTRAP_RETRIES_MAX}`,
     ],
     [
-      !within(retryTimeS, RETRY_TIME_S_MAX),
+      !isIntegerUpTo(retryTimeS, RETRY_TIME_S_MAX),
       "retry_time",
       `must be whole seconds from 0 to ${RETRY_TIME_S_MAX}`,
     ],
-    [apiPort === 0 || !within(apiPort, 65_535), "cnm_https_port", "must be a port number"],
+    [apiPort === 0 || !isIntegerUpTo(apiPort, 65_535), "cnm_https_port", "must be a port number"],
     ...rulesOfAction(action, request),
     [nodes.length > JOIN_NODES_MAX, "cluster.nodes", `may name at most ${JOIN_NODES_MAX} addresses`],
   ];
 }
 
 /** Requires a recovery to have a source: a backup file, other agents or the local registry. */
-function rulesOfSource({ nodes, recoveryFilename }: BootstrapRequest, { member }: AskedHost): Rule[] {
+function rulesOfSource({ nodes, recoveryFilename }: BootstrapRequest, { member }: TargetHost): Rule[] {
   const none = recoveryFilename === undefined && nodes.length === 0 && !member;
   return [
     [
@@ -123,8 +123,8 @@ function rulesOfPaths(paths: BootstrapRequest["paths"]): Rule[] {
 function rulesOfLimits({ maxListeners, maxRedisServers }: BootstrapRequest["limits"]): Rule[] {
   const rule = `must be a whole number from 0 to ${NODE_SERVERS_MAX}`;
   return [
-    [!within(maxListeners ?? 0, NODE_SERVERS_MAX), "node.limits.max_listeners", rule],
-    [!within(maxRedisServers ?? 0, NODE_SERVERS_MAX), "node.limits.max_redis_servers", rule],
+    [!isIntegerUpTo(maxListeners ?? 0, NODE_SERVERS_MAX), "node.limits.max_listeners", rule],
+    [!isIntegerUpTo(maxRedisServers ?? 0, NODE_SERVERS_MAX), "node.limits.max_redis_servers", rule],
   ];
 }
 
@@ -168,6 +168,6 @@ function isPath(path: string): boolean {
   return path !== "" && path.length <= PATH_CHARS_MAX && !path.includes("\0");
 }
 
-function within(value: number, max: number): boolean {
+function isIntegerUpTo(value: number, max: number): boolean {
   return Number.isInteger(value) && value >= 0 && value <= max;
 }

@@ -5,7 +5,7 @@ import type { BootstrapAction } from "#shared/bootstrap/machine.ts";
  * Returns a warning if these credentials leave the cluster unauthenticated, otherwise null. Passwords and tokens
  * authenticate both sides; with a client certificate, the cluster is verified only if `trustedCa` is given.
  */
-export function doubtOf(
+export function unverifiedClusterWarning(
   action: BootstrapAction,
   { clientCert = "", trustedCa = "" }: JoinCredentials,
 ): string | null {

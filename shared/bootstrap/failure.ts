@@ -62,6 +62,6 @@ export function toFailure(error: AppError): BootstrapFailure {
 }
 
 /** Returns whether a retry, possibly at another agent, may succeed without operator action. */
-export function mayPass(failure: BootstrapFailure): boolean {
+export function isTransientFailure(failure: BootstrapFailure): boolean {
   return failure.code === "connect_error";
 }

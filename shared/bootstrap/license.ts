@@ -5,7 +5,7 @@ export type LicenseViolation = "too_long" | "bad_format" | "no_content" | "bad_b
 
 const FRAME = /^-----\s*LICENSE START\s*-----([^]*)-----\s*LICENSE END\s*-----$/;
 /** An ellipsis is accepted because the bootstrap API's documented example abbreviates its license with one. */
-const LEFT_OUT = "...";
+const ELLIPSIS = "...";
 const PART = /^[A-Za-z0-9+/]*={0,2}$/;
 const BASE64 = /^(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$/;
 
@@ -22,8 +22,8 @@ export function licenseViolation(text: string): LicenseViolation | null {
   if (inner === undefined) return "bad_format";
   const content = inner.replaceAll(/\s/g, "");
   if (content === "") return "no_content";
-  const fits = content.includes(LEFT_OUT)
-    ? content.split(LEFT_OUT).every((part) => PART.test(part))
+  const isValid = content.includes(ELLIPSIS)
+    ? content.split(ELLIPSIS).every((part) => PART.test(part))
     : BASE64.test(content);
-  return fits ? null : "bad_base64";
+  return isValid ? null : "bad_base64";
 }

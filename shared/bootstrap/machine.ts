@@ -45,7 +45,7 @@ interface Completed {
   readonly startedAt: EpochMs;
   readonly endedAt: EpochMs;
   readonly steps?: readonly BootstrapStepRecord[];
-  /** Warning that the cluster's identity was not verified; see `doubtOf`. */
+  /** Warning that the cluster's identity was not verified; see `unverifiedClusterWarning`. */
   readonly doubt?: string;
 }
 
@@ -58,7 +58,7 @@ export interface FailedRecovery {
   readonly steps?: readonly BootstrapStepRecord[];
 }
 
-interface UnderWayState {
+interface InProgressState {
   readonly action: BootstrapAction;
   readonly attempt: number;
   readonly startedAt: EpochMs;
@@ -86,8 +86,8 @@ export type BootstrapState =
       readonly retired?: MemberId;
       readonly clusterGoesOn?: true;
     }
-  | ({ readonly name: "initiated" } & UnderWayState)
-  | ({ readonly name: "running" } & UnderWayState)
+  | ({ readonly name: "initiated" } & InProgressState)
+  | ({ readonly name: "running" } & InProgressState)
   | ({ readonly name: "error"; readonly failure: BootstrapFailure } & Completed)
   /** `recovery` is set if the last attempt was a failed recovery; the host is still a member. */
   | ({ readonly name: "completed"; readonly recovery?: FailedRecovery } & Completed);
@@ -172,15 +172,15 @@ export function stepBootstrap(state: BootstrapState, event: BootstrapEvent): Boo
       return { state: { ...state, name: "running" }, effects: [] };
     }
     case "ended": {
-      if (!isUnderWay(state) || state.attempt !== event.attempt) return unchanged(state);
+      if (!isAttemptInProgress(state) || state.attempt !== event.attempt) return unchanged(state);
       return { state: ended(state, event), effects: [] };
     }
     case "ticked": {
-      if (!isUnderWay(state) || state.attempt !== event.attempt) return unchanged(state);
+      if (!isAttemptInProgress(state) || state.attempt !== event.attempt) return unchanged(state);
       if (event.elapsedMs < event.limitMs) return unchanged(state);
       return {
         state,
-        effects: [{ type: "abort", attempt: state.attempt, failure: overdue(state, event.limitMs) }],
+        effects: [{ type: "abort", attempt: state.attempt, failure: timeoutFailure(state, event.limitMs) }],
       };
     }
     case "restarted":
@@ -200,15 +200,15 @@ export function stepBootstrap(state: BootstrapState, event: BootstrapEvent): Boo
   }
 }
 
-type UnderWay = Extract<BootstrapState, { name: "initiated" | "running" }>;
+type InProgress = Extract<BootstrapState, { name: "initiated" | "running" }>;
 
-export function isUnderWay(state: BootstrapState): state is UnderWay {
+export function isAttemptInProgress(state: BootstrapState): state is InProgress {
   return state.name === "initiated" || state.name === "running";
 }
 
 /** Returns whether this host is a cluster member, including while it recovers its own cluster. */
 export function isMember(state: BootstrapState): boolean {
-  return state.name === "completed" || (isUnderWay(state) && state.member !== undefined);
+  return state.name === "completed" || (isAttemptInProgress(state) && state.member !== undefined);
 }
 
 function unchanged(state: BootstrapState): BootstrapStep {
@@ -218,14 +218,14 @@ function unchanged(state: BootstrapState): BootstrapStep {
 type EventOf<T extends BootstrapEvent["type"]> = Extract<BootstrapEvent, { type: T }>;
 
 function requested(state: BootstrapState, { action, at, lost = null }: EventOf<"requested">): BootstrapStep {
-  if (isUnderWay(state)) return { refused: "bootstrap_in_progress" };
+  if (isAttemptInProgress(state)) return { refused: "bootstrap_in_progress" };
   const attempt = state.name === "idle" ? 1 : Math.max(state.attempt, lastTried(state)) + 1;
   const begins = { name: "initiated", action, attempt, startedAt: at } as const;
   const effects = [{ type: "run", action, attempt }] as const;
   if (state.name !== "completed") return { state: begins, effects };
   if (action !== "recover_cluster" || lost === null) return { refused: "already_in_cluster" };
-  const { name: _name, recovery: _recovery, ...how } = state;
-  return { state: { ...begins, member: { ...how, incarnation: lost } }, effects };
+  const { name: _name, recovery: _recovery, ...fields } = state;
+  return { state: { ...begins, member: { ...fields, incarnation: lost } }, effects };
 }
 
 function lastTried(state: BootstrapState): number {
@@ -243,10 +243,10 @@ function restarted(state: BootstrapState, incarnation: number | null, at: EpochM
     case "completed": {
       if (incarnation !== null) return unchanged(state);
       const message = "this host was in a cluster, but the record of it is gone from its disk; join it again";
-      const { recovery: _recovery, ...how } = state;
+      const { recovery: _recovery, ...fields } = state;
       return {
         state: {
-          ...how,
+          ...fields,
           attempt: Math.max(state.attempt, lastTried(state)),
           name: "error",
           failure: { code: "internal_error", details: { message } },
@@ -259,7 +259,7 @@ function restarted(state: BootstrapState, incarnation: number | null, at: EpochM
 }
 
 /** Resolves an attempt that was interrupted by an agent restart. */
-function interrupted(state: UnderWay, incarnation: number | null, at: EpochMs): BootstrapStep {
+function interrupted(state: InProgress, incarnation: number | null, at: EpochMs): BootstrapStep {
   const { action, member } = state;
   const undone = member === undefined ? "what it had begun is undone" : "this host is the member that it was";
   const message = `the agent was restarted while it worked on ${action}; ${undone}, try again`;
@@ -270,11 +270,11 @@ function interrupted(state: UnderWay, incarnation: number | null, at: EpochMs): 
   if (member !== undefined && incarnation !== null) {
     return { state: ended(state, { failure, at }), effects: [] };
   }
-  const { member: _member, ...stranger } = state;
+  const { member: _member, ...nonMember } = state;
   // A recovery never deletes a member's cluster identity. If that is missing anyway, keep the remaining data, which may
   // be the last copy.
   return {
-    state: ended(stranger, { failure, at }),
+    state: ended(nonMember, { failure, at }),
     effects: member === undefined ? [{ type: "forget" }] : [],
   };
 }
@@ -290,14 +290,14 @@ export function hasRecovered(state: BootstrapState, incarnation: number | null):
 }
 
 function ended(
-  state: UnderWay,
-  { failure, at, steps: told, doubt = null }: Omit<EventOf<"ended">, "type" | "attempt">,
+  state: InProgress,
+  { failure, at, steps: reportedSteps, doubt = null }: Omit<EventOf<"ended">, "type" | "attempt">,
 ): BootstrapState {
   const { action, attempt, startedAt, member } = state;
-  const steps = told === undefined ? {} : { steps: told };
-  const how = { action, attempt, startedAt, endedAt: at, ...steps };
-  if (failure === null) return { name: "completed", ...how, ...(doubt === null ? {} : { doubt }) };
-  if (member === undefined) return { name: "error", failure, ...how };
+  const steps = reportedSteps === undefined ? {} : { steps: reportedSteps };
+  const fields = { action, attempt, startedAt, endedAt: at, ...steps };
+  if (failure === null) return { name: "completed", ...fields, ...(doubt === null ? {} : { doubt }) };
+  if (member === undefined) return { name: "error", failure, ...fields };
   const { incarnation: _incarnation, ...before } = member;
   return {
     name: "completed",
@@ -306,7 +306,7 @@ function ended(
   };
 }
 
-function overdue(state: UnderWay, limitMs: number): BootstrapFailure {
+function timeoutFailure(state: InProgress, limitMs: number): BootstrapFailure {
   const message = `${state.action} was not done after ${Math.round(limitMs / 1000)} s and was stopped`;
   return { code: state.action === "join_cluster" ? "connect_error" : "internal_error", details: { message } };
 }

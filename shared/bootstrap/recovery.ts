@@ -47,7 +47,7 @@ export interface RecoveryPlan {
 }
 
 /** Cluster status that an agent reports, without authentication, to a recovering host. */
-export interface Witness {
+export interface AgentClusterStatus {
   /** Address at which the agent was queried. */
   readonly where: string;
   readonly clusterId: string;
@@ -59,7 +59,7 @@ export interface Witness {
 }
 
 /** An address whose registry copy could not be inspected. `denied` means that it rejected the credentials. */
-export interface Unseen {
+export interface UnavailableCopy {
   readonly address: string;
   readonly cause: string;
   readonly denied: boolean;
@@ -71,12 +71,12 @@ export interface Survey {
   readonly own: { readonly clusterId: string; readonly incarnation: number; readonly leader: boolean } | null;
   readonly copies: readonly CopyInfo[];
   /** Status of every other agent that responded. */
-  readonly witnesses: readonly Witness[];
-  readonly unseen: readonly Unseen[];
+  readonly witnesses: readonly AgentClusterStatus[];
+  readonly unseen: readonly UnavailableCopy[];
 }
 
 /** The registry copy chosen for a recovery, with the alternatives. */
-export interface Choice {
+export interface CopyChoice {
   readonly chosen: CopyInfo;
   /** Eligible copies, best first, including the chosen one. */
   readonly candidates: readonly CopyInfo[];
@@ -101,7 +101,7 @@ export function byNewestCopy(a: CopyInfo, b: CopyInfo): number {
 export function chooseCopy(
   survey: Survey,
   request: { readonly clusterName?: string; readonly nodes: readonly string[] },
-): Choice {
+): CopyChoice {
   const { own, witnesses } = survey;
   const copies = survey.copies.toSorted(byNewestCopy);
   const file = copies.find(({ source }) => source === "file");
@@ -115,7 +115,7 @@ export function chooseCopy(
   refuseWhileAlive(members);
   const first = file ?? copies.find((copy) => copy.clusterId === clusterId);
   if (first === undefined) throw nothingFound(survey, request);
-  const { chosen, others, leftOut } = ofOneKind(first, copies);
+  const { chosen, others, leftOut } = filterByLineage(first, copies);
   refuseRecovered(chosen, members);
   refuseOtherName(chosen, request.clusterName);
   const foreign = witnesses.filter((witness) => !members.includes(witness));
@@ -130,17 +130,17 @@ export function chooseCopy(
 }
 
 /** Builds the recovery plan. `after` is the registry state that the recovery will produce. */
-export function planOf(
-  { chosen, candidates, leftOut, incarnation }: Choice,
+export function buildRecoveryPlan(
+  { chosen, candidates, leftOut, incarnation }: CopyChoice,
   after: Readonly<RegistryState>,
-  context: { readonly self: MemberId; readonly unseen: readonly Unseen[] },
+  context: { readonly self: MemberId; readonly unseen: readonly UnavailableCopy[] },
 ): RecoveryPlan {
   const members = membersByUid(after);
   const own = after.members.get(context.self);
   assert(own !== undefined, "who recovers a cluster is a member of it");
   const rejoin = members.flatMap(({ peer, uid, name }) => (peer === context.self ? [] : [{ uid, name }]));
   const unreachable = context.unseen.map(({ address, cause }) => ({ address, cause }));
-  const losses = [...staleness(chosen, candidates), ...missing(context.unseen), ...leftOut];
+  const losses = [...backupLosses(chosen, candidates), ...unavailableLosses(context.unseen), ...leftOut];
   return { candidates, chosen, incarnation, uid: own.uid, rejoin, unreachable, losses };
 }
 
@@ -157,7 +157,7 @@ function onlyCluster(copies: readonly CopyInfo[]): string | null {
  * Selects the copies that share one cluster and lineage. Terms and indexes of independent recoveries are not
  * comparable.
  */
-function ofOneKind(
+function filterByLineage(
   first: CopyInfo,
   copies: readonly CopyInfo[],
 ): { readonly chosen: CopyInfo; readonly others: readonly CopyInfo[]; readonly leftOut: readonly string[] } {
@@ -165,20 +165,20 @@ function ofOneKind(
   // Prefer this host's own lineage. Without a local copy, the operator must choose.
   const own = same.find(({ source, incarnation }) => source === "store" && incarnation === first.incarnation);
   const anchor = own ?? first;
-  const apart = same.filter((copy) => isApart(copy, anchor));
-  if (apart[0] !== undefined && anchor.source === "agent") {
-    const rule = `${anchor.where} and ${apart[0].where} hold copies of two recoveries that were made apart; name only one of them`;
+  const divergent = same.filter((copy) => hasOtherLineage(copy, anchor));
+  if (divergent[0] !== undefined && anchor.source === "agent") {
+    const rule = `${anchor.where} and ${divergent[0].where} hold copies of two recoveries that were made apart; name only one of them`;
     throw new AppError("config_error", { field: "cluster.nodes", rule });
   }
-  const kept = same.filter((copy) => !isApart(copy, anchor));
-  const chosen = first.source === "file" ? first : (kept[0] ?? first);
-  const leftOut = apart.map(
+  const compatible = same.filter((copy) => !hasOtherLineage(copy, anchor));
+  const chosen = first.source === "file" ? first : (compatible[0] ?? first);
+  const leftOut = divergent.map(
     ({ where }) => `${where} holds a copy of a recovery that was made apart; what only it has is lost`,
   );
-  return { chosen, others: kept.filter((copy) => copy !== chosen), leftOut };
+  return { chosen, others: compatible.filter((copy) => copy !== chosen), leftOut };
 }
 
-function isApart(a: CopyInfo, b: CopyInfo): boolean {
+function hasOtherLineage(a: CopyInfo, b: CopyInfo): boolean {
   const known = a.lineage !== undefined && b.lineage !== undefined;
   return known && a.incarnation === b.incarnation && a.lineage !== b.lineage;
 }
@@ -187,14 +187,14 @@ function isApart(a: CopyInfo, b: CopyInfo): boolean {
  * Throws if an agent has a leader or is recovering. Checked first, since such agents withhold their copies and "no copy
  * found" would mislead.
  */
-function refuseWhileAlive(members: readonly Witness[]): void {
+function refuseWhileAlive(members: readonly AgentClusterStatus[]): void {
   for (const { where, leader, recovering } of members) {
     if (leader) throw refused(`${where} knows a leader of the cluster; it is not lost: join it`);
     if (recovering) throw refused(`${where} is recovering the cluster at this moment; join it once it has`);
   }
 }
 
-function refuseRecovered(chosen: CopyInfo, members: readonly Witness[]): void {
+function refuseRecovered(chosen: CopyInfo, members: readonly AgentClusterStatus[]): void {
   const later = members.find(({ incarnation }) => incarnation > chosen.incarnation);
   if (later === undefined) return;
   const { where, incarnation } = later;
@@ -204,8 +204,8 @@ function refuseRecovered(chosen: CopyInfo, members: readonly Witness[]): void {
 }
 
 /** A request may name the cluster, so that no other one is recovered by mistake. */
-function refuseOtherName({ where, clusterName }: CopyInfo, wanted: string | undefined): void {
-  if (wanted === undefined || isSameClusterName(wanted, clusterName)) return;
+function refuseOtherName({ where, clusterName }: CopyInfo, expected: string | undefined): void {
+  if (expected === undefined || isSameClusterName(expected, clusterName)) return;
   const rule = `the copy at ${where} is of the cluster ${clusterName}`;
   throw new AppError("config_error", { field: "cluster.name", rule });
 }
@@ -232,7 +232,7 @@ function nothingFound(
 }
 
 /** Describes the data that a chosen backup file lacks. A copy from any other source is already the newest. */
-function staleness(chosen: CopyInfo, candidates: readonly CopyInfo[]): string[] {
+function backupLosses(chosen: CopyInfo, candidates: readonly CopyInfo[]): string[] {
   if (chosen.source !== "file") return [];
   const newer = candidates.filter((copy) => byNewestCopy(copy, chosen) < 0);
   return [
@@ -243,7 +243,7 @@ function staleness(chosen: CopyInfo, candidates: readonly CopyInfo[]): string[] 
   ];
 }
 
-function missing(unseen: readonly Unseen[]): string[] {
+function unavailableLosses(unseen: readonly UnavailableCopy[]): string[] {
   if (unseen.length === 0) return [];
   const who = listed(unseen.map(({ address }) => address));
   return [`whatever only these had is lost, for their copies were not seen: ${who}`];

@@ -1,7 +1,7 @@
 import type { MemberId } from "#shared/lib/ids.ts";
 
 /** A member's response to a host's query about its own membership. */
-export interface MembershipAnswer {
+export interface MembershipResponse {
   /** The responding peer, authenticated by the channel. */
   readonly peer: MemberId;
   readonly clusterId: string;
@@ -30,23 +30,23 @@ const WITNESSES_MIN = 2;
  * Time after which one confirmation of a removal suffices, as the other known members may be gone. An attacker able to
  * isolate the host this long could exclude it anyway.
  */
-const PATIENCE_MS = 60_000;
+const SINGLE_WITNESS_AFTER_MS = 60_000;
 
 /**
  * Returns whether the responses prove that this host was removed while offline. Counts only known members of the same
  * cluster and incarnation, and only removals after the local index. More than half of the responders, and at least two,
  * must confirm. One suffices if it is the only other member, or after `SINGLE_WITNESS_AFTER_MS`.
  */
-export function isRemoved(own: OwnMembership, answers: readonly MembershipAnswer[]): boolean {
-  const heard = new Map<MemberId, boolean>();
-  for (const { peer, clusterId, incarnation, removedAt } of answers) {
+export function isRemoved(own: OwnMembership, responses: readonly MembershipResponse[]): boolean {
+  const reports = new Map<MemberId, boolean>();
+  for (const { peer, clusterId, incarnation, removedAt } of responses) {
     if (!own.others.has(peer)) continue;
     if (clusterId !== own.clusterId || incarnation !== own.incarnation) continue;
-    heard.set(peer, removedAt !== null && removedAt > own.index);
+    reports.set(peer, removedAt !== null && removedAt > own.index);
   }
-  const witnesses = [...heard.values()].filter((removed) => removed).length;
-  const wanted = own.lostForMs >= PATIENCE_MS ? 1 : Math.min(WITNESSES_MIN, own.others.size);
-  return witnesses > 0 && 2 * witnesses > heard.size && witnesses >= wanted;
+  const witnesses = [...reports.values()].filter((removed) => removed).length;
+  const required = own.lostForMs >= SINGLE_WITNESS_AFTER_MS ? 1 : Math.min(WITNESSES_MIN, own.others.size);
+  return witnesses > 0 && 2 * witnesses > reports.size && witnesses >= required;
 }
 
 /**
@@ -54,11 +54,11 @@ export function isRemoved(own: OwnMembership, answers: readonly MembershipAnswer
  * or null. One member suffices, as in a mesh handshake: recovery follows quorum loss, so a majority may never be
  * available.
  */
-export function outlivedBy(
+export function findNewerIncarnation(
   own: Pick<OwnMembership, "clusterId" | "incarnation" | "others">,
-  answers: readonly MembershipAnswer[],
+  responses: readonly MembershipResponse[],
 ): { readonly peer: MemberId; readonly incarnation: number } | null {
-  const later = answers.filter(
+  const later = responses.filter(
     ({ peer, clusterId, incarnation }) =>
       own.others.has(peer) && clusterId === own.clusterId && incarnation > own.incarnation,
   );

@@ -19,7 +19,7 @@ export interface Split {
 }
 
 /** A member's evidence of a leader on its own side of a split. */
-export interface Leadership {
+export interface LeaderEvidence {
   /** Whether there is a leader with a majority now. */
   readonly led: boolean;
   /** Time since this host last had evidence of a leader with quorum, or null if it never had any. */
@@ -39,7 +39,7 @@ export interface LaterIncarnation {
  * `stands`: this side is live and leaves only on an operator's request. `gives_way`: it is a remnant of a lost cluster
  * and leaves. `waits`: it may still elect a leader.
  */
-export type Stance = "stands" | "waits" | "gives_way";
+export type SplitDecision = "stands" | "waits" | "gives_way";
 
 /** Time within which restarted or reconnected members find each other and elect a leader. */
 export const ELECTION_MS = 10_000;
@@ -48,12 +48,13 @@ export const ELECTION_MS = 10_000;
  * Decides whether a member stays, waits or leaves on detecting a newer incarnation. Compares only durations, so clock
  * skew is harmless.
  */
-export function stanceOf(own: Leadership, later: LaterIncarnation): Stance {
-  if (own.led || later.knowsSplit || hasOutlived(own.ledMsAgo, later.recoveredMsAgo)) return "stands";
+export function decideOnSplit(own: LeaderEvidence, later: LaterIncarnation): SplitDecision {
+  if (own.led || later.knowsSplit || hadLeaderAfterRecovery(own.ledMsAgo, later.recoveredMsAgo))
+    return "stands";
   return own.leaderlessMs < ELECTION_MS ? "waits" : "gives_way";
 }
 
-export function hasOutlived(ledMsAgo: number | null, recoveredMsAgo: number): boolean {
+export function hadLeaderAfterRecovery(ledMsAgo: number | null, recoveredMsAgo: number): boolean {
   return ledMsAgo !== null && ledMsAgo < recoveredMsAgo;
 }
 
@@ -69,7 +70,10 @@ export interface PastRecovery {
  * Returns the recovery at which the cluster diverged from the given incarnation: the first one based on that or a later
  * incarnation. Returns null if none is known.
  */
-export function partingFrom(incarnation: number, recoveries: readonly PastRecovery[]): PastRecovery | null {
+export function findDivergingRecovery(
+  incarnation: number,
+  recoveries: readonly PastRecovery[],
+): PastRecovery | null {
   const later = recoveries.filter((one) => one.incarnation >= incarnation);
   return later.toSorted((a, b) => a.incarnation - b.incarnation)[0] ?? null;
 }

@@ -1,5 +1,5 @@
-import { someOf } from "#shared/lib/wording.ts";
-import { requested, type Loss } from "#shared/model/losses.ts";
+import { formatNameList } from "#shared/lib/wording.ts";
+import { requestedLoss, type Loss } from "#shared/model/losses.ts";
 import { changesSince } from "#shared/registry/queries/changes.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -9,8 +9,8 @@ import type { Split } from "./split.ts";
 export function yieldLosses(state: Readonly<RegistryState>, split: Split | null): Loss[] {
   if (split === null) return [];
   const hosts = membersByUid(state).filter(({ peer, failedAt }) => peer !== split.peer && failedAt === null);
-  const leaving = `These hosts leave the cluster, each with a backup: ${someOf(hosts.map(({ name }) => name))}.`;
-  return [requested("uptime", leaving), requested("data", lostChanges(state, split))];
+  const leaving = `These hosts leave the cluster, each with a backup: ${formatNameList(hosts.map(({ name }) => name))}.`;
+  return [requestedLoss("uptime", leaving), requestedLoss("data", lostChanges(state, split))];
 }
 
 function lostChanges(state: Readonly<RegistryState>, { partedAt }: Split): string {

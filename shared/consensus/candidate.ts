@@ -10,8 +10,8 @@ export function preCampaign(state: CoreState): void {
   state.resetTimer();
   const { id, term, log } = state;
   for (const to of otherVoters(state)) {
-    const ask = { lastIndex: log.last, lastTerm: log.lastTerm };
-    state.sendAfter.push({ type: "pre_vote", from: id, to, term: term + 1, ...ask });
+    const request = { lastIndex: log.last, lastTerm: log.lastTerm };
+    state.sendAfter.push({ type: "pre_vote", from: id, to, term: term + 1, ...request });
   }
   if (isSoleVoter(state.config, id)) campaign(state, false);
 }
@@ -30,8 +30,8 @@ export function campaign(state: CoreState, transfer: boolean): void {
   state.resetTimer();
   const { id, term, log } = state;
   for (const to of otherVoters(state)) {
-    const ask = { lastIndex: log.last, lastTerm: log.lastTerm, transfer };
-    state.sendAfter.push({ type: "vote", from: id, to, term, ...ask });
+    const request = { lastIndex: log.last, lastTerm: log.lastTerm, transfer };
+    state.sendAfter.push({ type: "vote", from: id, to, term, ...request });
   }
 }
 
@@ -43,7 +43,7 @@ function otherVoters(state: CoreState): string[] {
 /** Counts the candidate's vote for itself once it has been persisted. */
 export function ownVoteSaved(state: CoreState, campaigning: Campaign): void {
   campaigning.votes.set(state.id, true);
-  count(state, campaigning);
+  countVotes(state, campaigning);
 }
 
 export function stepCandidate(state: CoreState, campaigning: Campaign, message: Message): void {
@@ -55,10 +55,10 @@ export function stepCandidate(state: CoreState, campaigning: Campaign, message: 
     return;
   }
   if (!campaigning.votes.has(message.from)) campaigning.votes.set(message.from, message.granted);
-  count(state, campaigning);
+  countVotes(state, campaigning);
 }
 
-function count(state: CoreState, campaigning: Campaign): void {
+function countVotes(state: CoreState, campaigning: Campaign): void {
   switch (tally(state.config, campaigning.votes)) {
     case "won":
       if (campaigning.name === "pre_candidate") campaign(state, false);

@@ -8,7 +8,7 @@ import { type Entry, VoterConfig } from "./messages.ts";
 import { isJoint } from "./quorum.ts";
 
 /** Initial configuration: it has no voters, so no leader can be elected. */
-const NOBODY: VoterConfig = { voters: [], outgoing: [], learners: [] };
+const EMPTY_CONFIG: VoterConfig = { voters: [], outgoing: [], learners: [] };
 
 export function encodeConfig(config: VoterConfig): string {
   return JSON.stringify(config);
@@ -52,7 +52,7 @@ export function planChange(
 }
 
 /** The configuration that ends a joint change. */
-export function settled(joint: VoterConfig): VoterConfig {
+export function leaveJointConfig(joint: VoterConfig): VoterConfig {
   return { voters: joint.voters, outgoing: [], learners: joint.learners };
 }
 
@@ -64,7 +64,7 @@ function sameMembers(a: readonly MemberId[], b: readonly MemberId[]): boolean {
   return a.length === b.length && a.every((member) => b.includes(member));
 }
 
-interface Since {
+interface ConfigAt {
   readonly index: number;
   readonly config: VoterConfig;
 }
@@ -74,7 +74,7 @@ interface Since {
  * (§4.1), so cutting off the log's tail must bring back the one before.
  */
 export class ConfigHistory {
-  #since: Since[] = [{ index: 0, config: NOBODY }];
+  #history: ConfigAt[] = [{ index: 0, config: EMPTY_CONFIG }];
 
   /** The newest configuration in the log. */
   get current(): VoterConfig {
@@ -86,8 +86,8 @@ export class ConfigHistory {
     return this.#newest.index;
   }
 
-  get #newest(): Since {
-    const newest = this.#since.at(-1);
+  get #newest(): ConfigAt {
+    const newest = this.#history.at(-1);
     assert(newest !== undefined, "there is always a configuration");
     return newest;
   }
@@ -96,7 +96,7 @@ export class ConfigHistory {
    * Records a snapshot's configuration. Earlier committed configurations are retained until the snapshot is installed.
    */
   restored(index: number, config: VoterConfig): void {
-    this.#since.push({ index, config });
+    this.#history.push({ index, config });
   }
 
   /** Records an appended entry if it is a configuration. */
@@ -104,22 +104,22 @@ export class ConfigHistory {
     if (entry.kind !== "config") return;
     const config = decodeConfig(entry.data);
     assert(config !== null, "a config entry was checked before it was appended");
-    this.#since.push({ index: entry.index, config });
+    this.#history.push({ index: entry.index, config });
   }
 
   /** Drops the configurations at or after a truncated log index. */
   truncated(from: number): void {
-    while (this.#since.length > 1 && this.currentIndex >= from) this.#since.pop();
+    while (this.#history.length > 1 && this.currentIndex >= from) this.#history.pop();
   }
 
   /** The configuration as of an index that has not been compacted away. */
   at(index: number): VoterConfig {
-    return (this.#since.findLast((since) => since.index <= index) ?? this.#newest).config;
+    return (this.#history.findLast((item) => item.index <= index) ?? this.#newest).config;
   }
 
   /** Discards configurations older than the one in effect at this index. */
   compacted(index: number): void {
-    const keep = this.#since.findLastIndex((since) => since.index <= index);
-    if (keep > 0) this.#since.splice(0, keep);
+    const keep = this.#history.findLastIndex((item) => item.index <= index);
+    if (keep > 0) this.#history.splice(0, keep);
   }
 }

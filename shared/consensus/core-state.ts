@@ -16,7 +16,7 @@ export interface Campaign {
   readonly votes: Map<MemberId, boolean>;
 }
 
-export interface Leadership {
+export interface LeaderState {
   readonly name: "leader";
   /** Replication progress of every other voter and learner in the latest configuration. */
   readonly progress: Map<MemberId, Progress>;
@@ -27,7 +27,7 @@ export interface Leadership {
   heartbeatDue: boolean;
 }
 
-export type RoleState = { readonly name: "follower" } | Campaign | Leadership;
+export type RoleState = { readonly name: "follower" } | Campaign | LeaderState;
 
 /**
  * Raft state shared by the follower, candidate and leader code. It does no I/O: messages and read results queue up

@@ -20,7 +20,7 @@ import {
   changeConfig,
   flushLeader,
   leaderHasWork,
-  leaderRestTicks,
+  leaderIdleTicks,
   propose,
   stepLeader,
   tickLeader,
@@ -28,7 +28,7 @@ import {
 } from "./leader.ts";
 import type { Entry, Message, SnapshotMeta, VoterConfig } from "./messages.ts";
 import { isSoleVoter } from "./quorum.ts";
-import { isHeard } from "./senders.ts";
+import { isFromParticipant } from "./senders.ts";
 import type {
   ConfigChangeResult,
   Consensus,
@@ -68,29 +68,29 @@ export class RaftCore implements Consensus {
     else state.leader = null;
   }
 
-  restTicks(): number {
+  idleTicks(): number {
     const state = this.#state;
-    if (state.role.name === "leader") return leaderRestTicks(state, state.role);
+    if (state.role.name === "leader") return leaderIdleTicks(state, state.role);
     if (isSoleVoter(state.config, state.id) && state.role.name === "follower") return 0;
     if (!state.electable && state.leader === null) return Infinity;
     return Math.max(0, state.timeout - state.elapsed - 1);
   }
 
-  hears(message: Message): boolean {
+  accepts(message: Message): boolean {
     const { id, config, configs, log, term, leader } = this.#state;
     if (message.to !== id || message.from === id) return false;
-    return isHeard({ config, committed: configs.at(log.commit), term, leader }, message);
+    return isFromParticipant({ config, committed: configs.at(log.commit), term, leader }, message);
   }
 
   step(message: Message): void {
     const state = this.#state;
-    if (!this.hears(message)) return;
+    if (!this.accepts(message)) return;
     if (message.type === "pre_vote") {
       onPreVote(state, message);
       return;
     }
     if (message.term < state.term) {
-      this.#answerStale(message);
+      this.#respondToStaleTerm(message);
       return;
     }
     if (message.term > state.term) {
@@ -103,7 +103,7 @@ export class RaftCore implements Consensus {
   }
 
   /** Responds to a message from an older term with the current term, so that a stale leader or candidate steps down. */
-  #answerStale(message: Message): void {
+  #respondToStaleTerm(message: Message): void {
     const { id, term, sendAfter } = this.#state;
     const to = message.from;
     switch (message.type) {
@@ -258,9 +258,9 @@ export class RaftCore implements Consensus {
     const { sendNow, sendAfter, reads, incoming: snapshot } = state;
     const { term, vote } = this.#emitted;
     const { truncateFrom, entries } = state.log.takeUnsaved();
-    const promised =
+    const changesDurableState =
       entries.length > 0 || truncateFrom !== null || state.term !== term || state.vote !== vote;
-    const mustSync = promised || snapshot !== null;
+    const mustSync = changesDurableState || snapshot !== null;
     const hardState = snapshot === null && this.#sameHardState() ? null : state.hardState;
     const committed = state.log.takeUnapplied(state.appendBytesMax);
     if (hardState !== null) this.#emitted = hardState;

@@ -83,7 +83,7 @@ export function onHeartbeat(state: CoreState, message: Heartbeat): void {
 }
 
 /** Ticks between the campaigns of two followers that have lost their leader: enough for an election. */
-const TURN_TICKS = 2;
+const CAMPAIGN_STAGGER_TICKS = 2;
 
 /**
  * Starts an early election when the leader's connection drops. Followers are staggered by their position among the
@@ -93,9 +93,9 @@ const TURN_TICKS = 2;
 export function leaderDisconnected(state: CoreState, member: MemberId): void {
   if (state.role.name !== "follower" || state.leader !== member) return;
   state.becomeFollower(state.term, null);
-  const heirs = state.config.voters.filter((voter) => voter !== member);
-  const place = heirs.indexOf(state.id);
-  if (place >= 0) state.elapsed = Math.max(0, state.timeout - 1 - TURN_TICKS * place);
+  const candidates = state.config.voters.filter((voter) => voter !== member);
+  const position = candidates.indexOf(state.id);
+  if (position >= 0) state.elapsed = Math.max(0, state.timeout - 1 - CAMPAIGN_STAGGER_TICKS * position);
 }
 
 /** Records the leader's snapshot offer, or acknowledges it if it is not needed. The driver fetches the body. */
@@ -144,12 +144,14 @@ export function feed(
   if (first.index > log.commit + 1) return "gap";
   if (!wellFormed(committed, first.index, first.term, Number.MAX_SAFE_INTEGER)) return "nothing_new";
   const lastBefore = log.last;
-  const news = committed.filter((entry) => entry.index > log.commit);
-  const differs = news.some((entry) => entry.index <= lastBefore && log.termAt(entry.index) !== entry.term);
+  const newEntries = committed.filter((entry) => entry.index > log.commit);
+  const differs = newEntries.some(
+    (entry) => entry.index <= lastBefore && log.termAt(entry.index) !== entry.term,
+  );
   if (last.term > state.term) state.becomeFollower(last.term, null);
   // The local log conflicts with committed entries, so any campaign or leadership based on it is invalid.
   else if (differs && state.role.name !== "follower") state.becomeFollower(state.term, null);
-  if (!merge(state, news)) return "nothing_new";
+  if (!merge(state, newEntries)) return "nothing_new";
   log.commitTo(last.index);
   return "taken";
 }

@@ -2,8 +2,8 @@ import { assert } from "#shared/lib/assert.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { APPEND_BYTES_MAX, INDEX_WAITERS_MAX, UNCOMMITTED_BYTES_MAX } from "#shared/lib/limits.ts";
 
-import { type ConfigTarget, encodeConfig, planChange, settled } from "./config-change.ts";
-import type { CoreState, Leadership } from "./core-state.ts";
+import { type ConfigTarget, encodeConfig, planChange, leaveJointConfig } from "./config-change.ts";
+import type { CoreState, LeaderState } from "./core-state.ts";
 import type { Entry, Message, VoterConfig } from "./messages.ts";
 import { Progress } from "./progress.ts";
 import { isJoint, quorumReached } from "./quorum.ts";
@@ -15,7 +15,7 @@ import { chooseTransferee } from "./transferee.ts";
 export function becomeLeader(state: CoreState): void {
   assert(state.role.name === "candidate", "only a candidate becomes leader");
   assert(state.durable.term === state.term, "a leader's term is on its disk before it sends anything");
-  const lead: Leadership = {
+  const lead: LeaderState = {
     name: "leader",
     progress: new Map(),
     reads: new ReadQueue(),
@@ -26,7 +26,7 @@ export function becomeLeader(state: CoreState): void {
   state.role = lead;
   state.leader = state.id;
   state.resetTimer();
-  followConfig(state, lead, false);
+  syncProgressWithConfig(state, lead, false);
   appendOwn(state, "noop", [""]);
 }
 
@@ -36,7 +36,7 @@ function appendOwn(state: CoreState, kind: Entry["kind"], data: readonly string[
 }
 
 /** Maintains one `Progress` for each other member of the latest configuration. */
-function followConfig(state: CoreState, lead: Leadership, active: boolean): void {
+function syncProgressWithConfig(state: CoreState, lead: LeaderState, active: boolean): void {
   const { voters, outgoing, learners } = state.config;
   const members = new Set([...voters, ...outgoing, ...learners]);
   members.delete(state.id);
@@ -46,7 +46,7 @@ function followConfig(state: CoreState, lead: Leadership, active: boolean): void
   }
 }
 
-export function tickLeader(state: CoreState, lead: Leadership): void {
+export function tickLeader(state: CoreState, lead: LeaderState): void {
   const { heartbeatTicks, electionTicks } = state.options;
   if (lead.transfer !== null) {
     lead.transfer.ticks += 1;
@@ -61,7 +61,7 @@ export function tickLeader(state: CoreState, lead: Leadership): void {
 }
 
 /** Returns the number of idle ticks before the next heartbeat and quorum check, or transfer timeout. */
-export function leaderRestTicks(state: CoreState, lead: Leadership): number {
+export function leaderIdleTicks(state: CoreState, lead: LeaderState): number {
   const { heartbeatTicks, electionTicks } = state.options;
   const due = heartbeatTicks - lead.ticksSinceHeartbeat;
   return Math.min(due, lead.transfer === null ? due : electionTicks - lead.transfer.ticks) - 1;
@@ -71,16 +71,16 @@ export function leaderRestTicks(state: CoreState, lead: Leadership): number {
  * Steps down if no quorum has responded within an election timeout, rounded up to a heartbeat, so that clients go
  * elsewhere (§6.2). Also repeats pending snapshot offers once per election timeout.
  */
-function checkQuorum(state: CoreState, lead: Leadership): void {
+function checkQuorum(state: CoreState, lead: LeaderState): void {
   const { heartbeatTicks, electionTicks } = state.options;
   for (const progress of lead.progress.values()) {
     progress.silentTicks += heartbeatTicks;
     if (progress.silentTicks >= electionTicks) progress.active = false;
   }
-  const heard = quorumReached(state.config, (member) =>
+  const quorumActive = quorumReached(state.config, (member) =>
     member === state.id || (lead.progress.get(member)?.silentTicks ?? electionTicks) < electionTicks ? 1 : 0,
   );
-  if (heard === 0) {
+  if (quorumActive === 0) {
     state.becomeFollower(state.term, null);
     return;
   }
@@ -91,20 +91,20 @@ function checkQuorum(state: CoreState, lead: Leadership): void {
   }
 }
 
-export function stepLeader(state: CoreState, lead: Leadership, message: Message): void {
+export function stepLeader(state: CoreState, lead: LeaderState, message: Message): void {
   const progress = lead.progress.get(message.from);
   if (progress === undefined) return;
   if (message.type === "heartbeat_answer") {
     // Ignore a heartbeat round that was never sent; it must not confirm future reads.
     if (message.round > lead.reads.round) return;
-    progress.heartbeatAnswered(message.round, state.log.last);
+    progress.onHeartbeatResponse(message.round, state.log.last);
     settleReads(state, lead);
     // Resend `timeout_now` in case it was lost. A duplicate arrives in a later term and is ignored.
     if (lead.transfer?.to === message.from) sendTimeoutNow(state, lead);
     return;
   }
   if (message.type !== "append_answer" || message.index > state.log.last) return;
-  progress.heard();
+  progress.markActive();
   if (message.ok) {
     if (progress.acknowledged(message.index, state.log.first)) advanceCommit(state, lead);
     if (lead.transfer?.to === message.from) sendTimeoutNow(state, lead);
@@ -119,7 +119,7 @@ export function stepLeader(state: CoreState, lead: Leadership, message: Message)
  * Commits what a majority holds durably, its own disk included. Only an entry of the current term commits by counting; what
  * comes before it commits with it (§3.6.2, figure 3.7).
  */
-export function advanceCommit(state: CoreState, lead: Leadership): void {
+export function advanceCommit(state: CoreState, lead: LeaderState): void {
   const { log } = state;
   const reached = quorumReached(state.config, (member) =>
     member === state.id ? log.durable : (lead.progress.get(member)?.match ?? 0),
@@ -127,7 +127,7 @@ export function advanceCommit(state: CoreState, lead: Leadership): void {
   if (reached <= log.commit || log.termAt(reached) !== state.term || !log.commitTo(reached)) return;
   if (state.configs.currentIndex > log.commit) return;
   if (isJoint(state.config)) {
-    adoptConfig(state, lead, settled(state.config));
+    adoptConfig(state, lead, leaveJointConfig(state.config));
   } else if (!state.config.voters.includes(state.id)) {
     handOver(state, lead);
   }
@@ -137,23 +137,24 @@ export function advanceCommit(state: CoreState, lead: Leadership): void {
  * Steps down once this leader's removal has committed (§4.2.2), and makes the most up-to-date follower campaign
  * immediately to avoid an election timeout (§3.10).
  */
-function handOver(state: CoreState, lead: Leadership): void {
+function handOver(state: CoreState, lead: LeaderState): void {
   flushLeader(state, lead);
-  const heir = chooseTransferee({ config: state.config, progress: lead.progress });
-  if (heir !== null) state.sendNow.push({ type: "timeout_now", from: state.id, to: heir, term: state.term });
+  const transferee = chooseTransferee({ config: state.config, progress: lead.progress });
+  if (transferee !== null)
+    state.sendNow.push({ type: "timeout_now", from: state.id, to: transferee, term: state.term });
   state.becomeFollower(state.term, null);
 }
 
-function adoptConfig(state: CoreState, lead: Leadership, config: VoterConfig): void {
+function adoptConfig(state: CoreState, lead: LeaderState, config: VoterConfig): void {
   appendOwn(state, "config", [encodeConfig(config)]);
-  followConfig(state, lead, true);
+  syncProgressWithConfig(state, lead, true);
   advanceCommit(state, lead);
   // The new quorum may already have confirmed pending reads, and a sole voter gets no further responses to trigger that
   // check.
   settleReads(state, lead);
 }
 
-export function propose(state: CoreState, lead: Leadership, data: readonly string[]): ProposeResult {
+export function propose(state: CoreState, lead: LeaderState, data: readonly string[]): ProposeResult {
   if (lead.transfer !== null) return { ok: false, reason: "transferring", leader: state.id };
   let bytes = 0;
   for (const text of data) {
@@ -170,7 +171,7 @@ export function propose(state: CoreState, lead: Leadership, data: readonly strin
 }
 
 /** §4.1 with the correction of 2015: no change before an entry of this leader's own term is committed. */
-export function changeConfig(state: CoreState, lead: Leadership, target: ConfigTarget): ConfigChangeResult {
+export function changeConfig(state: CoreState, lead: LeaderState, target: ConfigTarget): ConfigChangeResult {
   const { log, configs } = state;
   if (lead.transfer !== null) return { ok: false, reason: "transferring" };
   if (log.termAt(log.commit) !== state.term) return { ok: false, reason: "no_entry_of_this_term_committed" };
@@ -184,7 +185,7 @@ export function changeConfig(state: CoreState, lead: Leadership, target: ConfigT
   return { ok: true, index };
 }
 
-export function transferTo(state: CoreState, lead: Leadership, member: MemberId): boolean {
+export function transferTo(state: CoreState, lead: LeaderState, member: MemberId): boolean {
   const progress = lead.progress.get(member);
   if (progress === undefined || !state.config.voters.includes(member) || progress.state === "snapshot")
     return false;
@@ -195,7 +196,7 @@ export function transferTo(state: CoreState, lead: Leadership, member: MemberId)
 }
 
 /** Sends `timeout_now` to the transfer target once it has the whole log (§3.10). */
-function sendTimeoutNow(state: CoreState, lead: Leadership): void {
+function sendTimeoutNow(state: CoreState, lead: LeaderState): void {
   if (lead.transfer === null) return;
   const { to } = lead.transfer;
   if (lead.progress.get(to)?.match !== state.log.last) return;
@@ -203,18 +204,18 @@ function sendTimeoutNow(state: CoreState, lead: Leadership): void {
 }
 
 /** Queues a read index request. Returns false if too many are pending. */
-export function addRead(lead: Leadership, context: string): boolean {
+export function addRead(lead: LeaderState, context: string): boolean {
   if (lead.reads.size >= INDEX_WAITERS_MAX) return false;
   lead.reads.add(context);
   return true;
 }
 
 /** §6.4 step 1: until an entry of its own term is committed, a new leader does not know the newest commit index. */
-function canOpenReads(state: CoreState, lead: Leadership): boolean {
+function canOpenReads(state: CoreState, lead: LeaderState): boolean {
   return lead.reads.hasWaiting && state.log.termAt(state.log.commit) === state.term;
 }
 
-function settleReads(state: CoreState, lead: Leadership): void {
+function settleReads(state: CoreState, lead: LeaderState): void {
   if (lead.reads.size === 0) return;
   const proved = quorumReached(state.config, (member) =>
     member === state.id ? lead.reads.round : (lead.progress.get(member)?.round ?? 0),
@@ -224,26 +225,26 @@ function settleReads(state: CoreState, lead: Leadership): void {
   }
 }
 
-function wantsAppend(state: CoreState, progress: Progress): boolean {
-  return !progress.paused && (progress.nudge || progress.next <= state.log.last);
+function needsAppend(state: CoreState, progress: Progress): boolean {
+  return !progress.paused && (progress.forceAppend || progress.next <= state.log.last);
 }
 
 /** Returns the commit index to send to a follower, capped at the entries it is known to have. */
 function commitAt(state: CoreState, progress: Progress): number {
-  return Math.min(progress.certain, state.log.commit);
+  return Math.min(progress.confirmedMatch, state.log.commit);
 }
 
 /** Whether `flushLeader` would produce something. */
-export function leaderHasWork(state: CoreState, lead: Leadership): boolean {
+export function leaderHasWork(state: CoreState, lead: LeaderState): boolean {
   if (lead.heartbeatDue || canOpenReads(state, lead)) return true;
   for (const progress of lead.progress.values()) {
-    if (wantsAppend(state, progress) || progress.toldCommit < commitAt(state, progress)) return true;
+    if (needsAppend(state, progress) || progress.sentCommit < commitAt(state, progress)) return true;
   }
   return false;
 }
 
 /** Generates pending messages to followers, as late as possible so that proposals are batched. */
-export function flushLeader(state: CoreState, lead: Leadership): void {
+export function flushLeader(state: CoreState, lead: LeaderState): void {
   const { log, id, term } = state;
   const opens = canOpenReads(state, lead);
   lead.heartbeatDue ||= opens;
@@ -256,12 +257,12 @@ export function flushLeader(state: CoreState, lead: Leadership): void {
     const commit = commitAt(state, progress);
     if (lead.heartbeatDue) {
       state.sendNow.push({ type: "heartbeat", from: id, to, term, commit, round: lead.reads.round });
-      progress.toldCommit = Math.max(progress.toldCommit, commit);
+      progress.sentCommit = Math.max(progress.sentCommit, commit);
     }
-    while (wantsAppend(state, progress)) sendAppend(state, to, progress);
-    if (progress.toldCommit < commit) {
+    while (needsAppend(state, progress)) sendAppend(state, to, progress);
+    if (progress.sentCommit < commit) {
       state.sendNow.push({ type: "commit", from: id, to, term, commit });
-      progress.toldCommit = commit;
+      progress.sentCommit = commit;
     }
   }
   lead.heartbeatDue = false;
@@ -288,6 +289,6 @@ function sendAppend(state: CoreState, to: MemberId, progress: Progress): void {
     entries,
     commit: log.commit,
   });
-  progress.toldCommit = log.commit;
+  progress.sentCommit = log.commit;
   progress.sent(entries);
 }

@@ -29,7 +29,7 @@ export class RaftLog {
   #baseTerm: number | null;
   #snapshot: SnapshotMeta | null;
   #commit: number;
-  #handed: number;
+  #delivered: number;
   #applied: number;
   /** Last index known to be on this disk. */
   #durable: number;
@@ -42,18 +42,18 @@ export class RaftLog {
 
   constructor(start: CoreStart) {
     const { snapshot } = start;
-    const kept = entriesThatFit(start);
-    const first = kept[0];
-    this.#entries = kept;
+    const retained = entriesMatchingSnapshot(start);
+    const first = retained[0];
+    this.#entries = retained;
     this.#snapshot = snapshot;
     this.#base = first === undefined ? (snapshot?.index ?? 0) : first.index - 1;
     this.#baseTerm = this.#base === 0 ? 0 : this.#base === snapshot?.index ? snapshot.term : null;
     assert(this.#base === 0 || snapshot !== null, "a log that does not begin at 1 has a snapshot");
     this.#durable = this.last;
     this.#diskLast = start.entries.at(-1)?.index ?? 0;
-    if (kept.length < start.entries.length) this.#truncateFrom = start.entries[0]?.index ?? null;
+    if (retained.length < start.entries.length) this.#truncateFrom = start.entries[0]?.index ?? null;
     this.#applied = start.applied;
-    this.#handed = start.applied;
+    this.#delivered = start.applied;
     this.#commit = Math.min(this.last, Math.max(start.hardState.commit, snapshot?.index ?? 0, start.applied));
     assert(this.#applied <= this.#commit, "the state machine holds nothing the log does not know");
     assert(this.#applied >= this.#base, "the entries after the applied index are retained");
@@ -184,7 +184,7 @@ export class RaftLog {
     this.#baseTerm = meta.term;
     this.#snapshot = meta;
     this.#commit = meta.index;
-    this.#handed = meta.index;
+    this.#delivered = meta.index;
     this.#durable = meta.index;
     this.#saving = 0;
     this.#diskLast = 0;
@@ -210,7 +210,7 @@ export class RaftLog {
 
   /** Whether any committed, durable entries have yet to be included in a `Ready` for applying. */
   get hasUnapplied(): boolean {
-    return Math.min(this.#commit, this.#durable) > this.#handed;
+    return Math.min(this.#commit, this.#durable) > this.#delivered;
   }
 
   /** Returns the truncation and entries to persist, and marks them as being saved. */
@@ -232,15 +232,15 @@ export class RaftLog {
   /** Returns the next committed, locally durable entries to apply. */
   takeUnapplied(maxBytes: number): readonly Entry[] {
     const to = Math.min(this.#commit, this.#durable);
-    if (to <= this.#handed) return [];
-    const entries = this.batch(this.#handed + 1, to, maxBytes);
-    this.#handed += entries.length;
+    if (to <= this.#delivered) return [];
+    const entries = this.batch(this.#delivered + 1, to, maxBytes);
+    this.#delivered += entries.length;
     return entries;
   }
 
   /** The state machine has everything up to this index. */
   appliedTo(index: number): void {
-    assert(index <= this.#handed, "only what was handed out can have been applied");
+    assert(index <= this.#delivered, "only what was handed out can have been applied");
     this.#applied = Math.max(this.#applied, index);
   }
 }
@@ -249,7 +249,7 @@ export class RaftLog {
  * Returns the stored entries, or none if they do not match the snapshot. A crash between installing a snapshot and
  * clearing the log leaves outdated or conflicting entries.
  */
-function entriesThatFit({ snapshot, entries }: CoreStart): Entry[] {
+function entriesMatchingSnapshot({ snapshot, entries }: CoreStart): Entry[] {
   const first = entries[0];
   if (first === undefined) return [];
   entries.forEach((entry, i) => assert(entry.index === first.index + i, "the stored log has no gap"));

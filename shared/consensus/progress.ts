@@ -21,15 +21,15 @@ export class Progress {
   /** Ticks since the follower last responded or tracking started; updated on each heartbeat. */
   silentTicks = 0;
   /** Highest commit index sent to the follower. */
-  toldCommit = 0;
+  sentCommit = 0;
   /** Latest heartbeat round that the follower acknowledged. */
   round = 0;
   /** Whether to send an append even without entries, to find where the logs match. */
-  nudge = true;
+  forceAppend = true;
   #state: "probe" | "replicate" | "snapshot" = "probe";
   #probeSent = false;
   /** True from a reconnect until the follower confirms its log, since its disk may have been rolled back. */
-  #returned = false;
+  #reconnected = false;
   /** In-flight appends, oldest first, with last index and approximate size. */
   #inFlight: { readonly last: number; readonly bytes: number }[] = [];
   #inFlightBytes = 0;
@@ -40,8 +40,8 @@ export class Progress {
   }
 
   /** Last index confirmed to be on the follower; 0 after a reconnect until it acknowledges again. */
-  get certain(): number {
-    return this.#returned ? 0 : this.match;
+  get confirmedMatch(): number {
+    return this.#reconnected ? 0 : this.match;
   }
 
   get state(): "probe" | "replicate" | "snapshot" {
@@ -64,7 +64,7 @@ export class Progress {
 
   /** Records that an append with these entries was sent. */
   sent(entries: readonly Entry[]): void {
-    this.nudge = false;
+    this.forceAppend = false;
     if (this.#state === "probe") {
       this.#probeSent = true;
       return;
@@ -78,24 +78,24 @@ export class Progress {
   }
 
   /** Removes the oldest appends, acknowledged or abandoned, from the in-flight window. */
-  #arrived(count: number): void {
+  #releaseInFlight(count: number): void {
     for (const { bytes } of this.#inFlight.splice(0, count)) this.#inFlightBytes -= bytes;
   }
 
   /** Records that the follower's log matches up to this index. Returns whether `match` advanced. */
   acknowledged(index: number, servableFrom: number): boolean {
-    this.#returned = false;
-    const news = index > this.match;
+    this.#reconnected = false;
+    const advanced = index > this.match;
     this.match = Math.max(this.match, index);
     this.next = Math.max(this.next, this.match + 1);
     if (this.#state === "replicate") {
       const open = this.#inFlight.findIndex(({ last }) => last > index);
-      this.#arrived(open === -1 ? this.#inFlight.length : open);
+      this.#releaseInFlight(open === -1 ? this.#inFlight.length : open);
     } else if (this.#state === "probe" ? index === this.match : this.match + 1 >= servableFrom) {
       this.#state = "replicate";
       this.next = this.match + 1;
     }
-    return news;
+    return advanced;
   }
 
   /**
@@ -103,34 +103,34 @@ export class Progress {
    * and ignored, except after a reconnect, when it means that the follower lost entries.
    */
   rejected(lastCandidate: number): void {
-    if (this.#state === "snapshot" || (lastCandidate < this.match && !this.#returned)) return;
+    if (this.#state === "snapshot" || (lastCandidate < this.match && !this.#reconnected)) return;
     this.match = Math.min(this.match, lastCandidate);
-    this.toldCommit = Math.min(this.toldCommit, lastCandidate);
+    this.sentCommit = Math.min(this.sentCommit, lastCandidate);
     const next = this.#state === "replicate" ? this.match + 1 : Math.min(this.next, lastCandidate + 1);
     this.probe(Math.max(this.match + 1, next));
   }
 
-  heard(): void {
+  markActive(): void {
     this.active = true;
     this.silentTicks = 0;
   }
 
   /** Handles a heartbeat response, which allows possibly lost appends to be resent. */
-  heartbeatAnswered(round: number, last: number): void {
-    this.heard();
+  onHeartbeatResponse(round: number, last: number): void {
+    this.markActive();
     this.round = Math.max(this.round, round);
     if (this.#state === "probe") this.#probeSent = false;
-    if (this.#state === "replicate" && this.paused) this.#arrived(1);
-    if (this.match < last) this.nudge = true;
+    if (this.#state === "replicate" && this.paused) this.#releaseInFlight(1);
+    if (this.match < last) this.forceAppend = true;
   }
 
   /** Returns to the `probe` state at the given index. */
   probe(next: number): void {
     this.#state = "probe";
     this.#probeSent = false;
-    this.#arrived(this.#inFlight.length);
+    this.#releaseInFlight(this.#inFlight.length);
     this.next = next;
-    this.nudge = true;
+    this.forceAppend = true;
   }
 
   /**
@@ -145,16 +145,16 @@ export class Progress {
   /** Probes immediately on a new connection, since in-flight appends may have been lost. */
   connected(): void {
     if (this.#state === "replicate") this.probe(this.match + 1);
-    this.#returned = true;
+    this.#reconnected = true;
     if (this.#state === "snapshot") return;
     this.#probeSent = false;
-    this.nudge = true;
+    this.forceAppend = true;
   }
 
   /** Pauses appends while the follower fetches a snapshot. */
   awaitSnapshot(): void {
     this.#state = "snapshot";
-    this.#arrived(this.#inFlight.length);
-    this.nudge = false;
+    this.#releaseInFlight(this.#inFlight.length);
+    this.forceAppend = false;
   }
 }

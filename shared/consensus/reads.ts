@@ -1,5 +1,5 @@
 /** A group of readers that share one heartbeat round. */
-interface Asked {
+interface ReadBatch {
   readonly round: number;
   readonly index: number;
   readonly contexts: readonly string[];
@@ -11,7 +11,7 @@ interface Asked {
  */
 export class ReadQueue {
   #waiting: string[] = [];
-  #asked: Asked[] = [];
+  #batches: ReadBatch[] = [];
   #round = 0;
   #size = 0;
 
@@ -42,22 +42,22 @@ export class ReadQueue {
 
   /** Assigns all waiting reads to the latest heartbeat round, at this commit index. */
   open(index: number): void {
-    this.#asked.push({ round: this.#round, index, contexts: this.#waiting });
+    this.#batches.push({ round: this.#round, index, contexts: this.#waiting });
     this.#waiting = [];
   }
 
   /** Removes and returns the reads confirmed by a quorum's acknowledgement of this heartbeat round. */
-  settle(round: number): Asked[] {
-    const open = this.#asked.findIndex((asked) => asked.round > round);
-    const settled = this.#asked.splice(0, open === -1 ? this.#asked.length : open);
-    for (const asked of settled) this.#size -= asked.contexts.length;
+  settle(round: number): ReadBatch[] {
+    const open = this.#batches.findIndex((batch) => batch.round > round);
+    const settled = this.#batches.splice(0, open === -1 ? this.#batches.length : open);
+    for (const batch of settled) this.#size -= batch.contexts.length;
     return settled;
   }
 
   /** Removes and returns all pending reads after leadership is lost. */
   abandon(): string[] {
-    const contexts = [...this.#asked.flatMap((asked) => asked.contexts), ...this.#waiting];
-    this.#asked = [];
+    const contexts = [...this.#batches.flatMap((batch) => batch.contexts), ...this.#waiting];
+    this.#batches = [];
     this.#waiting = [];
     this.#size = 0;
     return contexts;

@@ -113,9 +113,9 @@ export interface Consensus {
   /** One tick of logical time has passed (the driver decides how long a tick is). */
   tick(): void;
   /** Returns how many upcoming ticks have no effect unless other input arrives; Infinity if none will have any. */
-  restTicks(): number;
+  idleTicks(): number;
   /** Returns whether `step` would process the message, i.e. its sender is a known consensus participant. */
-  hears(message: Message): boolean;
+  accepts(message: Message): boolean;
   /**
    * A message from a member, already checked against its schema and against the identity of its sender. After a `snapshot`
    * message whose `meta.index` lies above `status().commit` the driver fetches the body and calls `installSnapshot`; the offer

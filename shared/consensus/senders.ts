@@ -3,7 +3,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import type { Message, VoterConfig } from "./messages.ts";
 import { isVoter } from "./quorum.ts";
 
-interface Known {
+interface LocalView {
   /** The latest voter configuration in the log, and the committed one. */
   readonly config: VoterConfig;
   readonly committed: VoterConfig;
@@ -19,13 +19,13 @@ interface Known {
  * over. A member without a configuration accepts all senders. A lagging member that ignores a new voter ends up
  * leaderless and pulls the log, which updates its configuration.
  */
-export function isHeard({ config, committed, term, leader }: Known, message: Message): boolean {
+export function isFromParticipant({ config, committed, term, leader }: LocalView, message: Message): boolean {
   const { from } = message;
   if (config.voters.length === 0) return true;
   if (from === leader && message.term === term) return true;
-  return takesPart(config, from) || takesPart(committed, from);
+  return isVoterOrLearner(config, from) || isVoterOrLearner(committed, from);
 }
 
-function takesPart(config: VoterConfig, member: MemberId): boolean {
+function isVoterOrLearner(config: VoterConfig, member: MemberId): boolean {
   return isVoter(config, member) || config.learners.includes(member);
 }

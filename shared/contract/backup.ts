@@ -1,6 +1,6 @@
 import { Type, type Static } from "typebox";
 
-import { checked } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/check.ts";
 import { SNAPSHOT_BYTES_MAX } from "#shared/lib/limits.ts";
 import { canonicalJson } from "#shared/lib/order.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
@@ -11,7 +11,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 // in snapshot format. It contains password verifiers and must be kept secret.
 
 /** First line of a backup. */
-export const BackupHead = Type.Object({
+export const BackupHeader = Type.Object({
   /** Backup format version. */
   muster_backup: Type.Literal(1),
   cluster_id: Type.String({ minLength: 1, maxLength: 128 }),
@@ -30,10 +30,10 @@ export const BackupHead = Type.Object({
   /** Hex SHA-256 of the whole file, with this field omitted from the header (see `checksummedHeader`). */
   sha256: Type.String({ minLength: 64, maxLength: 64 }),
 });
-export type BackupHead = Static<typeof BackupHead>;
+export type BackupHeader = Static<typeof BackupHeader>;
 
-export const BACKUP_HEAD_BYTES_MAX = 4096;
-export const BACKUP_BYTES_MAX = SNAPSHOT_BYTES_MAX + BACKUP_HEAD_BYTES_MAX;
+export const BACKUP_HEADER_BYTES_MAX = 4096;
+export const BACKUP_BYTES_MAX = SNAPSHOT_BYTES_MAX + BACKUP_HEADER_BYTES_MAX;
 
 /** File name pattern of automatic backups. */
 export const BACKUP_NAME = /^muster-[A-Za-z0-9._-]{0,64}-\d{8}T\d{6}Z-\d{1,16}\.backup$/;
@@ -43,19 +43,19 @@ export function backupName({
   cluster_name,
   taken_at_ms,
   index,
-}: Pick<BackupHead, "cluster_name" | "taken_at_ms" | "index">): string {
+}: Pick<BackupHeader, "cluster_name" | "taken_at_ms" | "index">): string {
   const name = cluster_name.replaceAll(/[^A-Za-z0-9._-]/g, "_");
   const when = isoSeconds(epochMs(taken_at_ms)).replaceAll(/[-:]/g, "");
   return `muster-${name}-${when}-${index}.backup`;
 }
 
 /** Serializes the header with sorted keys, so that its encoding is unique. */
-export function headLine(head: BackupHead): string {
+export function formatBackupHeader(head: BackupHeader): string {
   return canonicalJson(head);
 }
 
 /** Returns the header line without `sha256`. It is hashed before the body, so the checksum covers every byte. */
-export function sealedText(head: Omit<BackupHead, "sha256">): string {
+export function checksummedHeader(head: Omit<BackupHeader, "sha256">): string {
   return `${canonicalJson({ ...head, sha256: undefined })}\n`;
 }
 
@@ -64,17 +64,17 @@ export function sealedText(head: Omit<BackupHead, "sha256">): string {
  * was readable.
  */
 export type OpenedBackup =
-  | { readonly head: BackupHead; readonly body: Uint8Array; readonly problem: null }
-  | { readonly head: BackupHead | null; readonly problem: string };
+  | { readonly head: BackupHeader; readonly body: Uint8Array; readonly problem: null }
+  | { readonly head: BackupHeader | null; readonly problem: string };
 
 /** Parses a backup and verifies its checksum. `sha256` returns the hex hash of `text` followed by `body`. */
 export function openBackup(
   bytes: Uint8Array,
   sha256: (text: string, body: Uint8Array) => string,
 ): OpenedBackup {
-  const end = bytes.subarray(0, BACKUP_HEAD_BYTES_MAX).indexOf(0x0a);
+  const end = bytes.subarray(0, BACKUP_HEADER_BYTES_MAX).indexOf(0x0a);
   if (end === -1) return { head: null, problem: "is no backup of muster: it has no first line like one" };
-  const found = readHead(new TextDecoder().decode(bytes.subarray(0, end)));
+  const found = parseBackupHeader(new TextDecoder().decode(bytes.subarray(0, end)));
   if ("problem" in found) return { head: null, problem: found.problem };
   const { head } = found;
   const body = bytes.subarray(end + 1);
@@ -82,28 +82,30 @@ export function openBackup(
     const problem = `is damaged: ${body.length} bytes follow its first line, which speaks of ${head.bytes}; use another backup`;
     return { head, problem };
   }
-  if (sha256(sealedText(head), body) !== head.sha256) {
+  if (sha256(checksummedHeader(head), body) !== head.sha256) {
     return { head, problem: "is damaged: its checksum is wrong; use another backup" };
   }
   return { head, body, problem: null };
 }
 
 /** Parses a backup's header line, given without its newline. */
-export function readHead(line: string): { readonly head: BackupHead } | { readonly problem: string } {
-  const value = parsed(line);
-  const form = typeof value === "object" && value !== null && "muster_backup" in value;
-  if (!form) return { problem: "is no backup of muster: its first line is none of one" };
+export function parseBackupHeader(
+  line: string,
+): { readonly head: BackupHeader } | { readonly problem: string } {
+  const value = tryParseJson(line);
+  const hasMarker = typeof value === "object" && value !== null && "muster_backup" in value;
+  if (!hasMarker) return { problem: "is no backup of muster: its first line is none of one" };
   if (typeof value.muster_backup === "number" && value.muster_backup > 1) {
     return { problem: `has form ${value.muster_backup}, this version of muster reads 1; upgrade muster` };
   }
-  const head = checked(BackupHead, value);
+  const head = validOrNull(BackupHeader, value);
   // Unknown fields are part of the header too.
   if (head === null || canonicalJson(value) !== line)
     return { problem: "is damaged: its first line was changed" };
   return { head };
 }
 
-function parsed(text: string): unknown {
+function tryParseJson(text: string): unknown {
   try {
     return JSON.parse(text);
   } catch {
@@ -115,7 +117,7 @@ function parsed(text: string): unknown {
  * Decodes the registry state in a backup. If it is unusable, throws an error whose message is meant to follow the file
  * name.
  */
-export function stateIn({ head, body }: Extract<OpenedBackup, { problem: null }>): RegistryState {
+export function decodeBackupState({ head, body }: Extract<OpenedBackup, { problem: null }>): RegistryState {
   let state: RegistryState;
   try {
     state = decodeState(new TextDecoder().decode(body));

@@ -22,7 +22,7 @@ const ErrorDetails = Type.Object({
 });
 
 /** GET /v1/bootstrap. Times are whole seconds, UTC. */
-export const BootstrapAnswer = Type.Object({
+export const BootstrapResponse = Type.Object({
   bootstrap_status: Type.Object({
     state: Type.String(),
     reason: Type.Optional(Type.String()),
@@ -36,16 +36,16 @@ export const BootstrapAnswer = Type.Object({
     Type.Object({ uid: Type.Optional(Type.Union([Type.Integer(), Type.Null()])) }),
   ),
 });
-export type BootstrapAnswer = Static<typeof BootstrapAnswer>;
+export type BootstrapResponse = Static<typeof BootstrapResponse>;
 
 /** Body of every error response under /v1/bootstrap. */
-export const BootstrapRefusal = Type.Object({
+export const BootstrapErrorBody = Type.Object({
   error_code: Type.String(),
   description: Type.Optional(Type.String()),
   error_details: Type.Optional(ErrorDetails),
 });
 
-const Copy = Type.Object({
+const RecoveryCandidate = Type.Object({
   /** Source of this registry copy: `store`, `file` or `agent`. */
   source: Type.String(),
   where: Type.String(),
@@ -59,13 +59,13 @@ const Copy = Type.Object({
   /** Time since this registry copy was last known to be up to date; null if it never was. */
   age_ms: Type.Union([Type.Number(), Type.Null()]),
 });
-export type RecoveryCopy = Static<typeof Copy>;
+export type RecoveryCopy = Static<typeof RecoveryCandidate>;
 
 /** POST /v1/bootstrap/validate/recover_cluster: what the recovery would do. */
 export const RecoveryOutline = Type.Object({
   /** Registry copies to recover from, best first. */
-  candidates: Type.Array(Copy),
-  chosen: Copy,
+  candidates: Type.Array(RecoveryCandidate),
+  chosen: RecoveryCandidate,
   incarnation: Type.Integer(),
   uid: Type.Integer(),
   rejoin: Type.Array(Type.Object({ uid: Type.Integer(), name: Type.String() })),

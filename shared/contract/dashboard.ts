@@ -8,7 +8,7 @@ import { HostRow, IssueList } from "./issues.ts";
 // Native API schemas specific to the dashboard: sessions, the live stream and the last day's history.
 
 const Nullable = <T extends Type.TSchema>(schema: T) => Type.Union([schema, Type.Null()]);
-const Figures = Type.Array(Nullable(Type.Number()));
+const Samples = Type.Array(Nullable(Type.Number()));
 
 /** Body of POST session. */
 export const SessionRequest = Type.Object({
@@ -31,7 +31,7 @@ export type NewSession = Static<typeof NewSession>;
 export const Session = Type.Object({ user: Nullable(SessionUser) });
 export type Session = Static<typeof Session>;
 
-const { lag: _asked, clock_offset_ms: _restless, ...hostFields } = HostRow.properties;
+const { lag: _lag, clock_offset_ms: _clockOffset, ...hostFields } = HostRow.properties;
 const LiveHost = Type.Object({
   ...hostFields,
   address: Type.String(),
@@ -43,7 +43,7 @@ const LiveHost = Type.Object({
 export type LiveHost = Static<typeof LiveHost>;
 
 /** GET live, event `picture`: the responding agent's in-memory view of its cluster. */
-export const Picture = Type.Object({
+export const LiveSnapshot = Type.Object({
   cluster: Type.String(),
   /** Name of the responding host. */
   host: Type.String(),
@@ -55,7 +55,7 @@ export const Picture = Type.Object({
   issues: IssueList.properties.issues,
   more: IssueList.properties.more,
 });
-export type Picture = Static<typeof Picture>;
+export type LiveSnapshot = Static<typeof LiveSnapshot>;
 
 /** Body of PUT live/{id}: the full list of paths, with query strings, whose responses the stream sends. */
 export const WatchRequest = Type.Object({ watch: Type.Array(Type.String(), { maxItems: 1024 }) });
@@ -66,7 +66,7 @@ export const Watching = Type.Object({
 export type Watching = Static<typeof Watching>;
 
 /** GET live, event `answer`: the response to a GET of a watched path. */
-export interface WatchedAnswer {
+export interface WatchedResponse {
   readonly url: string;
   readonly status: number;
   readonly body: unknown;
@@ -75,10 +75,10 @@ export interface WatchedAnswer {
 /** GET hosts/{name}/curves: one sample per minute, oldest first. All arrays have the same length. */
 export const Curves = Type.Object({
   at_ms: Type.Array(Type.Number()),
-  load: Figures,
+  load: Samples,
   /** `memory_used` and `disk_used` range from 0 to 1; `disk_used` refers to the host's fullest disk. */
-  memory_used: Figures,
-  disk_used: Figures,
+  memory_used: Samples,
+  disk_used: Samples,
 });
 export type Curves = Static<typeof Curves>;
 
@@ -91,7 +91,7 @@ export const HostChanges = Type.Object({
 export type HostChanges = Static<typeof HostChanges>;
 
 /** GET hosts/{name}/round-trips: `rtt_ms[a][b]` is the round-trip time from `hosts[a]` to `hosts[b]`. */
-export const RoundTrips = Type.Object({ hosts: Type.Array(Type.String()), rtt_ms: Type.Array(Figures) });
+export const RoundTrips = Type.Object({ hosts: Type.Array(Type.String()), rtt_ms: Type.Array(Samples) });
 export type RoundTrips = Static<typeof RoundTrips>;
 
 /** GET elastic-clusters/{id}/sizes: the node count over time; the last entry is current. */

@@ -8,7 +8,7 @@ export const StartedJob = Type.Object({ job: Type.Integer() });
 const Nullable = <T extends Type.TSchema>(schema: T) => Type.Union([schema, Type.Null()]);
 
 /** Replica sets whose backups are too old, missing or failing. */
-const LateSets = Type.Array(
+const OverdueBackupSets = Type.Array(
   Type.Object({
     replicaset: Type.String(),
     /** The replica set's name, if it has one. */
@@ -19,7 +19,7 @@ const LateSets = Type.Array(
     error: Nullable(Type.String()),
   }),
 );
-export type LateSet = Type.Static<typeof LateSets>[number];
+export type OverdueBackupSet = Type.Static<typeof OverdueBackupSets>[number];
 
 /** GET databases: all databases that hosts declare, ordered by host. */
 export const DatabaseList = Type.Object({
@@ -43,7 +43,7 @@ export const DatabaseList = Type.Object({
       warning: Nullable(Type.String()),
     }),
   ),
-  late: LateSets,
+  late: OverdueBackupSets,
 });
 export type DatabaseList = Type.Static<typeof DatabaseList>;
 
@@ -69,7 +69,7 @@ export const BackupList = Type.Object({
       found_at: Type.String(),
     }),
   ),
-  late: LateSets,
+  late: OverdueBackupSets,
   /** Hosts that did not report their backups, so the list may be incomplete. Older agents omit this field. */
   not_reached: Type.Optional(Type.Array(Type.String())),
 });
@@ -97,7 +97,7 @@ export const ScaleRequest = Type.Object({
 });
 
 /** POST databases/sets/{name}/switch. */
-export const SwitchRequest = Type.Union([
+export const SwitchoverRequest = Type.Union([
   Type.Null(),
   Type.Object({
     /** Host of the replica to promote. Defaults to the best candidate. */
@@ -189,7 +189,7 @@ export const DatabaseAccess = Type.Object({
 export type DatabaseAccess = Type.Static<typeof DatabaseAccess>;
 
 /** POST databases/{node}/renew. */
-export const RenewRequest = Type.Union([
+export const ReinitializeRequest = Type.Union([
   Type.Null(),
   Type.Object({
     /** Whether to retain a copy of the node's current data. */

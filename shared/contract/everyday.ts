@@ -33,10 +33,10 @@ const ElasticCluster = Type.Object({
   nodes: Type.Array(Text),
 });
 export const ElasticClusters = Type.Object({ clusters: Type.Array(ElasticCluster) });
-export const OneElasticCluster = Type.Object({ cluster: ElasticCluster });
+export const ElasticClusterResponse = Type.Object({ cluster: ElasticCluster });
 export const ElasticNodes = Type.Object({
   nodes: Type.Array(Type.Object({ name: Text, ...Status, physical_id: OrNull(Text) })),
 });
-export const MadeProfile = Type.Object({ profile: Type.Object({ id: Text }) });
-export const OneAction = Type.Object({ action: Type.Object(Status) });
-export const SenlinRefusal = Type.Object({ error: Type.Object({ message: Text }) });
+export const CreatedProfile = Type.Object({ profile: Type.Object({ id: Text }) });
+export const ActionResponse = Type.Object({ action: Type.Object(Status) });
+export const SenlinErrorBody = Type.Object({ error: Type.Object({ message: Text }) });

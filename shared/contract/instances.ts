@@ -43,24 +43,24 @@ export const GanetiInstances = Type.Array(GanetiInstance);
 export const GanetiInfo = Type.Object({ enabled_disk_templates: Type.Array(Type.String()) });
 
 /** Ganeti's error body. Some characters in `message` are escaped as HTML entities. */
-export const GanetiRefusal = Type.Object({ code: Type.Number(), message: Type.String() });
+export const GanetiErrorBody = Type.Object({ code: Type.Number(), message: Type.String() });
 
 // Resource usage of instances, in the native API (docs/api/native.md).
 
-const Figure = OrNull(Type.Number({ minimum: 0 }));
+const Measurement = OrNull(Type.Number({ minimum: 0 }));
 
 /** Resource usage; null means unknown. CPU seconds and I/O are cumulative since the instance started. */
 export const Usage = Type.Object({
   measured_at_ms: Type.Number(),
-  memory_bytes: Figure,
+  memory_bytes: Measurement,
   /** Average number of CPUs in use since the previous measurement. */
-  cpus: Figure,
-  cpu_seconds: Figure,
-  disk_used_bytes: Figure,
-  disk_read_bytes: Figure,
-  disk_written_bytes: Figure,
-  network_received_bytes: Figure,
-  network_sent_bytes: Figure,
+  cpus: Measurement,
+  cpu_seconds: Measurement,
+  disk_used_bytes: Measurement,
+  disk_read_bytes: Measurement,
+  disk_written_bytes: Measurement,
+  network_received_bytes: Measurement,
+  network_sent_bytes: Measurement,
 });
 export type Usage = Readonly<Static<typeof Usage>>;
 

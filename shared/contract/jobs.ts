@@ -4,7 +4,7 @@ import { JobEnd, JobStatus } from "#shared/registry/records/job.ts";
 
 const Nullable = <T extends Type.TSchema>(schema: T) => Type.Union([schema, Type.Null()]);
 
-const Head = {
+const SummaryFields = {
   id: Type.Integer(),
   status: JobStatus,
   /** Names of the job's operations. */
@@ -17,7 +17,7 @@ const Head = {
 };
 
 /** GET jobs: active and recently finished jobs, ordered by ID. */
-export const JobHead = Type.Object(Head);
+export const JobHead = Type.Object(SummaryFields);
 export type JobHead = Static<typeof JobHead>;
 export const JobList = Type.Object({ jobs: Type.Array(JobHead) });
 
@@ -39,7 +39,7 @@ const JobOperation = Type.Object({
 });
 
 /** One phase of a job's timeline. */
-const JobTime = Type.Object({
+const JobPhase = Type.Object({
   /**
    * For waits before the job started: `jobs`, `lock`, `place` or `filter`. Afterwards the step's kind, or `node` for a
    * wait within a step.
@@ -61,7 +61,7 @@ const JobTime = Type.Object({
 
 /** GET and DELETE jobs/{id}. */
 export const Job = Type.Object({
-  ...Head,
+  ...SummaryFields,
   /** Log index of the job's last change. Pass it as `?index=` to wait for the next change. */
   index: Type.Integer(),
   operations: Type.Array(JobOperation),
@@ -75,7 +75,7 @@ export const Job = Type.Object({
   locks: Type.Array(Type.Object({ object: Type.String(), shared: Type.Boolean() })),
   reason: Type.Array(Type.Object({ source: Type.String(), text: Type.String(), at_ms: Type.Integer() })),
   /** Absent for jobs submitted before rules level 3. */
-  times: Type.Optional(Type.Array(JobTime)),
+  times: Type.Optional(Type.Array(JobPhase)),
   /** The most recent log lines; `operation` is a zero-based index into `operations`. */
   log: Type.Array(
     Type.Object({

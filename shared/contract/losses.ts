@@ -13,7 +13,7 @@ export const Losses = Type.Object({ losses: Type.Array(Loss) });
 export type Losses = Static<typeof Losses>;
 
 /** The query of calls that can lose data as a side effect. */
-export const Forcing = Type.Object({
+export const ForceQuery = Type.Object({
   force: Type.Optional(
     Type.Boolean({ description: "Accept a loss of data that is a side effect of this call." }),
   ),

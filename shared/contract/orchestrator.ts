@@ -40,7 +40,7 @@ export const ZoneWeights = Type.Record(Type.String(), Type.Record(Type.String(),
 export type ZoneWeights = Static<typeof ZoneWeights>;
 
 /** POST zones/weights. */
-export const Warned = Type.Object({ warnings: Type.Optional(Type.Array(Type.String())) });
+export const WarningsResponse = Type.Object({ warnings: Type.Optional(Type.Array(Type.String())) });
 
 /** POST replicaset. */
 export const NewReplicaSet = Type.Object({ replicaset_uuid: Type.String() });
@@ -86,7 +86,7 @@ const NodeStatus = Type.Object({
 export type NodeStatus = Static<typeof NodeStatus>;
 
 /** Requested and effective durability mode, and how much a failover would lose now (null if unknown). */
-export const SetPromise = Type.Object({
+export const DurabilityStatus = Type.Object({
   wanted: Type.String(),
   holds: Type.String(),
   may_lose: Type.Union([Type.Number(), Type.Null()]),
@@ -94,7 +94,7 @@ export const SetPromise = Type.Object({
   /** If set, the `safe` guarantee covers only writes through this proxy port. */
   port: Type.Optional(Type.Integer()),
 });
-export type SetPromise = Static<typeof SetPromise>;
+export type DurabilityStatus = Static<typeof DurabilityStatus>;
 
 /** Backup status of a replica set. `late` means that it needs an operator's attention. */
 export const SetBackup = Type.Object({
@@ -115,7 +115,7 @@ export const ReplicaSetStatus = Type.Object({
           replicas: Type.Array(NodeStatus),
           /** The replica set's name. If absent, applications use its UUID. */
           replicaset_name: Type.Optional(Type.String()),
-          promise: Type.Optional(SetPromise),
+          promise: Type.Optional(DurabilityStatus),
           /** Absent if backups are disabled. */
           backup: Type.Optional(SetBackup),
         }),
@@ -147,14 +147,19 @@ export const VersionNumber = Type.Object({ version: Type.Integer() });
 export type VersionNumber = Static<typeof VersionNumber>;
 
 /** POST clean/*: the managed databases that the call left unchanged; absent if there are none. */
-export const Spared = Type.Object({ unchanged_databases: Type.Optional(Type.Array(Type.String())) });
-export type Spared = Static<typeof Spared>;
+export const UnchangedDatabases = Type.Object({
+  unchanged_databases: Type.Optional(Type.Array(Type.String())),
+});
+export type UnchangedDatabases = Static<typeof UnchangedDatabases>;
 
 /** POST version/{n}/rollback. */
-export const RolledBack = Type.Object({ ...VersionNumber.properties, ...Spared.properties });
+export const RollbackResponse = Type.Object({
+  ...VersionNumber.properties,
+  ...UnchangedDatabases.properties,
+});
 
 /** GET version/{n}: a complete configuration, in the formats of the list endpoints. */
-export const FrozenVersion = Type.Object({
+export const ConfigurationVersion = Type.Object({
   version: Type.Integer(),
   created_at_ms: Type.Number(),
   /** For a rollback, the version that was restored. */
@@ -165,7 +170,7 @@ export const FrozenVersion = Type.Object({
   routers: Type.Array(Type.String()),
   bucket_count: Type.Union([Type.Integer(), Type.Null()]),
 });
-export type FrozenVersion = Static<typeof FrozenVersion>;
+export type ConfigurationVersion = Static<typeof ConfigurationVersion>;
 
 /** GET sharding/cfg: empty until sharding is enabled. The addresses include logins. */
 export const ShardingConfig = Type.Object({

@@ -1,34 +1,35 @@
 // JSON diff format of the live stream. The browser also loads this file, so it must not import anything.
 
 /** Patches by key or index. Stored as pairs because a key may be `__proto__`. */
-type At = readonly (readonly [string | number, Patch])[];
+type KeyedPatches = readonly (readonly [string | number, Patch])[];
 
 export type Patch =
   /** Replaces the whole value. */
   | { readonly is: unknown }
   /** Patches the values of an object whose keys are unchanged. */
-  | { readonly at: At }
+  | { readonly at: KeyedPatches }
   /** For an array or string: takes the slice `from`..`to`, applies `at` to the slice, and appends `add`. */
   | {
       readonly from: number;
       readonly to: number;
-      readonly at: At;
+      readonly at: KeyedPatches;
       readonly add: readonly unknown[] | string;
     };
 
 /** The diff detects up to this many points dropped from the start of a time series. */
-const POINTS_GONE_MAX = 3;
-const LINES_GONE_MAX = 256;
+const DROPPED_POINTS_MAX = 3;
+const DROPPED_LINES_MAX = 256;
 
 /** Returns the patch that turns `before` into `after`; null if they are equal. */
 export function patchOf(before: unknown, after: unknown): Patch | null {
   if (before === after) return null;
-  if (typeof before === "string" && typeof after === "string") return ofTexts(before, after);
-  if (Array.isArray(before) && Array.isArray(after)) return ofLists(before, after);
+  if (typeof before === "string" && typeof after === "string") return diffStrings(before, after);
+  if (Array.isArray(before) && Array.isArray(after)) return diffArrays(before, after);
   if (!isObject(before) || !isObject(after)) return { is: after };
-  const [had, has] = [Object.keys(before), Object.keys(after)];
-  if (had.length !== has.length || had.some((key, at) => key !== has[at])) return { is: after };
-  const at = changesAt(has, (key) => patchOf(before[key], after[key]));
+  const [oldKeys, newKeys] = [Object.keys(before), Object.keys(after)];
+  if (oldKeys.length !== newKeys.length || oldKeys.some((key, at) => key !== newKeys[at]))
+    return { is: after };
+  const at = changesAt(newKeys, (key) => patchOf(before[key], after[key]));
   return at.length === 0 ? null : { at };
 }
 
@@ -47,27 +48,27 @@ export function patched(before: unknown, patch: Patch): unknown {
   return [...(before as unknown[]).slice(from, to).map(next), ...add];
 }
 
-function ofLists(before: readonly unknown[], after: readonly unknown[]): Patch | null {
+function diffArrays(before: readonly unknown[], after: readonly unknown[]): Patch | null {
   const without = (from: number) => {
-    const kept = after.slice(0, before.length - from);
-    const at = changesAt([...kept.keys()], (index) => patchOf(before[from + index], kept[index]));
-    return { from, to: from + kept.length, at, add: after.slice(kept.length) };
+    const overlap = after.slice(0, before.length - from);
+    const at = changesAt([...overlap.keys()], (index) => patchOf(before[from + index], overlap[index]));
+    return { from, to: from + overlap.length, at, add: after.slice(overlap.length) };
   };
   const cost = ({ at, add }: ReturnType<typeof without>): number => at.length + add.length;
   let best = without(0);
   if (cost(best) === 0 && before.length === after.length) return null;
-  const isCurve = before.every((value) => value === null || typeof value === "number");
-  const goneMax = isCurve ? Math.min(POINTS_GONE_MAX, before.length) : 0;
-  for (let from = 1; from <= goneMax; from += 1) {
+  const isTimeSeries = before.every((value) => value === null || typeof value === "number");
+  const droppedMax = isTimeSeries ? Math.min(DROPPED_POINTS_MAX, before.length) : 0;
+  for (let from = 1; from <= droppedMax; from += 1) {
     const other = without(from);
     if (cost(other) < cost(best)) best = other;
   }
   return best;
 }
 
-function ofTexts(before: string, after: string): Patch {
+function diffStrings(before: string, after: string): Patch {
   if (!before.includes("\n")) return { is: after };
-  for (let from = 0, gone = 0; from < before.length && gone <= LINES_GONE_MAX; gone += 1) {
+  for (let from = 0, dropped = 0; from < before.length && dropped <= DROPPED_LINES_MAX; dropped += 1) {
     if (after.startsWith(before.slice(from)))
       return { from, to: before.length, at: [], add: after.slice(before.length - from) };
     from = before.indexOf("\n", from) + 1 || before.length;
@@ -75,7 +76,10 @@ function ofTexts(before: string, after: string): Patch {
   return { is: after };
 }
 
-function changesAt<K extends string | number>(keys: readonly K[], changeOf: (key: K) => Patch | null): At {
+function changesAt<K extends string | number>(
+  keys: readonly K[],
+  changeOf: (key: K) => Patch | null,
+): KeyedPatches {
   return keys.flatMap((key) => {
     const change = changeOf(key);
     return change === null ? [] : [[key, change] as const];

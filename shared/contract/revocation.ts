@@ -7,7 +7,7 @@ import { PASSWORD_CHARS_MAX } from "#shared/lib/limits.ts";
 const Since = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
 const Nullable = <S extends Type.TSchema>(schema: S) => Type.Union([schema, Type.Null()]);
 
-const Deed = Type.Object({
+const UserArtifact = Type.Object({
   /**
    * `password`: an existing account to which this user gave a password or the admin role. `token`: an unused join
    * token.
@@ -20,17 +20,17 @@ const Deed = Type.Object({
   by: Nullable(Type.String()),
   at_ms: Type.Integer(),
 });
-export type Deed = Static<typeof Deed>;
+export type UserArtifact = Static<typeof UserArtifact>;
 
 /** GET made?since_ms=…: what a user created, chronologically. `role` is null if the user was deleted. */
 export const Deeds = Type.Object({
   user: Type.String(),
   role: Nullable(Type.Enum(["admin", "operator", "viewer"])),
-  made: Type.Array(Deed),
+  made: Type.Array(UserArtifact),
 });
 export type Deeds = Static<typeof Deeds>;
 
-export const DeedsQuery = Type.Object({ since_ms: Since });
+export const UserArtifactsQuery = Type.Object({ since_ms: Since });
 
 /** POST revoke. `password` is the user's new password, if the user still exists. */
 export const Revocation = Type.Object({
@@ -41,7 +41,7 @@ export const Revocation = Type.Object({
 /** The revoked objects, and those left for an administrator to review. */
 export const Revoked = Type.Object({
   user: Type.String(),
-  taken_back: Type.Array(Deed),
-  left: Type.Array(Deed),
+  taken_back: Type.Array(UserArtifact),
+  left: Type.Array(UserArtifact),
 });
 export type Revoked = Static<typeof Revoked>;

@@ -4,7 +4,7 @@ const OrNull = <S extends Type.TSchema>(schema: S) => Type.Union([schema, Type.N
 const Text = (maxLength: number) => Type.String({ maxLength });
 const State = Type.Enum(["pass", "warning", "fail"]);
 
-const Known = {
+const CommonFields = {
   name: Type.String(),
   binary: Type.String(),
   cluster: OrNull(Type.String()),
@@ -16,7 +16,7 @@ const Known = {
 /** A service on a host, as last reported to the responding agent. */
 const Service = Type.Object({
   host: Type.String(),
-  ...Known,
+  ...CommonFields,
   /** Whether the service is working and its host is alive. */
   up: Type.Boolean(),
   last_heartbeat_ms: OrNull(Type.Number()),
@@ -68,7 +68,7 @@ export const ServiceClusterPatch = Type.Object(
 );
 
 /** PUT local/services/{name} and GET local/services: a service that the responding agent monitors. */
-export const LocalService = Type.Object({ ...Known, disabled: Type.Boolean() });
+export const LocalService = Type.Object({ ...CommonFields, disabled: Type.Boolean() });
 export type LocalService = Static<typeof LocalService>;
 export const LocalServiceList = Type.Object({ services: Type.Array(LocalService) });
 

@@ -1,10 +1,10 @@
 import type { MemberId } from "#shared/lib/ids.ts";
 import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
-import { inClearText, type OpenLogins } from "#shared/registry/queries/logins.ts";
-import type { OpenNode } from "#shared/registry/records/node.ts";
+import { inClearText, type DecryptLogins } from "#shared/registry/queries/logins.ts";
+import type { DecryptedNode } from "#shared/registry/records/node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { confirmsAtPort, PORT_USERS_LEVEL } from "./port-users.ts";
-import type { Login, Peer, WantedEngine } from "./wanted-engine.ts";
+import type { Login, Peer, DesiredEngineState } from "./wanted-engine.ts";
 
 type State = Readonly<RegistryState>;
 
@@ -20,7 +20,7 @@ export interface Assignment {
    *
    * @param older Configuration version to take options and logins from, if it is still retained.
    */
-  readonly following: (master: string, older?: number | null) => WantedEngine | null;
+  readonly desiredState: (primary: string, older?: number | null) => DesiredEngineState | null;
 }
 
 /**
@@ -29,7 +29,11 @@ export interface Assignment {
  *
  * @param open Decrypts logins. Its errors propagate from `desiredState`.
  */
-export function assignmentOf(state: State, uuid: string, open: OpenLogins = inClearText): Assignment | null {
+export function assignmentOf(
+  state: State,
+  uuid: string,
+  open: DecryptLogins = inClearText,
+): Assignment | null {
   const applied = appliedConfiguration(state);
   const set = applied?.replicaSets.find(({ nodes }) => nodes.some((node) => node.uuid === uuid));
   const self = applied?.nodes.find((node) => node.uuid === uuid);
@@ -47,8 +51,8 @@ export function assignmentOf(state: State, uuid: string, open: OpenLogins = inCl
     version: applied.version,
     replicaset: set.uuid,
     master: isOff ? uuid : (known?.node ?? known?.former ?? null),
-    following: (uuidOfMaster, older = null) => {
-      const master = peers.find((peer) => peer.uuid === uuidOfMaster);
+    desiredState: (uuidOfPrimary, older = null) => {
+      const master = peers.find((peer) => peer.uuid === uuidOfPrimary);
       if (master === undefined) return null;
       const before = older === null ? undefined : state.configVersions.get(older);
       return {
@@ -58,7 +62,7 @@ export function assignmentOf(state: State, uuid: string, open: OpenLogins = inCl
           master,
           peers: peers.filter((peer) => peer.uuid !== uuid),
           exists: isOff || known?.begun === true,
-          ...(known?.node === uuidOfMaster && known.position !== null ? { from: known.position } : {}),
+          ...(known?.node === uuidOfPrimary && known.position !== null ? { from: known.position } : {}),
           ...(set.promise === undefined ? {} : { promise: set.promise }),
           ...(state.level >= PORT_USERS_LEVEL && confirmsAtPort(applied, set) && { writesViaPort: true }),
           ...(state.level >= PORT_USERS_LEVEL && set.readPort !== undefined && { hasReadPort: true }),
@@ -69,7 +73,7 @@ export function assignmentOf(state: State, uuid: string, open: OpenLogins = inCl
   };
 }
 
-function optionsOf({ user, replUser, cfg }: OpenNode): Omit<WantedEngine, "replicaSet"> {
+function optionsOf({ user, replUser, cfg }: DecryptedNode): Omit<DesiredEngineState, "replicaSet"> {
   return { user: loginOf(user), replUser: loginOf(replUser), cfg };
 }
 
@@ -81,7 +85,7 @@ export function loginOf(text: string | undefined): Login | null {
 }
 
 /** Whether a node holds, or must release, the primary role of its replica set. */
-export type Mastership =
+export type PrimaryRole =
   /** The node may accept writes while its agent holds the lease, once its data reaches `position`. */
   | {
       readonly type: "holds";
@@ -94,7 +98,7 @@ export type Mastership =
       readonly hasBegun: boolean;
       /**
        * Configuration version to record when another node takes over, so that a version naming this node causes no
-       * failback. See `Master`.
+       * failback. See `Primary`.
        */
       readonly version: number;
       /** Current lease duration, if it is longer than the default. */
@@ -109,11 +113,11 @@ export type Mastership =
  *
  * @param host The calling host. The node has no role on any other host that declares it.
  */
-export function mastershipOf(state: State, uuid: string, host: MemberId): Mastership {
-  const masters = [...state.masters.values()].filter((master) => master.host === host);
-  const left = masters.find(({ node, former, released }) => node === null && former === uuid && !released);
+export function primaryRoleOf(state: State, uuid: string, host: MemberId): PrimaryRole {
+  const primaries = [...state.masters.values()].filter((primary) => primary.host === host);
+  const left = primaries.find(({ node, former, released }) => node === null && former === uuid && !released);
   if (left !== undefined) return { type: "releases", replicaset: left.replicaset, term: left.term };
-  const held = masters.find(({ node }) => node === uuid);
+  const held = primaries.find(({ node }) => node === uuid);
   if (held === undefined) return { type: "none" };
   const { replicaset, term, position, version, begun = false, leaseMs = null } = held;
   const applied = appliedConfiguration(state);

@@ -4,7 +4,7 @@ import type { BackupSettings } from "#shared/model/database-backups.ts";
 import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 import { appliedConfiguration, appliedSetOf } from "#shared/registry/queries/configuration.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { bytesIn } from "./backups.ts";
+import { parseMemorySize } from "./backups.ts";
 
 /** Options that hold a login, or an address or file of one host. */
 const NOT_PORTABLE =
@@ -33,7 +33,7 @@ export function settingsOf(
     name: set.name ?? null,
     promise: set.promise ?? "fast",
     copies: set.nodes.length,
-    memory: bytesIn(cfg[limit ?? ""]) || null,
+    memory: parseMemorySize(cfg[limit ?? ""]) || null,
     port: set.port ?? null,
     readPort: set.readPort ?? null,
     options: Object.fromEntries(names.filter(isPortable).map((name) => [name, cfg[name] ?? null])),

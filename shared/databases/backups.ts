@@ -4,18 +4,18 @@ import type { DatabaseBackup } from "#shared/model/database-backups.ts";
 import type { EngineStatus } from "#shared/model/engines.ts";
 
 /** How long a node has to make a due backup before the next node takes over. */
-const TURN_MS = 15 * 60_000;
+const TAKEOVER_DELAY_MS = 15 * 60_000;
 /** A replica set's backup is overdue after this many intervals. */
-const LATE = 2;
+const OVERDUE_INTERVALS = 2;
 /** Deadline for a replica set's first backup, which starts immediately. */
-const FIRST_MS_MAX = 3 * 3_600_000;
+const FIRST_BACKUP_MS_MAX = 3 * 3_600_000;
 
 /** A replicating set member, as reported by its host. */
-export interface BackupSeat {
+export interface BackupCandidate {
   readonly node: string;
   readonly isMaster: boolean;
   /** Whether the node responds and has data. */
-  readonly isWell: boolean;
+  readonly isHealthy: boolean;
   /** Whether the node is never promoted automatically, such as a reporting or backup replica. */
   readonly isSpare: boolean;
 }
@@ -24,15 +24,15 @@ export interface BackupSeat {
  * Returns how long a node waits for others to make a due backup. Spare replicas go first, then other replicas, then the
  * primary.
  */
-export function backupDelayMs(seats: readonly BackupSeat[], node: string): number {
-  const rankOf = (seat: BackupSeat): string =>
-    [!seat.isWell, seat.isMaster, !seat.isSpare].map(Number).join("") + seat.node;
-  const inTurn = seats.toSorted((a, b) => (rankOf(a) < rankOf(b) ? -1 : 1));
-  const place = inTurn.findIndex((seat) => seat.node === node);
+export function backupDelayMs(setMembers: readonly BackupCandidate[], node: string): number {
+  const rankOf = (setMember: BackupCandidate): string =>
+    [!setMember.isHealthy, setMember.isMaster, !setMember.isSpare].map(Number).join("") + setMember.node;
+  const ranked = setMembers.toSorted((a, b) => (rankOf(a) < rankOf(b) ? -1 : 1));
+  const place = ranked.findIndex((setMember) => setMember.node === node);
   if (place === -1) return Infinity;
   // The primary always waits, since an unresponsive replica may return soon.
-  const isLastResort = seats.length > 1 && inTurn[place]?.isMaster === true;
-  return Math.max(place, Number(isLastResort)) * TURN_MS;
+  const isLastResort = setMembers.length > 1 && ranked[place]?.isMaster === true;
+  return Math.max(place, Number(isLastResort)) * TAKEOVER_DELAY_MS;
 }
 
 /** @param sinceMs when the set was first seen with data */
@@ -44,9 +44,9 @@ export function isBackupLate(
     intervalMs,
   }: { readonly newestMs: number | null; readonly sinceMs: number; readonly intervalMs: number },
 ): boolean {
-  const lateMs = LATE * intervalMs;
+  const lateMs = OVERDUE_INTERVALS * intervalMs;
   const isLate =
-    newestMs === null ? nowMs - sinceMs > Math.min(lateMs, FIRST_MS_MAX) : nowMs - newestMs > lateMs;
+    newestMs === null ? nowMs - sinceMs > Math.min(lateMs, FIRST_BACKUP_MS_MAX) : nowMs - newestMs > lateMs;
   return intervalMs > 0 && isLate;
 }
 
@@ -65,15 +65,17 @@ export interface SetBackups {
  * Merges the statuses from a set's hosts, since each may see backups that the others do not. Returns null if no
  * responding host has backups enabled.
  */
-export function backupsTold(told: readonly NonNullable<EngineStatus["backup"]>[]): SetBackups | null {
-  if (told.length === 0) return null;
-  const newestMs = latest(told.map((one) => one.newestMs));
-  const failures = told.filter(
+export function mergeBackupStatuses(
+  statuses: readonly NonNullable<EngineStatus["backup"]>[],
+): SetBackups | null {
+  if (statuses.length === 0) return null;
+  const newestMs = latest(statuses.map((one) => one.newestMs));
+  const failures = statuses.filter(
     ({ error, failedMs = null }) => error !== null && (failedMs ?? 0) >= (newestMs ?? 0),
   );
   const failedMs = latest(failures.map((one) => one.failedMs ?? null));
   const error = failures.find((one) => (one.failedMs ?? null) === failedMs)?.error ?? null;
-  return { newestMs, failedMs, error, isAlarm: error !== null || told.every(({ isLate }) => isLate) };
+  return { newestMs, failedMs, error, isAlarm: error !== null || statuses.every(({ isLate }) => isLate) };
 }
 
 function latest(times: readonly (number | null)[]): number | null {
@@ -91,7 +93,7 @@ const UNITS: Readonly<Record<string, number>> = {
   gb: 1024 ** 3,
 };
 
-interface Taker {
+interface RestoreTarget {
   readonly engine: EngineKind;
   /** Null if the database is not running. */
   readonly version: string | null;
@@ -99,23 +101,23 @@ interface Taker {
 }
 
 /** Returns why a backup cannot be restored into a database, or null if no obstacle is known. */
-export function unfitFor(
+export function whyNotRestorable(
   { engine, engineVersion, memoryBytes }: Pick<DatabaseBackup, "engine" | "engineVersion" | "memoryBytes">,
-  taker: Taker,
+  target: RestoreTarget,
 ): string | null {
-  if (engine !== taker.engine) return `it is a backup of ${engine}, and this database is a ${taker.engine}`;
+  if (engine !== target.engine) return `it is a backup of ${engine}, and this database is a ${target.engine}`;
   const series = (version: string): string => /\d+\.\d+/.exec(version)?.[0] ?? "0.0";
-  if (taker.version !== null && isOlder(`${series(taker.version)}.0`, `${series(engineVersion)}.0`))
-    return `${engine} ${series(engineVersion)} has written it, and this database runs ${series(taker.version)}: upgrade that first`;
-  const { option, usual } = ENGINES[engine].memory;
-  const given = bytesIn(taker.cfg[option]) ?? usual;
+  if (target.version !== null && isOlder(`${series(target.version)}.0`, `${series(engineVersion)}.0`))
+    return `${engine} ${series(engineVersion)} has written it, and this database runs ${series(target.version)}: upgrade that first`;
+  const { option, defaultBytes } = ENGINES[engine].memory;
+  const given = parseMemorySize(target.cfg[option]) ?? defaultBytes;
   if (given === null || given === 0 || given >= memoryBytes) return null;
   const needed = `${Math.ceil(memoryBytes / 2 ** 20)} MiB`;
   return `its data takes ${needed} of memory, more than ${option} lets this database have: raise that first`;
 }
 
 /** Parses a byte count, with optional Redis-style units. Returns null if it is unset or invalid. */
-export function bytesIn(value: unknown): number | null {
+export function parseMemorySize(value: unknown): number | null {
   if (typeof value === "number") return value;
   const [, number, unit = ""] = (typeof value === "string" && /^(\d+)([a-z]*)$/i.exec(value)) || [];
   const factor = UNITS[unit.toLowerCase()];
@@ -135,9 +137,9 @@ export function backupsToRemove(
     .toSorted((a, b) => a.at - b.at)
     .slice(0, -1)
     .filter(({ at, bytes }) => {
-      const goes = at < beforeMs || lacks > 0;
-      if (goes) lacks -= bytes;
-      return goes;
+      const isRemoved = at < beforeMs || lacks > 0;
+      if (isRemoved) lacks -= bytes;
+      return isRemoved;
     })
     .map(({ id }) => id);
 }

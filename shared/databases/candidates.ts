@@ -1,7 +1,7 @@
 import { ENGINES } from "#shared/model/engine-kinds.ts";
 import { isStreaming, type EngineReport } from "#shared/model/engines.ts";
-import { hasAll } from "./heirs.ts";
-import { compareRanks, holdsData, type Seat, type SetView } from "./set-view.ts";
+import { hasCaughtUp } from "./heirs.ts";
+import { compareRanks, holdsData, type SetMember, type SetView } from "./set-view.ts";
 
 // Which replica may become the primary, and which is preferred: for a failover, a switchover, a drain and an agent that stops.
 
@@ -9,7 +9,7 @@ import { compareRanks, holdsData, type Seat, type SetView } from "./set-view.ts"
 const DRAIN_LAG_S_MAX = 2;
 
 /** A member of a replica set. Its report is null while it does not respond. */
-interface Candidate extends Seat {
+interface Candidate extends SetMember {
   readonly report: EngineReport | null;
 }
 
@@ -35,7 +35,7 @@ interface Ineligible {
 
 /**
  * Null: the candidate may take over. In a failover, null means that its data counts: even a member that is full, drained or of priority 0 may hold
- * the only copy of a write. The election then chooses by data, among the members that `isHeir` allows.
+ * the only copy of a write. The election then chooses by data, among the members that `isFailoverCandidate` allows.
  */
 export function whyIneligible(candidate: Candidate, occasion: Occasion): Ineligible | null {
   const { report } = candidate;
@@ -60,14 +60,17 @@ export function whyIneligible(candidate: Candidate, occasion: Occasion): Ineligi
 }
 
 /** The part of `whyIneligible` that needs no report: what the operator has ruled out. */
-export function whyExcluded({ priority, inService }: Pick<Seat, "priority" | "inService">): string | null {
+export function whyExcluded({
+  priority,
+  inService,
+}: Pick<SetMember, "priority" | "inService">): string | null {
   if (priority === 0) return "may not lead: its replica-priority is 0";
   return inService ? null : "is on a host that is out of service";
 }
 
 /** Whether the replica will get all of the primary's writes. If not, the set takes no writes while the replica waits for them. */
-function isCaughtUp({ engine }: Seat, report: EngineReport, { type, primary }: Planned): boolean {
-  const isComplete = primary.report !== null && hasAll(engine, report, primary.report);
+function isCaughtUp({ engine }: SetMember, report: EngineReport, { type, primary }: Planned): boolean {
+  const isComplete = primary.report !== null && hasCaughtUp(engine, report, primary.report);
   if (type === "handover") return isComplete;
   const link = report.replication.find(({ uuid }) => uuid === primary.node);
   // The lag of an idle Redis is the time since its last ping.
@@ -77,7 +80,7 @@ function isCaughtUp({ engine }: Seat, report: EngineReport, { type, primary }: P
 }
 
 /** What the ranking needs of a replica set. */
-type RankedSet = Pick<SetView, "seats" | "wish">;
+type RankedSet = Pick<SetView, "setMembers" | "configuredPrimary">;
 
 /**
  * Orders candidates with equal data, the best first: one that would accept writes, on a host in service, not the outgoing primary, of the lowest
@@ -88,7 +91,7 @@ export function rank<C extends Candidate>(
   set: RankedSet,
   outgoing: string | null,
 ): C[] {
-  const zone = set.seats.find(({ node }) => node === outgoing)?.zone;
+  const zone = set.setMembers.find(({ node }) => node === outgoing)?.zone;
   const rankOf = (one: C): readonly number[] =>
     [
       one.report?.refuses === undefined,
@@ -96,7 +99,7 @@ export function rank<C extends Candidate>(
       one.node !== outgoing,
       -one.priority,
       one.zone === zone,
-      one.node === set.wish,
+      one.node === set.configuredPrimary,
     ].map(Number);
   return candidates.toSorted((a, b) => compareRanks(rankOf(b), rankOf(a)));
 }

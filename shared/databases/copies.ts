@@ -1,5 +1,5 @@
 /** A copy of a database's data from before it was reinitialized. */
-export interface KeptCopy {
+export interface RetainedData {
   readonly name: string;
   /** When the data was set aside. */
   readonly atMs: number;
@@ -7,7 +7,7 @@ export interface KeptCopy {
 }
 
 /** Minimum retention of the newest data copy, which may hold writes that exist nowhere else. */
-const COPY_KEPT_MS = 7 * 86_400_000;
+const RETENTION_MS = 7 * 86_400_000;
 /** Maximum retained data copies per database, excluding the one about to be created. */
 const COPIES_MAX = 3;
 
@@ -15,21 +15,21 @@ const COPIES_MAX = 3;
  * Selects a database's retained copies to delete, oldest first: after a week, above the count limit, or when disk space
  * is short. The newest is deleted only for space, and never within a week.
  */
-export function copiesToRemove(
-  copies: readonly KeptCopy[],
+export function retainedDataToRemove(
+  copies: readonly RetainedData[],
   { nowMs, lacksBytes }: { readonly nowMs: number; readonly lacksBytes: number },
 ): readonly string[] {
   const oldestFirst = copies.toSorted((a, b) => a.atMs - b.atMs);
   const newest = oldestFirst.at(-1);
   let lacks = lacksBytes;
   return oldestFirst
-    .filter((copy, place) => {
-      const isOld = nowMs - copy.atMs >= COPY_KEPT_MS;
-      const isOne = copy === newest;
-      const isOneTooMany = place < oldestFirst.length - COPIES_MAX;
-      const goes = isOne ? lacks > 0 && isOld : isOld || isOneTooMany || lacks > 0;
-      if (goes) lacks -= copy.bytes;
-      return goes;
+    .filter((copy, index) => {
+      const isOld = nowMs - copy.atMs >= RETENTION_MS;
+      const isNewest = copy === newest;
+      const isOneTooMany = index < oldestFirst.length - COPIES_MAX;
+      const isRemoved = isNewest ? lacks > 0 && isOld : isOld || isOneTooMany || lacks > 0;
+      if (isRemoved) lacks -= copy.bytes;
+      return isRemoved;
     })
     .map(({ name }) => name);
 }

@@ -1,5 +1,5 @@
 import { AppError } from "#shared/errors/app-error.ts";
-import type { JobWish } from "#shared/jobs/wish.ts";
+import type { JobSpec } from "#shared/jobs/wish.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { DatabaseBackup } from "#shared/model/database-backups.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
@@ -7,9 +7,9 @@ import { optionsThatVoidSafe } from "#shared/model/safe-options.ts";
 import { ROLLBACK_SINCE } from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { isOwnBackup } from "./backup-ids.ts";
-import { unfitFor } from "./backups.ts";
-import { databaseWish, planned } from "./founding-orders.ts";
-import { usedPorts, type SetWish } from "./founding.ts";
+import { whyNotRestorable } from "./backups.ts";
+import { databaseJobSpec, orderStep } from "./founding-orders.ts";
+import { usedPorts, type SetSpec } from "./founding.ts";
 
 /** A backup and a host that can read it. */
 type Backup = Omit<DatabaseBackup, "files"> & { readonly peer: MemberId };
@@ -24,7 +24,7 @@ const COUNTS_REPLICAS = /^(?:min-(?:replicas|slaves)-to-write|replication_synchr
  * Returns the job that creates a database from a backup, whose settings serve as defaults. Throws `bad_request` if the
  * data does not fit.
  */
-export function createFromBackup(state: Readonly<RegistryState>, request: SetWish, backup: Backup): JobWish {
+export function createFromBackup(state: Readonly<RegistryState>, request: SetSpec, backup: Backup): JobSpec {
   const { replicaset, name } = request;
   const set = {
     ...request,
@@ -34,20 +34,20 @@ export function createFromBackup(state: Readonly<RegistryState>, request: SetWis
   const restore = { replicaset, backup: backup.id, from: backup.peer };
   // Older agents can neither validate saved options nor roll back.
   if (state.level < ROLLBACK_SINCE)
-    return databaseWish({ what: "create_database", set }, name, {
-      after: [planned({ what: "restore_database", ...restore })],
+    return databaseJobSpec({ what: "create_database", set }, name, {
+      after: [orderStep({ what: "restore_database", ...restore })],
     });
-  return databaseWish(
+  return databaseJobSpec(
     { what: "create_database", set: { ...set, saved_cfg: optionsFor(request, backup) }, restore },
     name,
   );
 }
 
 /** Returns the memory limit in bytes, or null for the engine's default. */
-function memoryFor({ engine, memory: requested }: SetWish, backup: Backup): number | null {
+function memoryFor({ engine, memory: requested }: SetSpec, backup: Backup): number | null {
   const memory = requested ?? backup.settings?.memory ?? null;
   const cfg = memory === null ? {} : { [ENGINES[engine].memory.option]: memory };
-  const unfit = unfitFor(backup, { engine, version: null, cfg });
+  const unfit = whyNotRestorable(backup, { engine, version: null, cfg });
   if (unfit === null) return memory;
   if (engine !== backup.engine || requested !== null)
     throw new AppError("bad_request", { field: "from", rule: `names a backup that does not fit: ${unfit}` });
@@ -61,13 +61,13 @@ function formerPort(state: Readonly<RegistryState>, name: string, backup: Backup
 }
 
 /** Returns the saved options, except those that conflict with the new set's durability mode or size. */
-function optionsFor({ engine, promise, copies }: SetWish, { settings }: Backup): Record<string, unknown> {
+function optionsFor({ engine, promise, copies }: SetSpec, { settings }: Backup): Record<string, unknown> {
   if (settings === undefined) return {};
   const unsafe =
     promise === "safe"
       ? optionsThatVoidSafe(engine, settings.options, Math.floor(copies.length / 2) + 1)
       : [];
-  const fits = (name: string): boolean =>
+  const isCompatible = (name: string): boolean =>
     !unsafe.includes(name) && (copies.length >= settings.copies || !COUNTS_REPLICAS.test(name));
-  return Object.fromEntries(Object.entries(settings.options).filter(([name]) => fits(name)));
+  return Object.fromEntries(Object.entries(settings.options).filter(([name]) => isCompatible(name)));
 }

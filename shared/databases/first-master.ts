@@ -8,22 +8,28 @@ export interface Candidate {
 }
 
 /** The choice of a replica set's first primary. Nodes with data take precedence over empty ones. */
-export type FirstMaster =
+export type FirstPrimary =
   | { readonly type: "chosen"; readonly node: string }
   /** Two nodes have unrelated data, so one of them would lose it. */
   | { readonly type: "rivals"; readonly nodes: readonly [string, string] }
   | { readonly type: "nobody" };
 
 /** @param configuredPrimary Wins ties, and is the only empty node that can be chosen. */
-export function firstMaster(candidates: readonly Candidate[], wish: string): FirstMaster {
+export function firstPrimary(candidates: readonly Candidate[], configuredPrimary: string): FirstPrimary {
   const holders = candidates
     .filter(({ history }) => history.length > 0)
-    .toSorted((a, b) => b.progress - a.progress || Number(b.node === wish) - Number(a.node === wish));
+    .toSorted(
+      (a, b) =>
+        b.progress - a.progress ||
+        Number(b.node === configuredPrimary) - Number(a.node === configuredPrimary),
+    );
   const [first] = holders;
   if (first === undefined) {
-    return candidates.some(({ node }) => node === wish) ? { type: "chosen", node: wish } : { type: "nobody" };
+    return candidates.some(({ node }) => node === configuredPrimary)
+      ? { type: "chosen", node: configuredPrimary }
+      : { type: "nobody" };
   }
-  const rival = holders.find(({ history }) => !history.some((id) => first.history.includes(id)));
-  if (rival !== undefined) return { type: "rivals", nodes: [first.node, rival.node] };
+  const conflicting = holders.find(({ history }) => !history.some((id) => first.history.includes(id)));
+  if (conflicting !== undefined) return { type: "rivals", nodes: [first.node, conflicting.node] };
   return { type: "chosen", node: first.node };
 }

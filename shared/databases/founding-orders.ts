@@ -1,23 +1,30 @@
 import { Type, type Static, type TObject } from "typebox";
 
-import type { Scene } from "#shared/instances/scene.ts";
-import { failing, PLAN_MS_MAX, type InstanceWork } from "#shared/instances/steps.ts";
-import type { JobWish } from "#shared/jobs/wish.ts";
+import type { ClusterView } from "#shared/instances/scene.ts";
+import { failedPlan, PLAN_MS_MAX, type InstancePlan } from "#shared/instances/steps.ts";
+import type { JobSpec } from "#shared/jobs/wish.ts";
 import { REPLICA_SET_NODES_MAX } from "#shared/registry/limits.ts";
 import { Uuid } from "#shared/registry/records/fields.ts";
 import { changeSteps, SetChange } from "./changing.ts";
-import { dissolveSteps, foundSteps, refused, scaleSteps, SetWish, type KnownSet } from "./founding.ts";
-import { lockOf, restoring, RestoreWish } from "./orders.ts";
-import { placesOf } from "./seats.ts";
-import { switchSteps, SwitchWish } from "./switching.ts";
-import { upgradeSteps, UpgradeWish } from "./upgrading.ts";
+import {
+  deleteDatabaseSteps,
+  createDatabaseSteps,
+  refused,
+  scaleSteps,
+  SetSpec,
+  type PlacedSet,
+} from "./founding.ts";
+import { lockOf, restoreStep, RestoreSpec } from "./orders.ts";
+import { nodeLocationsOf } from "./seats.ts";
+import { switchoverSteps, SwitchoverRequest } from "./switching.ts";
+import { upgradeSteps, UpgradeSpec } from "./upgrading.ts";
 
 /** Schemas of the orders that act on a whole replica set, by name. */
 export const DATABASE_ORDERS = {
   create_database: Type.Object({
-    set: SetWish,
+    set: SetSpec,
     /** The backup to restore into the new database. Leaders before level 4 ignore the field. */
-    restore: Type.Optional(RestoreWish),
+    restore: Type.Optional(RestoreSpec),
   }),
   scale_database: Type.Object({
     replicaset: Uuid,
@@ -28,27 +35,27 @@ export const DATABASE_ORDERS = {
     lost: Type.Optional(Type.Array(Uuid)),
   }),
   change_database: SetChange,
-  switch_database: SwitchWish,
-  upgrade_database: UpgradeWish,
-  restore_database: RestoreWish,
+  switch_database: SwitchoverRequest,
+  upgrade_database: UpgradeSpec,
+  restore_database: RestoreSpec,
   delete_database: Type.Object({ replicaset: Uuid }),
 } satisfies Record<string, TObject>;
 
-type What = keyof typeof DATABASE_ORDERS;
+type OrderKind = keyof typeof DATABASE_ORDERS;
 export type DatabaseOrder = {
-  readonly [W in What]: { readonly what: W } & Static<(typeof DATABASE_ORDERS)[W]>;
-}[What];
+  readonly [W in OrderKind]: { readonly what: W } & Static<(typeof DATABASE_ORDERS)[W]>;
+}[OrderKind];
 
-type Steps = JobWish["ops"][number]["steps"];
+type Steps = JobSpec["ops"][number]["steps"];
 
 /** Returns the job for a database order, with optional steps before and after it. */
-export function databaseWish(
+export function databaseJobSpec(
   order: DatabaseOrder,
   name: string,
   { before = [], after = [] }: { readonly before?: Steps; readonly after?: Steps } = {},
-): JobWish {
+): JobSpec {
   const replicaset = order.what === "create_database" ? order.set.replicaset : order.replicaset;
-  const steps = [...before, planned(order), ...after];
+  const steps = [...before, orderStep(order), ...after];
   const params =
     order.what === "change_database"
       ? { ...order, what: undefined, user: undefined, name }
@@ -59,47 +66,50 @@ export function databaseWish(
   };
 }
 
-export function planned(order: DatabaseOrder): Steps[number] {
+export function orderStep(order: DatabaseOrder): Steps[number] {
   return { do: "plan", order, timeout_ms: PLAN_MS_MAX };
 }
 
-export function databaseSteps(scene: Scene, order: DatabaseOrder): Pick<InstanceWork, "steps" | "log"> {
+export function databaseSteps(
+  clusterView: ClusterView,
+  order: DatabaseOrder,
+): Pick<InstancePlan, "steps" | "log"> {
   if (order.what === "create_database")
-    return foundSteps(
-      scene,
+    return createDatabaseSteps(
+      clusterView,
       order.set,
-      order.restore && planned({ what: "restore_database", ...order.restore }),
+      order.restore && orderStep({ what: "restore_database", ...order.restore }),
     );
-  const { registry } = scene;
+  const { registry } = clusterView;
   const set = registry.replicaSets.get(order.replicaset);
   if (set === undefined)
-    return failing({ kind: "replicaset_not_found", facts: { replicaset: order.replicaset } });
-  const known = { set, places: placesOf(registry) };
+    return failedPlan({ kind: "replicaset_not_found", facts: { replicaset: order.replicaset } });
+  const known = { set, places: nodeLocationsOf(registry) };
   switch (order.what) {
     case "scale_database":
-      return scaleSteps(scene, known, order);
+      return scaleSteps(clusterView, known, order);
     case "change_database": {
       const { what: _what, ...change } = order;
-      return changeSteps(scene, known, change);
+      return changeSteps(clusterView, known, change);
     }
     case "switch_database":
-      return switchSteps(scene, known, order);
+      return switchoverSteps(clusterView, known, order);
     case "upgrade_database":
-      return upgradeSteps(scene, known, order);
+      return upgradeSteps(clusterView, known, order);
     case "restore_database":
-      return restoreSteps(scene, known, order);
+      return restoreSteps(clusterView, known, order);
     case "delete_database":
-      return dissolveSteps(scene, known);
+      return deleteDatabaseSteps(clusterView, known);
   }
 }
 
 function restoreSteps(
-  { registry }: Scene,
-  { set, places }: KnownSet,
-  { backup, from }: Static<typeof RestoreWish>,
-): Pick<InstanceWork, "steps" | "log"> {
+  { registry }: ClusterView,
+  { set, places }: PlacedSet,
+  { backup, from }: Static<typeof RestoreSpec>,
+): Pick<InstancePlan, "steps" | "log"> {
   const node = registry.masters.get(set.uuid)?.node ?? set.master;
   const place = places.get(node);
-  const steps = place === undefined ? [] : [restoring(place.peer, { node, backup, from })];
+  const steps = place === undefined ? [] : [restoreStep(place.peer, { node, backup, from })];
   return steps.length > 0 ? { steps, log: [] } : refused(`restore ${backup}`, "no host has the database");
 }

@@ -2,7 +2,7 @@ import type { EngineReport } from "#shared/model/engines.ts";
 import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 
 /** Recent status of a database on this host that belongs to a replica set. */
-export interface OwnDatabase {
+export interface LocalDatabaseStatus {
   readonly uuid: string;
   readonly engine: EngineKind;
   /** The replica set's uuid and name. */
@@ -21,12 +21,12 @@ export interface OwnDatabase {
   readonly lag: number | null;
 }
 
-export interface Answer {
+export interface HealthResponse {
   readonly status: 200 | 400 | 404 | 503;
   readonly body: object;
 }
 
-interface Wish {
+interface CheckParams {
   /** Maximum allowed replication lag, or null for no limit. */
   readonly lagMax: number | null;
   /** Whether the query requires tags. Databases have none, so replica checks then fail. */
@@ -34,15 +34,15 @@ interface Wish {
 }
 
 /** The condition behind each health check endpoint, following the "Patroni REST API". */
-const CHECKS: Readonly<Record<string, (database: OwnDatabase, wish: Wish) => boolean>> = {
+const CHECKS: Readonly<Record<string, (database: LocalDatabaseStatus, params: CheckParams) => boolean>> = {
   primary: isPrimary,
   "read-write": isPrimary,
   leader: isPrimary,
   master: isPrimary,
   replica: isReplica,
-  "read-only": (database, wish) => isPrimary(database) || isReplica(database, wish),
-  sync: (database, wish) => isReplica(database, wish) && isSafe(database),
-  async: (database, wish) => isReplica(database, wish) && !isSafe(database),
+  "read-only": (database, params) => isPrimary(database) || isReplica(database, params),
+  sync: (database, params) => isReplica(database, params) && isSafe(database),
+  async: (database, params) => isReplica(database, params) && !isSafe(database),
   health: isRunning,
   readiness: isRunning,
 };
@@ -55,50 +55,56 @@ const CHECKS: Readonly<Record<string, (database: OwnDatabase, wish: Wish) => boo
 export function checkHealth(
   path: readonly string[],
   query: Iterable<readonly [string, string]>,
-  databases: readonly OwnDatabase[],
-): Answer {
+  databases: readonly LocalDatabaseStatus[],
+): HealthResponse {
   // Responding at all proves that the agent is alive.
   if (path.at(-1) === "liveness") return { status: 200, body: { state: "running" } };
-  const wish = wishIn(query);
-  if (wish === null) return wrong(400, "lag is a number, or one with kB, MB, GB or TB");
+  const params = parseCheckParams(query);
+  if (params === null) return errorResponse(400, "lag is a number, or one with kB, MB, GB or TB");
   const [first, second] = path;
-  const isWhole = first !== undefined && second === undefined && !Object.hasOwn(CHECKS, first);
-  const [set, word = "primary"] = path.length === 2 || isWhole ? [first, second] : [undefined, first];
+  const isSetNameOnly = first !== undefined && second === undefined && !Object.hasOwn(CHECKS, first);
+  const [set, word = "primary"] = path.length === 2 || isSetNameOnly ? [first, second] : [undefined, first];
   const check = Object.hasOwn(CHECKS, word) ? CHECKS[word] : undefined;
   if (check === undefined || path.length > 2)
-    return wrong(404, `there is no such check; there are ${Object.keys(CHECKS).join(", ")} and liveness`);
-  const meant = databases.filter(
+    return errorResponse(
+      404,
+      `there is no such check; there are ${Object.keys(CHECKS).join(", ")} and liveness`,
+    );
+  const matching = databases.filter(
     ({ replicaset, setName }) => set === undefined || set === setName || set === replicaset,
   );
-  const [database] = meant;
-  if (database === undefined) return wrong(503, "this host has no such database in a replica set");
-  if (meant.length > 1)
-    return wrong(404, `name the replica set, as in /${database.setName}/${word}: this host has several`);
-  return { status: check(database, wish) ? 200 : 503, body: bodyOf(database) };
+  const [database] = matching;
+  if (database === undefined) return errorResponse(503, "this host has no such database in a replica set");
+  if (matching.length > 1)
+    return errorResponse(
+      404,
+      `name the replica set, as in /${database.setName}/${word}: this host has several`,
+    );
+  return { status: check(database, params) ? 200 : 503, body: bodyOf(database) };
 }
 
-function isRunning({ report }: OwnDatabase): boolean {
+function isRunning({ report }: LocalDatabaseStatus): boolean {
   // A database that is still loading reports its status but refuses other requests.
   return report !== null && report.history?.length !== 0;
 }
 
 /** A full primary still passes the check, so that clients can reach it to free space. */
-function isPrimary(database: OwnDatabase): boolean {
+function isPrimary(database: LocalDatabaseStatus): boolean {
   return isRunning(database) && !database.isOff && database.report?.takesWrites === true;
 }
 
-function isReplica(database: OwnDatabase, { lagMax, hasTags }: Wish): boolean {
+function isReplica(database: LocalDatabaseStatus, { lagMax, hasTags }: CheckParams): boolean {
   const { isOff, inService, report, lag } = database;
   if (!isRunning(database) || report?.takesWrites === true || isOff || !inService || hasTags) return false;
   if (report?.diverged === true) return false;
   return lagMax === null || (lag !== null && lag <= lagMax);
 }
 
-function isSafe({ engine, report, confirmsAtPort }: OwnDatabase): boolean {
+function isSafe({ engine, report, confirmsAtPort }: LocalDatabaseStatus): boolean {
   return ENGINES[engine].hasQuorum ? report?.promise === "safe" : confirmsAtPort && report?.tls !== true;
 }
 
-function bodyOf(database: OwnDatabase): object {
+function bodyOf(database: LocalDatabaseStatus): object {
   const { engine, setName, report, lag } = database;
   return {
     state: isRunning(database) ? "running" : report === null ? "stopped" : "starting",
@@ -120,16 +126,16 @@ const UNITS: Readonly<Record<string, number>> = {
 };
 
 /** Returns null if `lag` is malformed. */
-function wishIn(query: Iterable<readonly [string, string]>): Wish | null {
-  const wishes = [...query];
-  const lag = wishes.find(([name]) => name === "lag")?.[1];
+function parseCheckParams(query: Iterable<readonly [string, string]>): CheckParams | null {
+  const entries = [...query];
+  const lag = entries.find(([name]) => name === "lag")?.[1];
   const [, digits, unit = ""] = /^(\d{1,15})\s*([A-Za-z]*)$/.exec(lag ?? "0") ?? [];
   const factor = UNITS[unit.toLowerCase()];
   if (digits === undefined || factor === undefined) return null;
   const lagMax = lag === undefined ? null : Number(digits) * factor;
-  return { lagMax, hasTags: wishes.some(([name]) => name.startsWith("tag_")) };
+  return { lagMax, hasTags: entries.some(([name]) => name.startsWith("tag_")) };
 }
 
-function wrong(status: 400 | 404 | 503, error: string): Answer {
+function errorResponse(status: 400 | 404 | 503, error: string): HealthResponse {
   return { status, body: { error } };
 }

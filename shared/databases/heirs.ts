@@ -1,31 +1,35 @@
 import type { EngineReport, Position } from "#shared/model/engines.ts";
 import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
-import { isInLine } from "#shared/model/positions.ts";
+import { shareHistory } from "#shared/model/positions.ts";
 
 /** How long a replica may lag behind its primary and remain a failover candidate. */
 export const BEHIND_MS_MAX = 5000;
 
 /** Returns whether a replica has reached the position in the primary's earlier report. */
-export function hasAll(engine: EngineKind, replica: EngineReport | null, master: EngineReport): boolean {
-  return replica !== null && ENGINES[engine].measure.reaches(replica.position, master.position);
+export function hasCaughtUp(
+  engine: EngineKind,
+  replica: EngineReport | null,
+  primary: EngineReport,
+): boolean {
+  return replica !== null && ENGINES[engine].measure.reaches(replica.position, primary.position);
 }
 
 /**
  * Returns the primary's start position to store in the registry, or undefined if no update is needed. Redis counts no
  * offset until its first replica connects.
  */
-export function beginningOf(
+export function startPositionToRecord(
   engine: EngineKind,
   { position }: EngineReport,
   known?: Position,
 ): Position | undefined {
   const { measure } = ENGINES[engine];
-  if (measure.outlastsCrash || measure.progress(position) === 0) return undefined;
-  return known !== undefined && isInLine(measure, position, known) ? undefined : position;
+  if (measure.survivesCrash || measure.progress(position) === 0) return undefined;
+  return known !== undefined && shareHistory(measure, position, known) ? undefined : position;
 }
 
 /** Tracks the replicas that were caught up with the primary within `BEHIND_MS_MAX`. */
-export class Heirs {
+export class InSyncReplicas {
   /** Monotonic time at which each replica was last seen caught up. */
   readonly #seenMs = new Map<string, number>();
 
@@ -34,12 +38,12 @@ export class Heirs {
     for (const node of known) this.#seenMs.set(node, nowMs);
   }
 
-  saw(node: string, nowMs: number): void {
+  markInSync(node: string, nowMs: number): void {
     this.#seenMs.set(node, nowMs);
   }
 
   /** Returns those of `nodes` that are in sync, in the given order. */
-  among(nodes: readonly string[], nowMs: number): readonly string[] {
+  inSyncAmong(nodes: readonly string[], nowMs: number): readonly string[] {
     return nodes.filter((node) => nowMs - (this.#seenMs.get(node) ?? -Infinity) <= BEHIND_MS_MAX);
   }
 }

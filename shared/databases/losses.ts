@@ -1,8 +1,8 @@
-import type { StepWish } from "#shared/jobs/wish.ts";
-import { inBytes, someOf } from "#shared/lib/wording.ts";
+import type { StepSpec } from "#shared/jobs/wish.ts";
+import { formatBytes, formatNameList } from "#shared/lib/wording.ts";
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import type { EngineReport, EngineStatus } from "#shared/model/engines.ts";
-import { requested, sideEffect, type Loss } from "#shared/model/losses.ts";
+import { requestedLoss, sideEffectLoss, type Loss } from "#shared/model/losses.ts";
 import {
   appliedConfiguration,
   appliedSetOf,
@@ -13,16 +13,16 @@ import type { ConfigVersion, Configuration } from "#shared/registry/records/conf
 import type { RegisteredNode } from "#shared/registry/records/node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { cfgAfter, CHANGE, type SetChange } from "./changing.ts";
-import { JOIN, memoryOf, type WholeSet } from "./founding.ts";
-import { BACK_UP, RENEW, RESTORE } from "./orders.ts";
-import type { Place } from "./seats.ts";
-import { UPGRADE, type CopyUpgrade } from "./upgrading.ts";
+import { cfgAfter, CHANGE_TASK, type SetChange } from "./changing.ts";
+import { JOIN_TASK, memoryOf, type JoinTaskParams } from "./founding.ts";
+import { BACKUP_TASK, REINITIALIZE_TASK, RESTORE_TASK } from "./orders.ts";
+import type { NodeLocation } from "./seats.ts";
+import { UPGRADE_TASK, type ReplicaUpgradeParams } from "./upgrading.ts";
 
 /** The state of the databases before a proposed change. */
 export interface DatabaseFacts {
   readonly registry: Readonly<RegistryState>;
-  readonly places: ReadonlyMap<string, Place>;
+  readonly places: ReadonlyMap<string, NodeLocation>;
   /** Returns a node's reported status, or undefined if its host is unresponsive. */
   readonly statusOf: (node: string) => EngineStatus | undefined;
 }
@@ -32,15 +32,15 @@ type Params = Readonly<Record<string, unknown>>;
 /** Returns the data or availability losses that a planned job's tasks would cause. */
 export function taskLosses(
   facts: DatabaseFacts,
-  steps: readonly Extract<StepWish, { do: "hosts" }>[],
+  steps: readonly Extract<StepSpec, { do: "hosts" }>[],
 ): Loss[] {
-  const hasBackup = steps.some(({ work }) => work === BACK_UP);
+  const hasBackup = steps.some(({ work }) => work === BACKUP_TASK);
   const byWork: Readonly<Record<string, (params: Params) => Loss[]>> = {
-    [JOIN]: (params) => membershipLosses(facts, params as WholeSet, hasBackup),
-    [CHANGE]: (params) => changeLosses(facts, params as SetChange),
-    [UPGRADE]: (params) => upgradeLosses(facts, params as CopyUpgrade),
-    [RESTORE]: (params) => restoreLosses(facts, params),
-    [RENEW]: (params) => rebuildLosses(facts, params),
+    [JOIN_TASK]: (params) => membershipLosses(facts, params as JoinTaskParams, hasBackup),
+    [CHANGE_TASK]: (params) => changeLosses(facts, params as SetChange),
+    [UPGRADE_TASK]: (params) => upgradeLosses(facts, params as ReplicaUpgradeParams),
+    [RESTORE_TASK]: (params) => restoreLosses(facts, params),
+    [REINITIALIZE_TASK]: (params) => rebuildLosses(facts, params),
   };
   return steps.flatMap(({ work, tasks }) => tasks.flatMap(({ params }) => byWork[work]?.(params) ?? []));
 }
@@ -53,14 +53,14 @@ export function versionLosses(facts: DatabaseFacts, next: ConfigVersion): Loss[]
     ...replicaSets.flatMap((set) => removalLosses(facts, set, next)),
     ...next.replicaSets.flatMap((set) => memoryLosses(facts, set, next.nodes)),
     ...next.replicaSets.flatMap((set) => bypassLosses(facts, set, set.promise)),
-    ...(buckets === next.buckets ? [] : [requested("data", resharding)]),
+    ...(buckets === next.buckets ? [] : [requestedLoss("data", resharding)]),
   ];
 }
 
 /** What a set without a primary loses when the operator names one. */
 export function promotionLosses(facts: DatabaseFacts, set: ReplicaSet): Loss[] {
   const text = `Database ${nameOf(set)} continues with the data on ${hostsOf(facts, [{ uuid: set.master }])}. Writes that this replica lacks are lost.`;
-  return [requested("data", text)];
+  return [requestedLoss("data", text)];
 }
 
 /** What the databases on a host lose when the host leaves the cluster. */
@@ -72,7 +72,7 @@ export function departureLosses(facts: DatabaseFacts, peer: string): Loss[] {
       here.length === set.nodes.length
         ? "its only replica"
         : `${here.length} of its ${set.nodes.length} replicas`;
-    return requested(
+    return requestedLoss(
       "data",
       `Database ${nameOf(set)} loses ${which}. The files stay on ${hostsOf(facts, here)}.`,
     );
@@ -91,12 +91,12 @@ function removalLosses(facts: DatabaseFacts, set: ReplicaSet, next: Configuratio
   if (gone.length === 0) return [];
   if (gone.length < set.nodes.length)
     return [
-      requested("data", `Database ${nameOf(set)} loses its replica on ${hosts}. The files stay there.`),
+      requestedLoss("data", `Database ${nameOf(set)} loses its replica on ${hosts}. The files stay there.`),
     ];
   return isManaged(set)
-    ? [sideEffect(`Database ${nameOf(set)} is removed without a backup. Its files stay on ${hosts}.`)]
+    ? [sideEffectLoss(`Database ${nameOf(set)} is removed without a backup. Its files stay on ${hosts}.`)]
     : [
-        requested(
+        requestedLoss(
           "writes",
           `Replica set ${nameOf(set)} is dissolved. Its databases keep their data on ${hosts}.`,
         ),
@@ -117,11 +117,13 @@ function memoryLosses(facts: DatabaseFacts, set: ReplicaSet, nodes: readonly Reg
   const reports = set.nodes.flatMap(({ uuid }) => facts.statusOf(uuid)?.report ?? []).filter(isLoaded);
   if (reports.length === 0 && isManaged(set))
     return [
-      sideEffect(`Database ${nameOf(set)} does not answer, so its data may not fit in ${inBytes(limit)}.`),
+      sideEffectLoss(
+        `Database ${nameOf(set)} does not answer, so its data may not fit in ${formatBytes(limit)}.`,
+      ),
     ];
   const used = Math.max(0, ...reports.filter(({ counts }) => counts?.keys !== 0).map(memoryInUse));
-  const text = `Database ${nameOf(set)} uses ${inBytes(used)} of memory. With a limit of ${inBytes(limit)} it evicts data or refuses writes.`;
-  return used > limit ? [sideEffect(text)] : [];
+  const text = `Database ${nameOf(set)} uses ${formatBytes(used)} of memory. With a limit of ${formatBytes(limit)} it evicts data or refuses writes.`;
+  return used > limit ? [sideEffectLoss(text)] : [];
 }
 
 /** A running database that becomes `safe` would still acknowledge unconfirmed writes of users that muster does not manage. */
@@ -135,8 +137,8 @@ function bypassLosses(
   // A Redis with TLS does not become safe at all.
   const reports = set.nodes.flatMap(({ uuid }) => statusOf(uuid)?.report ?? []).filter(({ tls }) => !tls);
   const users = new Set(reports.flatMap(({ otherWriters = [] }) => otherWriters));
-  const text = `Writes as ${someOf([...users])} can bypass the port of database ${nameOf(set)}, and a failover can lose them. Let applications use the database's login, and make other users read-only.`;
-  return users.size > 0 ? [sideEffect(text)] : [];
+  const text = `Writes as ${formatNameList([...users])} can bypass the port of database ${nameOf(set)}, and a failover can lose them. Let applications use the database's login, and make other users read-only.`;
+  return users.size > 0 ? [sideEffectLoss(text)] : [];
 }
 
 function isLoaded({ history }: EngineReport): boolean {
@@ -171,11 +173,15 @@ function changeLosses(facts: DatabaseFacts, change: SetChange): Loss[] {
   return [
     ...memoryLosses(facts, set, nodes),
     ...bypassLosses(facts, set, change.promise ?? set.promise),
-    ...(outdated.length > 0 ? [requested("writes", text)] : []),
+    ...(outdated.length > 0 ? [requestedLoss("writes", text)] : []),
   ];
 }
 
-function membershipLosses(facts: DatabaseFacts, { replicaset, nodes }: WholeSet, hasBackup: boolean): Loss[] {
+function membershipLosses(
+  facts: DatabaseFacts,
+  { replicaset, nodes }: JoinTaskParams,
+  hasBackup: boolean,
+): Loss[] {
   const set = facts.registry.replicaSets.get(replicaset);
   if (set === undefined) return [];
   const gone = without(set.nodes, nodes);
@@ -183,35 +189,35 @@ function membershipLosses(facts: DatabaseFacts, { replicaset, nodes }: WholeSet,
   if (nodes.length === 0) {
     const backup = hasBackup ? "A final backup is kept." : "No final backup is taken.";
     const text = `Database ${nameOf(set)}${sizeOf(facts, set)} is deleted on ${hostsOf(facts, gone)}, ${files}. ${backup}`;
-    return [requested("data", text)];
+    return [requestedLoss("data", text)];
   }
   const text = `The replica of database ${nameOf(set)} on ${hostsOf(facts, gone)} is deleted, ${files}.`;
   // Scaling also applies whatever is staged for the set.
   const staged = memoryLosses(facts, set, stagedConfiguration(facts.registry).nodes);
-  return gone.length > 0 ? [requested("data", text), ...staged] : staged;
+  return gone.length > 0 ? [requestedLoss("data", text), ...staged] : staged;
 }
 
 function upgradeLosses(
   { registry, statusOf }: DatabaseFacts,
-  { replicaset, restart, warning }: CopyUpgrade,
+  { replicaset, restart, warning }: ReplicaUpgradeParams,
 ): Loss[] {
   if (warning === undefined) return [];
   const { nodes = [] } = registry.replicaSets.get(replicaset) ?? {};
   const restarts = restart || nodes.some(({ uuid }) => statusOf(uuid)?.installed !== undefined);
-  return restarts ? [requested("writes", warning)] : [];
+  return restarts ? [requestedLoss("writes", warning)] : [];
 }
 
 function restoreLosses(facts: DatabaseFacts, { node, backup }: Params): Loss[] {
   const set = appliedSetOf(facts.registry, String(node));
   if (set === undefined) return [];
   const text = `The data of database ${nameOf(set)}${sizeOf(facts, set)} is replaced by backup ${String(backup)}, and writes stop meanwhile. Each replica keeps its former files.`;
-  return [requested("data", text)];
+  return [requestedLoss("data", text)];
 }
 
 function rebuildLosses({ registry }: DatabaseFacts, { node, keeps }: Params): Loss[] {
   const { name = String(node), hostname = "its host" } = registry.nodes.get(String(node)) ?? {};
   const text = `Replica ${name} on ${hostname} is overwritten with the primary's data. Its former files are ${keeps === true ? "kept" : "deleted"}.`;
-  return [requested("data", text)];
+  return [requestedLoss("data", text)];
 }
 
 type Nodes = readonly { readonly uuid: string }[];
@@ -222,7 +228,7 @@ function without(nodes: Nodes, others: Nodes): Nodes {
 
 function hostsOf({ registry }: DatabaseFacts, nodes: Nodes): string {
   const known = appliedConfiguration(registry)?.nodes ?? [];
-  return someOf(
+  return formatNameList(
     nodes.map(({ uuid }) => known.find((node) => node.uuid === uuid)?.hostname ?? uuid).toSorted(),
   );
 }
@@ -236,5 +242,5 @@ function sizeOf({ statusOf }: DatabaseFacts, { master, nodes }: ReplicaSet): str
   const [report] = [master, ...nodes.map(({ uuid }) => uuid)].flatMap((node) => statusOf(node)?.report ?? []);
   if (report === undefined) return "";
   const keys = report.counts?.keys;
-  return ` (${keys === undefined ? "" : `${keys} ${keys === 1 ? "key" : "keys"}, `}${inBytes(memoryInUse(report))})`;
+  return ` (${keys === undefined ? "" : `${keys} ${keys === 1 ? "key" : "keys"}, `}${formatBytes(memoryInUse(report))})`;
 }

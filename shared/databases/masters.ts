@@ -1,71 +1,89 @@
 import { ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
-import type { Master } from "#shared/registry/records/master.ts";
+import type { Primary } from "#shared/registry/records/master.ts";
 import { rank, whyExcluded, whyIneligible } from "./candidates.ts";
-import { holdsData, isHeir, isUp, mayBegin, seatOf, type MasterStep, type SetView } from "./set-view.ts";
-import { restored, successor } from "./succession.ts";
+import {
+  holdsData,
+  isFailoverCandidate,
+  isUp,
+  canBecomePrimary,
+  setMemberOf,
+  type PrimaryStep,
+  type SetView,
+} from "./set-view.ts";
+import { grantAfterRestore, electPrimary } from "./succession.ts";
 
 /** How long an unresponsive primary may still accept writes after its release: its lease plus clock drift. */
 export const RELEASE_MS_MAX = ENGINE_LEASE_MS + 100;
 
 /** Returns `RELEASE_MS_MAX` plus any lease extension that the primary has while its agent is away. */
-export function releaseMsOf(master: Master | null): number {
-  return RELEASE_MS_MAX + Math.max(0, (master?.leaseMs ?? 0) - ENGINE_LEASE_MS);
+export function releaseMsOf(primary: Primary | null): number {
+  return RELEASE_MS_MAX + Math.max(0, (primary?.leaseMs ?? 0) - ENGINE_LEASE_MS);
 }
 
 /** A primary that neither accepts writes nor steps down by itself is replaced after this time. */
 export const IDLE_MS_MAX = 20_000;
 
 /** Minimum time as primary before a drain moves the role, in case primaries fail one after another. */
-export const RELIEVED_AFTER_MS = 60_000;
+export const DRAIN_AFTER_MS = 60_000;
 
-export function nextStep(view: SetView): MasterStep {
+export function nextStep(view: SetView): PrimaryStep {
   const { master } = view;
-  if (master?.restore?.awaited === true) return view.freeMs < 0 ? null : restored(view, master.restore.node);
-  if (master === null || master.node === null) return view.freeMs < 0 ? null : successor(view);
-  return review(view, master, master.node);
+  if (master?.restore?.awaited === true)
+    return view.vacantMs < 0 ? null : grantAfterRestore(view, master.restore.node);
+  if (master === null || master.node === null) return view.vacantMs < 0 ? null : electPrimary(view);
+  return reviewPrimary(view, master, master.node);
 }
 
 /** Releases a primary that is lost or due for a switchover. */
-function review(view: SetView, master: Master, node: string): MasterStep {
-  const { wish } = view;
+function reviewPrimary(view: SetView, master: Primary, node: string): PrimaryStep {
+  const { configuredPrimary } = view;
   const { replicaset, term, version } = master;
-  const release = (next: string | null, followed: number): MasterStep => ({
+  const release = (next: string | null, followed: number): PrimaryStep => ({
     type: "master.release",
     replicaset,
     term,
     next,
     version: followed,
   });
-  const seat = seatOf(view, node);
+  const setMember = setMemberOf(view, node);
   // The primary was removed from the set or moved to another host.
-  const isGone = seat === undefined || (seat.peer !== null && seat.peer !== master.host);
+  const isGone = setMember === undefined || (setMember.peer !== null && setMember.peer !== master.host);
   if (isGone) return release(null, version);
   // An agent that stopped deliberately does not count as dead. Its extended lease sets the grace period.
-  const isLost = seat.peer === null || (master.leaseMs === undefined && view.isDown(seat.peer));
+  const isLost = setMember.peer === null || (master.leaseMs === undefined && view.isDown(setMember.peer));
   // A version that names this primary counts as fulfilled. One that names another node stays pending.
-  const isLapsed = view.isLapsed && hasOthers(view, master);
+  const isLapsed = view.isLeaseExpired && hasLiveCandidate(view, master);
   const isReplaced = view.failover && (isLost || isLapsed || isStuck(view, master, node));
-  if (isReplaced) return release(null, wish === node ? view.version : version);
-  const named = seatOf(view, wish);
-  if (wish !== node && view.version > version && named !== undefined && mayBegin(view, named)) {
+  if (isReplaced) return release(null, configuredPrimary === node ? view.version : version);
+  const named = setMemberOf(view, configuredPrimary);
+  if (
+    configuredPrimary !== node &&
+    view.version > version &&
+    named !== undefined &&
+    canBecomePrimary(view, named)
+  ) {
     const primary = { node, report: view.reportOf(node) };
-    const candidate = { ...named, report: view.reportOf(wish) };
+    const candidate = { ...named, report: view.reportOf(configuredPrimary) };
     // A lost primary cannot report, so do not wait for it.
     const isReady =
       (isLost || hasBegun(view, master, node)) &&
       whyIneligible(candidate, { type: "version", primary }) === null;
-    return isReady ? release(wish, view.version) : { type: "ask", nodes: [wish, node] };
+    return isReady
+      ? release(configuredPrimary, view.version)
+      : { type: "ask", nodes: [configuredPrimary, node] };
   }
-  const isOut = isUp(view, seat) && !mayBegin(view, seat);
-  return isOut && view.lastsMs >= RELIEVED_AFTER_MS ? drain(view, master, node) : null;
+  const isOutOfService = isUp(view, setMember) && !canBecomePrimary(view, setMember);
+  return isOutOfService && view.recordAgeMs >= DRAIN_AFTER_MS ? drain(view, master, node) : null;
 }
 
 /** Moves the primary off a host that is out of service. */
-function drain(view: SetView, master: Master, node: string): MasterStep {
-  const others = view.seats.filter((seat) => isUp(view, seat) && whyExcluded(seat) === null);
+function drain(view: SetView, master: Primary, node: string): PrimaryStep {
+  const others = view.setMembers.filter(
+    (setMember) => isUp(view, setMember) && whyExcluded(setMember) === null,
+  );
   if (others.length === 0) return null;
   const ranked = rank(
-    others.map((seat) => ({ ...seat, report: view.reportOf(seat.node) })),
+    others.map((setMember) => ({ ...setMember, report: view.reportOf(setMember.node) })),
     view,
     node,
   );
@@ -80,17 +98,20 @@ function drain(view: SetView, master: Master, node: string): MasterStep {
 }
 
 /** Returns whether the primary's host is alive but partitioned or unhealthy, and a replica could take over. */
-function isStuck(view: SetView, master: Master, node: string): boolean {
+function isStuck(view: SetView, primary: Primary, node: string): boolean {
   if (view.idleMs < IDLE_MS_MAX) return false;
   // A set that was never written to needs no failover.
-  const hasWritten = master.begun === true || hasData(view, node) === true;
-  return hasWritten && hasOthers(view, master);
+  const hasWritten = primary.begun === true || hasData(view, node) === true;
+  return hasWritten && hasLiveCandidate(view, primary);
 }
 
 /** Returns whether another failover candidate's host is up. */
-function hasOthers(view: SetView, master: Master): boolean {
-  return view.seats.some(
-    (seat) => seat.node !== master.node && isUp(view, seat) && isHeir(view, master, seat),
+function hasLiveCandidate(view: SetView, primary: Primary): boolean {
+  return view.setMembers.some(
+    (setMember) =>
+      setMember.node !== primary.node &&
+      isUp(view, setMember) &&
+      isFailoverCandidate(view, primary, setMember),
   );
 }
 
@@ -98,14 +119,14 @@ function hasOthers(view: SetView, master: Master): boolean {
  * Returns whether the primary has all of the set's earlier data. Until then it cannot give a successor the position to
  * wait for.
  */
-function hasBegun(view: SetView, master: Master, node: string): boolean {
-  const isFirst = master.begun !== true || master.former === null;
+function hasBegun(view: SetView, primary: Primary, node: string): boolean {
+  const isFirst = primary.begun !== true || primary.former === null;
   return isFirst || view.reportOf(node)?.takesWrites === true;
 }
 
 /** Returns whether the node has data, or null if it is unresponsive. */
 function hasData(view: SetView, node: string): boolean | null {
-  const seat = seatOf(view, node);
+  const setMember = setMemberOf(view, node);
   const report = view.reportOf(node);
-  return seat === undefined || report === null ? null : holdsData(report, seat.engine);
+  return setMember === undefined || report === null ? null : holdsData(report, setMember.engine);
 }

@@ -9,16 +9,16 @@ type Statuses = readonly (EngineStatus | null)[];
  *
  * `before` and `now` are consecutive status reports of the nodes, with null for no response.
  */
-export function nextToMove(engine: EngineKind, before: Statuses, now: Statuses): string | null {
-  const master = before.find((one) => one?.report?.takesWrites === true)?.report;
-  const isWhole = now.every(
-    (one) => master && one?.report && ENGINES[engine].measure.reaches(one.report.position, master.position),
+export function nextToIsolate(engine: EngineKind, before: Statuses, now: Statuses): string | null {
+  const primary = before.find((one) => one?.report?.takesWrites === true)?.report;
+  const areAllCaughtUp = now.every(
+    (one) => primary && one?.report && ENGINES[engine].measure.reaches(one.report.position, primary.position),
   );
-  if (!isWhole || now.length < 2) return null;
+  if (!areAllCaughtUp || now.length < 2) return null;
   const waiting = now.flatMap((one) => (one?.beside === true ? [one] : []));
-  const masterLast = ({ report }: EngineStatus): number => Number(report?.takesWrites === true);
+  const primaryLast = ({ report }: EngineStatus): number => Number(report?.takesWrites === true);
   const [next] = waiting.toSorted(
-    (a, b) => masterLast(a) - masterLast(b) || (a.uuid < b.uuid ? -1 : Number(a.uuid > b.uuid)),
+    (a, b) => primaryLast(a) - primaryLast(b) || (a.uuid < b.uuid ? -1 : Number(a.uuid > b.uuid)),
   );
   return next?.uuid ?? null;
 }

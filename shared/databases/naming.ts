@@ -2,16 +2,16 @@ import type { ConfigVersion } from "#shared/registry/records/config-version.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 
 /** Returns a node's name, or its host name if another node in the set has the same name. */
-export function nameIn(
+export function nodeDisplayName(
   { nodes }: Pick<ConfigVersion, "nodes">,
   set: Pick<ReplicaSet, "nodes"> | undefined,
   uuid: string,
 ): string {
   const known = nodes.find((node) => node.uuid === uuid);
   if (known === undefined) return uuid;
-  const isAlike = nodes.some(
+  const isAmbiguous = nodes.some(
     (node) =>
       node.uuid !== uuid && node.name === known.name && set?.nodes.some((one) => one.uuid === node.uuid),
   );
-  return isAlike ? known.hostname : known.name;
+  return isAmbiguous ? known.hostname : known.name;
 }

@@ -3,7 +3,7 @@ import { liveJobs } from "#shared/registry/queries/jobs.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /** An agent's local state for a database that the cluster provisioned. */
-interface Ordered {
+interface ProvisionedNode {
   readonly uuid: string;
   readonly applied: number | null;
   readonly follows: { readonly replicaset: string } | null;
@@ -15,24 +15,24 @@ interface Ordered {
  * - `replaced`: its set continues without it.
  * - `deleted`: its set no longer exists.
  */
-export function endOfOrdered(
+export function whyObsolete(
   state: Readonly<RegistryState>,
-  { uuid, applied, follows }: Ordered,
+  { uuid, applied, follows }: ProvisionedNode,
 ): "unused" | "replaced" | "deleted" | null {
   if (state.nodes.has(uuid)) return null;
-  const isOrdered = liveJobs(state).some(({ ops }) =>
+  const isUsedByJob = liveJobs(state).some(({ ops }) =>
     ops.some(({ steps }) => JSON.stringify(steps).includes(uuid)),
   );
-  if (isOrdered) return null;
+  if (isUsedByJob) return null;
   if (applied === null && follows === null) return "unused";
   const { replicaSets = [], version = 0 } = appliedConfiguration(state) ?? {};
-  const isIts = ({ uuid: replicaset }: { readonly uuid: string }): boolean =>
+  const isOwnSet = ({ uuid: replicaset }: { readonly uuid: string }): boolean =>
     replicaset === follows?.replicaset;
-  const set = replicaSets.find(isIts);
+  const set = replicaSets.find(isOwnSet);
   // A registry recovered from an older copy may lack the node, its set and its applied version.
-  const hadSet = state.configVersions.get(applied ?? 0)?.replicaSets.some(isIts) === true;
+  const hadSet = state.configVersions.get(applied ?? 0)?.replicaSets.some(isOwnSet) === true;
   if (set === undefined && hadSet && version > (applied ?? 0)) return "deleted";
-  const isWithout = set !== undefined && !set.nodes.some((node) => node.uuid === uuid);
-  const isServed = isWithout && (state.masters.get(set.uuid)?.node ?? null) !== null;
+  const isRemovedFromSet = set !== undefined && !set.nodes.some((node) => node.uuid === uuid);
+  const isServed = isRemovedFromSet && (state.masters.get(set.uuid)?.node ?? null) !== null;
   return isServed && version > (applied ?? 0) ? "replaced" : null;
 }

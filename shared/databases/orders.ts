@@ -1,18 +1,18 @@
 import { Type } from "typebox";
 
-import type { JobWish, StepWish } from "#shared/jobs/wish.ts";
+import type { JobSpec, StepSpec } from "#shared/jobs/wish.ts";
 import { Peer, Uuid } from "#shared/registry/records/fields.ts";
 
 // Jobs that reinitialize, back up and restore databases.
 
 /** Host task that reinitializes a replica from its primary. */
-export const RENEW = "databases.renew";
+export const REINITIALIZE_TASK = "databases.renew";
 
 /** Host task that backs up a replica set from one of its nodes. */
-export const BACK_UP = "databases.backup";
+export const BACKUP_TASK = "databases.backup";
 
 /** Host task that restores a backup into a node's replica set. */
-export const RESTORE = "databases.restore";
+export const RESTORE_TASK = "databases.restore";
 
 export interface RestoreParams {
   /** Uuid of the node that gets the data first. */
@@ -22,14 +22,14 @@ export interface RestoreParams {
   readonly from: string;
 }
 
-export interface RenewParams {
+export interface ReinitializeParams {
   /** Uuid of the node. */
   readonly node: string;
   /** Whether to retain a copy of the node's current data. */
   readonly keeps: boolean;
 }
 /** Request to restore a backup into a replica set. The primary receives the data first. */
-export const RestoreWish = Type.Object({
+export const RestoreSpec = Type.Object({
   replicaset: Uuid,
   /** Id of the backup, and a host that can reach it. */
   backup: Type.String({ minLength: 1, maxLength: 512 }),
@@ -40,34 +40,34 @@ export const RestoreWish = Type.Object({
 const COPY_MS_MAX = 6 * 3_600_000;
 
 /** @param peer the host of the node */
-export function renewWish(peer: string, params: RenewParams): JobWish {
-  return wish("DATABASE_RENEW", RENEW, peer, { ...params });
+export function reinitializeJobSpec(peer: string, params: ReinitializeParams): JobSpec {
+  return singleTaskJob("DATABASE_RENEW", REINITIALIZE_TASK, peer, { ...params });
 }
 
-export function backUpWish(peer: string, node: string): JobWish {
-  return wish("DATABASE_BACKUP", BACK_UP, peer, { node });
+export function backupJobSpec(peer: string, node: string): JobSpec {
+  return singleTaskJob("DATABASE_BACKUP", BACKUP_TASK, peer, { node });
 }
 
 /** @param replicaset The node's replica set, which is locked to prevent concurrent restores. */
-export function restoreWish(peer: string, replicaset: string, params: RestoreParams): JobWish {
-  const { locks = [], ...rest } = wish("DATABASE_RESTORE", RESTORE, peer, { ...params });
+export function restoreJobSpec(peer: string, replicaset: string, params: RestoreParams): JobSpec {
+  const { locks = [], ...rest } = singleTaskJob("DATABASE_RESTORE", RESTORE_TASK, peer, { ...params });
   return { ...rest, locks: [...locks, lockOf(replicaset)] };
 }
 
-function wish(
+function singleTaskJob(
   name: string,
   work: string,
   peer: string,
   params: { readonly node: string } & Readonly<Record<string, unknown>>,
-): JobWish {
-  return { ops: [{ name, params, steps: [copying(work, peer, params)] }], locks: [lockOf(params.node)] };
+): JobSpec {
+  return { ops: [{ name, params, steps: [copyStep(work, peer, params)] }], locks: [lockOf(params.node)] };
 }
 
-export function restoring(peer: string, params: RestoreParams): StepWish {
-  return copying(RESTORE, peer, { ...params });
+export function restoreStep(peer: string, params: RestoreParams): StepSpec {
+  return copyStep(RESTORE_TASK, peer, { ...params });
 }
 
-function copying(work: string, peer: string, params: Readonly<Record<string, unknown>>): StepWish {
+function copyStep(work: string, peer: string, params: Readonly<Record<string, unknown>>): StepSpec {
   return { do: "hosts", work, timeout_ms: COPY_MS_MAX, tasks: [{ peer, params }] };
 }
 

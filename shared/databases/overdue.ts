@@ -1,13 +1,13 @@
 import { appliedConfiguration, appliedSetOf } from "#shared/registry/queries/configuration.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import { ROLLBACK_SINCE, type HostsStep, type TaskOutcome } from "#shared/registry/records/job.ts";
-import type { Master } from "#shared/registry/records/master.ts";
+import type { Primary } from "#shared/registry/records/master.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { versionOf } from "#shared/registry/versions.ts";
-import { CHANGE, FOLLOW, JUDGE, type SetChange } from "./changing.ts";
-import { HOST, JOIN, type WholeSet } from "./founding.ts";
-import { RESTORE } from "./orders.ts";
-import { SWITCH } from "./switching.ts";
+import { CHANGE_TASK, FOLLOW_TASK, VALIDATE_TASK, type SetChange } from "./changing.ts";
+import { HOST_TASK, JOIN_TASK, type JoinTaskParams } from "./founding.ts";
+import { RESTORE_TASK } from "./orders.ts";
+import { SWITCHOVER_TASK } from "./switching.ts";
 
 // A timeout ends a task, but not what the task has already committed to the registry. A job must not report a bare timeout for a change that takes
 // effect.
@@ -15,7 +15,13 @@ import { SWITCH } from "./switching.ts";
 type State = Readonly<RegistryState>;
 
 /** Work that a busy host may be slow at. A switchover is not among them: its lock would block a forced one. */
-const SLOW_WHEN_BUSY: ReadonlySet<string> = new Set([HOST, JOIN, JUDGE, CHANGE, FOLLOW]);
+const SLOW_WHEN_BUSY: ReadonlySet<string> = new Set([
+  HOST_TASK,
+  JOIN_TASK,
+  VALIDATE_TASK,
+  CHANGE_TASK,
+  FOLLOW_TASK,
+]);
 const BUSY_FACTOR = 5;
 
 /** Returns a step's timeout while its hosts are alive. */
@@ -37,27 +43,27 @@ export function overdueOutcome(
   const node = String(params["node"]);
   const primary = state.masters.get(appliedSetOf(state, node)?.uuid ?? String(params["replicaset"]));
   switch (work) {
-    case JOIN: {
-      const set = params as WholeSet;
+    case JOIN_TASK: {
+      const set = params as JoinTaskParams;
       if (isJoined(state, set)) return { ok: true, result: null };
       return primary?.begun === true && hasMembers(state, set)
         ? unconfirmed("the database was created, and its primary is starting")
         : null;
     }
-    case CHANGE:
+    case CHANGE_TASK:
       if (state.level < ROLLBACK_SINCE)
         return unconfirmed("part of the change may be stored: repeat the command");
       return isCommitted(state, job, params as SetChange) ? { ok: true, result: null } : null;
-    case FOLLOW:
+    case FOLLOW_TASK:
       return unconfirmed("the change is stored, and that replica applies it when it can");
-    case SWITCH:
+    case SWITCHOVER_TASK:
       if (primary === undefined || primary.node === node) return null;
       return unconfirmed(
         takesWrites(primary)
           ? `the primary is now on ${nameOf(state, primary.host ?? "")}`
           : "a new primary is being chosen",
       );
-    case RESTORE:
+    case RESTORE_TASK:
       if (primary?.restore?.job !== job) return null;
       return takesWrites(primary)
         ? { ok: true, result: { backup: params["backup"], copy: null } }
@@ -71,7 +77,7 @@ export function overdueOutcome(
  * Returns whether the join task is complete: the set has the requested members and, unless it is being deleted, has had
  * a primary.
  */
-export function isJoined(state: State, set: Pick<WholeSet, "replicaset" | "nodes">): boolean {
+export function isJoined(state: State, set: Pick<JoinTaskParams, "replicaset" | "nodes">): boolean {
   return (
     hasMembers(state, set) &&
     (set.nodes.length === 0 || state.masters.get(set.replicaset)?.writer !== undefined)
@@ -90,12 +96,15 @@ function isCommitted(state: State, job: number, { replicaset }: SetChange): bool
   return isApplied && index > versionOf(state, "jobs", String(job));
 }
 
-function hasMembers(state: State, { replicaset, nodes }: Pick<WholeSet, "replicaset" | "nodes">): boolean {
+function hasMembers(
+  state: State,
+  { replicaset, nodes }: Pick<JoinTaskParams, "replicaset" | "nodes">,
+): boolean {
   const applied =
     appliedConfiguration(state)?.replicaSets.find(({ uuid }) => uuid === replicaset)?.nodes ?? [];
   return applied.map(({ uuid }) => uuid).join() === nodes.map(({ uuid }) => uuid).join();
 }
 
-function takesWrites({ writer, term }: Master): boolean {
+function takesWrites({ writer, term }: Primary): boolean {
   return writer?.term === term;
 }

@@ -6,7 +6,7 @@ import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 // the nodes therefore holds every acknowledged write.
 
 /** Tarantool option: how many nodes, including the primary, must have a write before it is acknowledged. */
-export const QUORUM = "replication_synchro_quorum";
+export const QUORUM_OPTION = "replication_synchro_quorum";
 
 export function majorityOf(size: number): number {
   return Math.floor(size / 2) + 1;
@@ -16,7 +16,10 @@ export function majorityOf(size: number): number {
  * Returns whether a set can delay acknowledgements until a quorum has the write. For Redis the proxy does this, only
  * for clients of the set's port.
  */
-export function keepsQuorum(engine: EngineKind | undefined, { port }: Pick<ReplicaSet, "port">): boolean {
+export function supportsWriteQuorum(
+  engine: EngineKind | undefined,
+  { port }: Pick<ReplicaSet, "port">,
+): boolean {
   return engine !== undefined && (ENGINES[engine].hasQuorum || port !== undefined);
 }
 
@@ -26,12 +29,12 @@ export function quorumOf({ nodes }: ConfigVersion, set: ReplicaSet): number | nu
   const present = set.nodes.filter(({ off }) => !off).map(({ uuid }) => uuid);
   const chosen = nodes
     .filter(({ uuid }) => present.includes(uuid))
-    .map(({ cfg }) => Number(cfg[QUORUM]))
+    .map(({ cfg }) => Number(cfg[QUORUM_OPTION]))
     .filter((quorum) => Number.isInteger(quorum) && quorum > 0);
   return Math.min(majorityOf(present.length), ...chosen);
 }
 
 /** Returns whether this many nodes of a set are certain to hold every acknowledged write between them. */
-export function isEnough(answers: number, size: number, quorum: number): boolean {
-  return answers > size - quorum;
+export function intersectsEveryQuorum(responses: number, size: number, quorum: number): boolean {
+  return responses > size - quorum;
 }

@@ -1,11 +1,11 @@
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { EngineReport } from "#shared/model/engines.ts";
 import type { CommandOf } from "#shared/registry/commands.ts";
-import type { Master } from "#shared/registry/records/master.ts";
+import type { Primary } from "#shared/registry/records/master.ts";
 import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 
 /** A replicating member of a replica set. */
-export interface Seat {
+export interface SetMember {
   readonly node: string;
   readonly engine: EngineKind;
   readonly zone: number;
@@ -23,17 +23,17 @@ export interface SetView {
   /** Version of the applied configuration. */
   readonly version: number;
   /** The primary that the configuration names. */
-  readonly wish: string;
-  readonly seats: readonly Seat[];
-  readonly master: Master | null;
+  readonly configuredPrimary: string;
+  readonly setMembers: readonly SetMember[];
+  readonly master: Primary | null;
   /** Time since it became certain that no node accepts writes; negative until then. Only valid without a primary. */
-  readonly freeMs: number;
+  readonly vacantMs: number;
   /** Time since the primary was named or last known to accept writes. Only valid with a primary. */
   readonly idleMs: number;
   /** Time since the primary record last changed. */
-  readonly lastsMs: number;
+  readonly recordAgeMs: number;
   /** Whether the primary's lease has definitely expired because its host did not renew it. */
-  readonly isLapsed: boolean;
+  readonly isLeaseExpired: boolean;
   /** Whether a host appears healthy. */
   readonly isUp: (peer: MemberId) => boolean;
   /** Whether a host has failed for certain. Some hosts are neither up nor down. */
@@ -51,50 +51,58 @@ export interface SetView {
   readonly isPending: (node: string) => boolean;
 }
 
-export type MasterCommand = CommandOf<"master.release"> | CommandOf<"master.grant">;
+export type PrimaryCommand = CommandOf<"master.release"> | CommandOf<"master.grant">;
 
 /** The next action for a replica set: a command, a status query, or null for none. */
-export type MasterStep =
-  | MasterCommand
+export type PrimaryStep =
+  | PrimaryCommand
   | { readonly type: "ask"; readonly nodes: readonly string[] }
   /** Two nodes have unrelated data before the first election. An operator must decide which to discard. */
   | { readonly type: "rivals"; readonly nodes: readonly [string, string] }
   | null;
 
-export function seatOf({ seats }: SetView, node: string): Seat | undefined {
-  return seats.find((seat) => seat.node === node);
+export function setMemberOf({ setMembers }: SetView, node: string): SetMember | undefined {
+  return setMembers.find((setMember) => setMember.node === node);
 }
 
-export function isUp(view: SetView, seat: Seat | undefined): boolean {
-  return seat !== undefined && seat.peer !== null && view.isUp(seat.peer);
+export function isUp(view: SetView, setMember: SetMember | undefined): boolean {
+  return setMember !== undefined && setMember.peer !== null && view.isUp(setMember.peer);
 }
 
 /**
  * Returns whether the member's host is up and in service. Being out of service is tolerated if no live host is in
  * service or automatic failover is off.
  */
-export function mayBegin(view: SetView, seat: Seat | undefined): boolean {
-  if (seat === undefined || !isUp(view, seat)) return false;
-  return seat.inService || !view.failover || !view.seats.some((one) => one.inService && isUp(view, one));
+export function canBecomePrimary(view: SetView, setMember: SetMember | undefined): boolean {
+  if (setMember === undefined || !isUp(view, setMember)) return false;
+  return (
+    setMember.inService || !view.failover || !view.setMembers.some((one) => one.inService && isUp(view, one))
+  );
 }
 
 /**
  * Returns whether a node may replace a lost primary: it is believed to have been in sync just before. A stale or
  * priority 0 node qualifies only if an operator has named it since.
  */
-export function isHeir(view: SetView, master: Master, { node, priority }: Seat): boolean {
-  if (node === (master.node ?? master.former)) return true;
+export function isFailoverCandidate(view: SetView, primary: Primary, { node, priority }: SetMember): boolean {
+  if (node === (primary.node ?? primary.former)) return true;
   // The former primary may keep running on a failsafe lease, which excludes members unknown to it.
-  const wasThere = master.released || (master.among?.includes(node) ?? true);
-  if (isNamed(view, master, node)) return wasThere;
+  const wasKnownToPrimary = primary.released || (primary.among?.includes(node) ?? true);
+  if (isNamedByOperator(view, primary, node)) return wasKnownToPrimary;
   // With quorum writes, the primary's in-sync list does not determine which nodes have all data.
-  const mayHaveAll = view.quorum === null ? (master.synced?.includes(node) ?? true) : wasThere;
+  const mayHaveAll = view.quorum === null ? (primary.synced?.includes(node) ?? true) : wasKnownToPrimary;
   return priority > 0 && mayHaveAll;
 }
 
 /** Returns whether an operator has named this node as primary since the last one was lost. */
-export function isNamed({ wish, version }: SetView, master: Master, node: string): boolean {
-  return master.node === null && node === wish && version > (master.endedIn ?? master.version);
+export function isNamedByOperator(
+  { configuredPrimary, version }: SetView,
+  primary: Primary,
+  node: string,
+): boolean {
+  return (
+    primary.node === null && node === configuredPrimary && version > (primary.endedIn ?? primary.version)
+  );
 }
 
 /** Also checks the history, since a Redis replica's initial full sync does not advance its position. */

@@ -1,5 +1,5 @@
 import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
-import { inClearText, type OpenLogins } from "#shared/registry/queries/logins.ts";
+import { inClearText, type DecryptLogins } from "#shared/registry/queries/logins.ts";
 import { shardingConfig } from "#shared/registry/queries/sharding.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
@@ -18,7 +18,7 @@ export interface Sharding {
 export function shardingOf(
   state: Readonly<RegistryState>,
   uuid: string,
-  open: OpenLogins = inClearText,
+  open: DecryptLogins = inClearText,
 ): Sharding | null {
   const applied = appliedConfiguration(state);
   if (applied === null || applied.shardings.length === 0) return null;

@@ -1,28 +1,28 @@
 import { rank, whyIneligible } from "./candidates.ts";
-import { firstMaster } from "./first-master.ts";
+import { firstPrimary } from "./first-master.ts";
 import type { EngineReport, Position } from "#shared/model/engines.ts";
-import type { Master } from "#shared/registry/records/master.ts";
+import type { Primary } from "#shared/registry/records/master.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
-import { isInLine, UNWRITTEN_BYTES } from "#shared/model/positions.ts";
-import { isEnough, majorityOf } from "./quorum.ts";
+import { shareHistory, UNWRITTEN_BYTES } from "#shared/model/positions.ts";
+import { intersectsEveryQuorum, majorityOf } from "./quorum.ts";
 import {
   compareRanks,
   holdsData,
-  isHeir,
-  isNamed,
+  isFailoverCandidate,
+  isNamedByOperator,
   isUp,
-  mayBegin,
-  seatOf,
-  type MasterCommand,
-  type MasterStep,
-  type Seat,
+  canBecomePrimary,
+  setMemberOf,
+  type PrimaryCommand,
+  type PrimaryStep,
+  type SetMember,
   type SetView,
 } from "./set-view.ts";
 
 /** How long an election waits for the positions of nodes whose hosts are alive. */
 export const REPORTS_MS_MAX = 2000;
 /** How long an election waits for a replica to reach the former primary's final position. */
-export const WHOLE_MS_MAX = 30_000;
+export const CATCH_UP_MS_MAX = 30_000;
 /**
  * How long an election waits for unresponsive nodes when all others have restarted, as after a power cut. They may hold
  * writes that the others lost.
@@ -33,47 +33,52 @@ const CAUGHT_UP_S = 60;
 /** Data timestamps closer than this count as simultaneous, to allow for clock skew. */
 const SAME_TIME_MS = 5000;
 /** Maximum ratio of write confirmation traffic to writes. That traffic advances positions but is not persisted. */
-const CONFIRMED_TIMES_MAX = 8;
+const CONFIRMATION_OVERHEAD_MAX = 8;
 /** Bytes that a data file may hold beyond the replication stream, for selecting the logical database. */
 const UNSENT_BYTES = 128;
 
 /** Returns the next election step for a replica set that has no primary. */
-export function successor(view: SetView): MasterStep {
+export function electPrimary(view: SetView): PrimaryStep {
   const { master, reportOf } = view;
-  if (master === null || reportOf(master.former ?? "")?.stuck !== true) return successorIn(view);
+  if (master === null || reportOf(master.former ?? "")?.stuck !== true) return runElection(view);
   // Writes held only by a stuck primary were never acknowledged and may never replicate; do not wait for them.
-  const isShared = answersOf(view, master).some(({ isWhole }) => isWhole);
-  return successorIn(isShared ? view : { ...view, master: { ...master, position: null } });
+  const isShared = respondersOf(view, master).some(({ isCaughtUp }) => isCaughtUp);
+  return runElection(isShared ? view : { ...view, master: { ...master, position: null } });
 }
 
-function successorIn(view: SetView): MasterStep {
-  const { master, seats } = view;
-  const silent = seats.filter((seat) => isSilent(view, seat));
-  const askAll: MasterStep = { type: "ask", nodes: seats.map(({ node }) => node) };
-  const ask: MasterStep = { type: "ask", nodes: silent.map(({ node }) => node) };
-  const isExpected = (awaited: readonly Seat[]): boolean =>
-    view.freeMs < REPORTS_MS_MAX && awaited.some((seat) => isAwaited(view, seat));
-  if (mayGoOn(view)) return askAll;
-  if (master?.begun !== true) return isExpected(silent) ? ask : begin(view, silent, ask);
-  if (isExpected(silent.filter((seat) => isHeir(view, master, seat)))) return ask;
-  if (!view.failover && waitsForFormer(view, master)) return ask;
-  const answers = answersOf(view, master);
-  const chosen = mostAdvanced(view, master, { answers, isComplete: silent.length === 0 });
-  if (chosen === undefined) return askAll;
+function runElection(view: SetView): PrimaryStep {
+  const { master, setMembers } = view;
+  const unreported = setMembers.filter((setMember) => lacksReport(view, setMember));
+  const queryAll: PrimaryStep = { type: "ask", nodes: setMembers.map(({ node }) => node) };
+  const queryUnreported: PrimaryStep = { type: "ask", nodes: unreported.map(({ node }) => node) };
+  const isExpected = (awaited: readonly SetMember[]): boolean =>
+    view.vacantMs < REPORTS_MS_MAX && awaited.some((setMember) => isAwaited(view, setMember));
+  if (hasActiveFailsafeLease(view)) return queryAll;
+  if (master?.begun !== true)
+    return isExpected(unreported) ? queryUnreported : electFirstPrimary(view, unreported, queryUnreported);
+  if (isExpected(unreported.filter((setMember) => isFailoverCandidate(view, master, setMember))))
+    return queryUnreported;
+  if (!view.failover && waitsForFormer(view, master)) return queryUnreported;
+  const responders = respondersOf(view, master);
+  const chosen = mostAdvanced(view, master, { responders, isComplete: unreported.length === 0 });
+  if (chosen === undefined) return queryAll;
   // After a power loss, the chosen node may lack writes held by the former primary or an unreachable replica.
-  const mayBeOutdone = mayLackItsEnd(view, chosen) && silent.some((seat) => isHeir(view, master, seat));
-  if (mayBeOutdone && view.freeMs < RETURN_MS_MAX && !isAsked(view, master)) return askAll;
+  const mayBeOutdone =
+    mayHaveLostTail(view, chosen) &&
+    unreported.some((setMember) => isFailoverCandidate(view, master, setMember));
+  if (mayBeOutdone && view.vacantMs < RETURN_MS_MAX && !isSwitchoverRequested(view, master)) return queryAll;
   // The former primary's last writes may still be in flight.
-  if (!chosen.isWhole && master.position !== null && view.freeMs < WHOLE_MS_MAX) return askAll;
-  if (view.quorum === null || chosen.isWhole) return grant(view, chosen.node, chosen.report.position);
-  const named = answers.find(
-    (one) => isNamed(view, master, one.node) && isHeir(view, master, one) && holds(one),
+  if (!chosen.isCaughtUp && master.position !== null && view.vacantMs < CATCH_UP_MS_MAX) return queryAll;
+  if (view.quorum === null || chosen.isCaughtUp) return grant(view, chosen.node, chosen.report.position);
+  const named = responders.find(
+    (one) =>
+      isNamedByOperator(view, master, one.node) && isFailoverCandidate(view, master, one) && hasData(one),
   );
-  const otherwise = named === undefined ? askAll : grant(view, named.node, named.report.position);
-  return withAllAnswered(view, master, { chosen, answers }) ?? otherwise;
+  const otherwise = named === undefined ? queryAll : grant(view, named.node, named.report.position);
+  return grantWithAcknowledgedWrites(view, master, { chosen, responders }) ?? otherwise;
 }
 
-function mayLackItsEnd({ master, quorum }: SetView, { node, report }: Candidate): boolean {
+function mayHaveLostTail({ master, quorum }: SetView, { node, report }: Candidate): boolean {
   if (report.restored === true) return true;
   // With a write quorum, each write is on disk before it is acknowledged.
   if (report.reloaded !== true || quorum !== null) return false;
@@ -81,37 +86,40 @@ function mayLackItsEnd({ master, quorum }: SetView, { node, report }: Candidate)
 }
 
 /** Returns a grant that preserves every quorum-acknowledged write, or null if that cannot be ensured yet. */
-function withAllAnswered(
+function grantWithAcknowledgedWrites(
   view: SetView,
-  master: Master,
-  { chosen, answers }: { readonly chosen: Candidate; readonly answers: readonly Candidate[] },
-): MasterCommand | null {
-  const byPosition = grant(view, chosen.node, (furthest(answers) ?? chosen).report.position);
-  const certain = answers.filter(knowsItsEnd);
-  const isCertain = coversAll(view, master, certain) || coversAll(view, master, [chosen]);
-  if (isCertain || isNamed(view, master, chosen.node)) return byPosition;
-  if (!coversAll(view, master, answers)) return null;
+  primary: Primary,
+  { chosen, responders }: { readonly chosen: Candidate; readonly responders: readonly Candidate[] },
+): PrimaryCommand | null {
+  const byPosition = grant(view, chosen.node, (furthest(responders) ?? chosen).report.position);
+  const certain = responders.filter(hasExactPosition);
+  const isCertain = coversAll(view, primary, certain) || coversAll(view, primary, [chosen]);
+  if (isCertain || isNamedByOperator(view, primary, chosen.node)) return byPosition;
+  if (!coversAll(view, primary, responders)) return null;
   // Too many nodes restarted to determine which has the last writes. The primary that acknowledged them had each on
   // disk first.
-  const seat = view.seats.find(({ node }) => node === (master.writer?.node ?? master.former));
-  if (seat !== undefined && isSilent(view, seat)) return null;
-  const last = answers.find(({ node }) => node === seat?.node);
+  const setMember = view.setMembers.find(({ node }) => node === (primary.writer?.node ?? primary.former));
+  if (setMember !== undefined && lacksReport(view, setMember)) return null;
+  const last = responders.find(({ node }) => node === setMember?.node);
   const hasAll =
-    last !== undefined && holds(last) && isHeir(view, master, last) && !isOutdated(last, answers);
+    last !== undefined &&
+    hasData(last) &&
+    isFailoverCandidate(view, primary, last) &&
+    !isOutdated(last, responders);
   return hasAll ? grant(view, last.node, last.report.position) : byPosition;
 }
 
-function knowsItsEnd(one: Candidate): boolean {
-  return ENGINES[one.engine].measure.outlastsCrash || hasGoneOn(one) || one.report.isAll === true;
+function hasExactPosition(one: Candidate): boolean {
+  return ENGINES[one.engine].measure.survivesCrash || isUninterrupted(one) || one.report.isAll === true;
 }
 
 /** Returns whether the last primary came back with an older state of its disk. */
-function isOutdated(last: Candidate, answers: readonly Candidate[]): boolean {
+function isOutdated(last: Candidate, responders: readonly Candidate[]): boolean {
   const { progress } = ENGINES[last.engine].measure;
   const { position, atMost } = last.report;
   const beyond = atMost === undefined ? Infinity : progress(atMost) - progress(position);
-  const end = progress(position) + CONFIRMED_TIMES_MAX * beyond;
-  return isOlder(last, answers) || answers.some((one) => one.progress > end);
+  const end = progress(position) + CONFIRMATION_OVERHEAD_MAX * beyond;
+  return isOlder(last, responders) || responders.some((one) => one.progress > end);
 }
 
 /**
@@ -125,49 +133,59 @@ function isOlder({ report: { dataAt: own = Infinity } }: Candidate, others: read
  * Returns whether the nodes together hold every acknowledged write, under both the current membership and the last
  * primary's.
  */
-function coversAll({ seats, quorum }: SetView, master: Master, answers: readonly Candidate[]): boolean {
-  const now = seats.map(({ node }) => node);
-  const before = master.among && [...master.among, ...(master.former === null ? [] : [master.former])];
+function coversAll(
+  { setMembers, quorum }: SetView,
+  primary: Primary,
+  responders: readonly Candidate[],
+): boolean {
+  const now = setMembers.map(({ node }) => node);
+  const before = primary.among && [...primary.among, ...(primary.former === null ? [] : [primary.former])];
   return [now, before ?? now].every((nodes) => {
-    const heard = answers.filter((one) => nodes.includes(one.node) && holds(one)).length;
-    return isEnough(heard, nodes.length, Math.min(quorum ?? 1, majorityOf(nodes.length)));
+    const covered = responders.filter((one) => nodes.includes(one.node) && hasData(one)).length;
+    return intersectsEveryQuorum(covered, nodes.length, Math.min(quorum ?? 1, majorityOf(nodes.length)));
   });
 }
 
 /** Promotes the node that receives a restored backup, as soon as it has loaded the data. */
-export function restored(view: SetView, node: string): MasterStep {
+export function grantAfterRestore(view: SetView, node: string): PrimaryStep {
   const report = view.reportOf(node);
   const isLoaded = report !== null && report.history?.length !== 0;
   // The former primary may keep running on a failsafe lease, which excludes members unknown to it.
   const { released = false, among } = view.master ?? {};
   const isKnown = released || node === view.master?.former || (among?.includes(node) ?? true);
-  if (!isLoaded || !isKnown || seatOf(view, node) === undefined) return { type: "ask", nodes: [node] };
+  if (!isLoaded || !isKnown || setMemberOf(view, node) === undefined) return { type: "ask", nodes: [node] };
   return { ...grant(view, node, report.position), version: view.version };
 }
 
 /** Returns whether the former primary may still write under a failsafe lease, so positions are not final. */
-function mayGoOn({ master, seats, reportOf }: SetView): boolean {
-  return master?.released === false && seats.some(({ node }) => reportOf(node)?.agreed === true);
+function hasActiveFailsafeLease({ master, setMembers, reportOf }: SetView): boolean {
+  return master?.released === false && setMembers.some(({ node }) => reportOf(node)?.agreed === true);
 }
 
-function begin(view: SetView, silent: readonly Seat[], ask: MasterStep): MasterStep {
-  const { master, seats, wish, failover, reportOf } = view;
-  const answering = seats.filter((seat) => !silent.includes(seat));
-  const candidates = answering.flatMap((seat) => {
-    const { node, engine } = seat;
+function electFirstPrimary(
+  view: SetView,
+  unreported: readonly SetMember[],
+  queryUnreported: PrimaryStep,
+): PrimaryStep {
+  const { master, setMembers, configuredPrimary, failover, reportOf } = view;
+  const responsive = setMembers.filter((setMember) => !unreported.includes(setMember));
+  const candidates = responsive.flatMap((setMember) => {
+    const { node, engine } = setMember;
     const { position = "", history = [] } = reportOf(node) ?? {};
-    if (history.length === 0 && !mayBegin(view, seat)) return [];
+    if (history.length === 0 && !canBecomePrimary(view, setMember)) return [];
     return [{ node, history, progress: ENGINES[engine].measure.progress(position) }];
   });
-  const first = firstMaster(candidates, wish);
+  const first = firstPrimary(candidates, configuredPrimary);
   if (first.type === "rivals") return first;
   if (first.type === "chosen") return grant(view, first.node, master?.position ?? null);
   const [other] = candidates;
-  return !failover || other === undefined ? ask : grant(view, other.node, master?.position ?? null);
+  return !failover || other === undefined
+    ? queryUnreported
+    : grant(view, other.node, master?.position ?? null);
 }
 
 /** A node that is still loading its data counts as not having reported. */
-function isSilent({ reportOf }: SetView, { node }: Seat): boolean {
+function lacksReport({ reportOf }: SetView, { node }: SetMember): boolean {
   const report = reportOf(node);
   return report === null || report.history?.length === 0;
 }
@@ -176,15 +194,18 @@ function isSilent({ reportOf }: SetView, { node }: Seat): boolean {
  * Returns whether to wait for a node's report. The former primary is awaited only if it confirmed its release and its
  * position survives a crash.
  */
-function isAwaited(view: SetView, seat: Seat): boolean {
+function isAwaited(view: SetView, setMember: SetMember): boolean {
   const { master } = view;
-  const isFormer = seat.node === master?.former;
-  return isUp(view, seat) && !(isFormer && !(master.released && ENGINES[seat.engine].measure.outlastsCrash));
+  const isFormer = setMember.node === master?.former;
+  return (
+    isUp(view, setMember) &&
+    !(isFormer && !(master.released && ENGINES[setMember.engine].measure.survivesCrash))
+  );
 }
 
-function grant(view: SetView, node: string, position: Position | null): MasterCommand {
-  const { master, replicaset, wish, version } = view;
-  const isFollowed = wish === node || wish === master?.former;
+function grant(view: SetView, node: string, position: Position | null): PrimaryCommand {
+  const { master, replicaset, configuredPrimary, version } = view;
+  const isFollowed = configuredPrimary === node || configuredPrimary === master?.former;
   return {
     type: "master.grant",
     replicaset,
@@ -199,23 +220,26 @@ function grant(view: SetView, node: string, position: Position | null): MasterCo
  * Without automatic failover, the election waits for the former primary's position unless an operator has named another
  * node.
  */
-function waitsForFormer(view: SetView, master: Master): boolean {
-  const { former } = master;
-  return former !== null && view.reportOf(former) === null && !isAsked(view, master);
+function waitsForFormer(view: SetView, primary: Primary): boolean {
+  const { former } = primary;
+  return former !== null && view.reportOf(former) === null && !isSwitchoverRequested(view, primary);
 }
 
-function isAsked({ version, wish }: SetView, { former, next, version: followed }: Master): boolean {
-  return next !== null || (version > followed && wish !== former);
+function isSwitchoverRequested(
+  { version, configuredPrimary }: SetView,
+  { former, next, version: followed }: Primary,
+): boolean {
+  return next !== null || (version > followed && configuredPrimary !== former);
 }
 
-function holds({ report, engine, isWhole }: Candidate): boolean {
-  return isWhole || holdsData(report, engine);
+function hasData({ report, engine, isCaughtUp }: Candidate): boolean {
+  return isCaughtUp || holdsData(report, engine);
 }
 
-interface Candidate extends Seat {
+interface Candidate extends SetMember {
   readonly report: EngineReport;
   /** Whether the node has reached the former primary's final reported position. */
-  readonly isWhole: boolean;
+  readonly isCaughtUp: boolean;
   /** Whether the node has writes from the last primary. Null if its position is inconclusive. */
   readonly hasFollowed: boolean | null;
   /** Replication progress, excluding writes that a primary made after being deposed. */
@@ -223,36 +247,46 @@ interface Candidate extends Seat {
 }
 
 /** Returns the nodes that have reported, except diverged or stuck ones. */
-function answersOf(view: SetView, master: Master): readonly Candidate[] {
-  const { position: wanted, began } = master;
-  return view.seats.flatMap((seat): Candidate[] => {
-    const report = view.reportOf(seat.node);
-    const occasion = { type: "failover", isForced: isNamed(view, master, seat.node) } as const;
-    if (report === null || whyIneligible({ ...seat, report }, occasion) !== null) return [];
-    const { measure } = ENGINES[seat.engine];
-    const isWhole = wanted !== null && measure.reaches(report.position, wanted);
-    const own = { ...seat, report, isWhole, hasFollowed: null, progress: measure.progress(report.position) };
+function respondersOf(view: SetView, primary: Primary): readonly Candidate[] {
+  const { position: desired, began } = primary;
+  return view.setMembers.flatMap((setMember): Candidate[] => {
+    const report = view.reportOf(setMember.node);
+    const occasion = {
+      type: "failover",
+      isForced: isNamedByOperator(view, primary, setMember.node),
+    } as const;
+    if (report === null || whyIneligible({ ...setMember, report }, occasion) !== null) return [];
+    const { measure } = ENGINES[setMember.engine];
+    const isCaughtUp = desired !== null && measure.reaches(report.position, desired);
+    const own = {
+      ...setMember,
+      report,
+      isCaughtUp,
+      hasFollowed: null,
+      progress: measure.progress(report.position),
+    };
     if (began === undefined) return [own];
-    if (isInLine(measure, report.position, began.at)) return [{ ...own, hasFollowed: true }];
+    if (shareHistory(measure, report.position, began.at)) return [{ ...own, hasFollowed: true }];
     // A position recorded before a restart may predate the last primary.
-    if (!hasGoneOn(own) && (seat.node !== began.after || seat.node === master.former)) return [own];
+    if (!isUninterrupted(own) && (setMember.node !== began.after || setMember.node === primary.former))
+      return [own];
     return [{ ...own, hasFollowed: false, progress: Math.min(own.progress, measure.progress(began.at)) }];
   });
 }
 
 /** Returns a sort key for a node's data. Writes from a later primary outrank a larger amount. */
-function dataRankOf({ engine, report, isWhole, hasFollowed }: Candidate): readonly number[] {
+function dataRankOf({ engine, report, isCaughtUp, hasFollowed }: Candidate): readonly number[] {
   return [
     // A recovered registry may lack the latest restore.
     report.generation?.index ?? 0,
-    Number(isWhole),
+    Number(isCaughtUp),
     report.turn ?? Number(hasFollowed),
     ENGINES[engine].measure.progress(report.position),
   ];
 }
 
-function furthest(answers: readonly Candidate[]): Candidate | undefined {
-  return answers.filter(holds).toSorted((a, b) => compareRanks(dataRankOf(b), dataRankOf(a)))[0];
+function furthest(responders: readonly Candidate[]): Candidate | undefined {
+  return responders.filter(hasData).toSorted((a, b) => compareRanks(dataRankOf(b), dataRankOf(a)))[0];
 }
 
 /**
@@ -261,79 +295,86 @@ function furthest(answers: readonly Candidate[]): Candidate | undefined {
  */
 function mostAdvanced(
   view: SetView,
-  master: Master,
-  { answers, isComplete }: { readonly answers: readonly Candidate[]; readonly isComplete: boolean },
+  primary: Primary,
+  { responders, isComplete }: { readonly responders: readonly Candidate[]; readonly isComplete: boolean },
 ): Candidate | undefined {
-  const { former } = master;
-  const holders = answers.filter(holds);
-  const able = heirsAmong(view, master, { holders, isComplete });
-  if (holders.length === 0 && isComplete) return answers.find(({ node }) => node === former);
+  const { former } = primary;
+  const holders = responders.filter(hasData);
+  const able = eligibleAmong(view, primary, { holders, isComplete });
+  if (holders.length === 0 && isComplete) return responders.find(({ node }) => node === former);
   // With a write quorum, no heuristics apply. See `grantWithAcknowledgedWrites`.
-  const heirs = view.quorum === null ? withLastMoment(able, former) : able;
-  const last = view.quorum === null ? lastWriter(heirs, former) : undefined;
+  const eligible = view.quorum === null ? preferUninterrupted(able, former) : able;
+  const last = view.quorum === null ? lastWriter(eligible, former) : undefined;
   if (last !== undefined) return last;
-  return furthest(rank(heirs, view, former));
+  return furthest(rank(eligible, view, former));
 }
 
 /**
  * Returns the nodes that may replace the primary. A replica that caught up too recently to be recorded as in sync takes
  * precedence if it is ahead of all others, as when a power cut cost the primary its unflushed writes.
  */
-function heirsAmong(
+function eligibleAmong(
   view: SetView,
-  master: Master,
+  primary: Primary,
   { holders, isComplete }: { readonly holders: readonly Candidate[]; readonly isComplete: boolean },
 ): readonly Candidate[] {
-  const heirs = holders.filter((one) => isHeir(view, master, one));
-  if (heirs.length === 0 || !isComplete) return heirs;
-  const { synced: _, ...unknown } = master;
+  const eligible = holders.filter((one) => isFailoverCandidate(view, primary, one));
+  if (eligible.length === 0 || !isComplete) return eligible;
+  const { synced: _, ...unknown } = primary;
   const further = holders.filter(
     (one) =>
-      !heirs.includes(one) && isHeir(view, unknown, one) && heirs.every((heir) => goesFurther(one, heir)),
+      !eligible.includes(one) &&
+      isFailoverCandidate(view, unknown, one) &&
+      eligible.every((candidate) => isStrictlyAhead(one, candidate)),
   );
-  return further.length > 0 ? further : heirs;
+  return further.length > 0 ? further : eligible;
 }
 
 /**
  * Prefers nodes that kept running, since a node that lost power may lack the last writes. A restarted node stays
  * eligible if it provably has all their data.
  */
-function withLastMoment(all: readonly Candidate[], former: string | null): readonly Candidate[] {
-  const heirs = all.filter((one) => !hasGoneOn(one) || !all.some((other) => outdoes(other, one, former)));
-  const others = heirs.filter(hasGoneOn);
-  if (others.length === 0) return heirs;
+function preferUninterrupted(all: readonly Candidate[], former: string | null): readonly Candidate[] {
+  const eligible = all.filter(
+    (one) => !isUninterrupted(one) || !all.some((other) => isAheadOnDisk(other, one, former)),
+  );
+  const others = eligible.filter(isUninterrupted);
+  if (others.length === 0) return eligible;
   const hasAll = ({ engine, report }: Candidate): boolean =>
     others.every((one) => ENGINES[engine].measure.reaches(report.position, one.report.position));
-  return heirs.filter((one) => others.includes(one) || hasAll(one));
+  return eligible.filter((one) => others.includes(one) || hasAll(one));
 }
 
 /** Returns whether a restarted node certainly has writes on disk that a lagging or deposed `other` lacks. */
-function outdoes(one: Candidate, other: Candidate, former: string | null): boolean {
+function isAheadOnDisk(one: Candidate, other: Candidate, former: string | null): boolean {
   const { measure } = ENGINES[one.engine];
-  if (measure.outlastsCrash || one.report.restored !== true || one.hasFollowed === false) return false;
+  if (measure.survivesCrash || one.report.restored !== true || one.hasFollowed === false) return false;
   const isComparable =
     one.node === former ||
     other.hasFollowed === false ||
-    isInLine(measure, one.report.position, other.report.position);
-  return isComparable && Math.max(one.progress, endOf(one) - UNWRITTEN_BYTES - UNSENT_BYTES) > other.progress;
+    shareHistory(measure, one.report.position, other.report.position);
+  return (
+    isComparable &&
+    Math.max(one.progress, estimatedEndOf(one) - UNWRITTEN_BYTES - UNSENT_BYTES) > other.progress
+  );
 }
 
 /**
  * Returns whether the node has not restarted since its last write. A node that lost its position in a restart reports
  * zero progress.
  */
-function hasGoneOn({ engine, report }: Candidate): boolean {
+function isUninterrupted({ engine, report }: Candidate): boolean {
   return report.restored !== true && ENGINES[engine].measure.progress(report.position) > 0;
 }
 
-function goesFurther({ engine, report }: Candidate, { report: other }: Candidate): boolean {
+function isStrictlyAhead({ engine, report }: Candidate, { report: other }: Candidate): boolean {
   const { reaches } = ENGINES[engine].measure;
   const most = other.atMost ?? (other.restored === true ? null : other.position);
   return most !== null && reaches(report.position, most) && !reaches(most, report.position);
 }
 
 /** Estimates where a node's data ends. The estimate is comparable across restarted nodes, unlike positions. */
-function endOf({ engine, report: { atMost } }: Candidate): number {
+function estimatedEndOf({ engine, report: { atMost } }: Candidate): number {
   return atMost === undefined ? 0 : ENGINES[engine].measure.progress(atMost);
 }
 
@@ -347,12 +388,12 @@ function endsLater({ engine, report: { atMost } }: Candidate, { report: other }:
  * Chooses the former primary if all candidates have restarted: their data came from it, and their positions are stale.
  * The exceptions are if its data is clearly older or another node flushed more to disk.
  */
-function lastWriter(heirs: readonly Candidate[], former: string | null): Candidate | undefined {
-  const last = heirs.find(({ node }) => node === former);
-  if (last === undefined || heirs.some(hasGoneOn)) return undefined;
-  const [best] = heirs
+function lastWriter(eligible: readonly Candidate[], former: string | null): Candidate | undefined {
+  const last = eligible.find(({ node }) => node === former);
+  if (last === undefined || eligible.some(isUninterrupted)) return undefined;
+  const [best] = eligible
     .filter(({ hasFollowed }) => hasFollowed !== false)
-    .toSorted((a, b) => endOf(b) - endOf(a));
+    .toSorted((a, b) => estimatedEndOf(b) - estimatedEndOf(a));
   if (best !== undefined && endsLater(best, last)) return best;
-  return isOlder(last, heirs) ? undefined : last;
+  return isOlder(last, eligible) ? undefined : last;
 }

@@ -1,32 +1,32 @@
 import { Type, type Static } from "typebox";
 
-import { heardFrom, type Scene } from "#shared/instances/scene.ts";
+import { liveReportOf, type ClusterView } from "#shared/instances/scene.ts";
 import { PLAN_MS_MAX } from "#shared/instances/steps.ts";
-import type { StepWish } from "#shared/jobs/wish.ts";
+import type { StepSpec } from "#shared/jobs/wish.ts";
 import { REPLICA_SET_NODES_MAX } from "#shared/registry/limits.ts";
 import { Uuid } from "#shared/registry/records/fields.ts";
-import { refused, type KnownSet, type Plan } from "./founding.ts";
+import { refused, type PlacedSet, type Plan } from "./founding.ts";
 import { majorityOf } from "./quorum.ts";
-import { copiesOf, mayLead } from "./switching.ts";
+import { placedReplicasOf, isPromotable } from "./switching.ts";
 
 // Plans a rolling restart onto the installed engine version: replicas first, then the primary after a switchover.
 
 /** Host tasks that restart an outdated replica, and migrate what the older engine version left behind. */
-export const UPGRADE = "databases.upgrade";
-export const COMPLETE = "databases.complete_upgrade";
+export const UPGRADE_TASK = "databases.upgrade";
+export const COMPLETE_UPGRADE_TASK = "databases.complete_upgrade";
 
 const Nodes = Type.Array(Uuid, { maxItems: REPLICA_SET_NODES_MAX });
 
-export const UpgradeWish = Type.Object({
+export const UpgradeSpec = Type.Object({
   replicaset: Uuid,
   /** Also restarts replicas that already run the installed version. */
   restart: Type.Optional(Type.Literal(true)),
   /** Replicas that have already been processed. */
   done: Type.Optional(Nodes),
 });
-export type UpgradeWish = Readonly<Static<typeof UpgradeWish>>;
+export type UpgradeSpec = Readonly<Static<typeof UpgradeSpec>>;
 
-export const CopyUpgrade = Type.Object({
+export const ReplicaUpgradeParams = Type.Object({
   replicaset: Uuid,
   node: Uuid,
   restart: Type.Boolean(),
@@ -35,37 +35,49 @@ export const CopyUpgrade = Type.Object({
   /** For the job's log, if the replica is restarted: why writes stop meanwhile. */
   warning: Type.Optional(Type.String()),
 });
-export type CopyUpgrade = Readonly<Static<typeof CopyUpgrade>>;
+export type ReplicaUpgradeParams = Readonly<Static<typeof ReplicaUpgradeParams>>;
 
 /** Timeout for a restarted replica to load its data. */
 const LOAD_MS_MAX = 3_600_000;
 
-export function upgradeSteps(scene: Scene, known: KnownSet, { restart, done = [] }: UpgradeWish): Plan {
+export function upgradeSteps(
+  clusterView: ClusterView,
+  known: PlacedSet,
+  { restart, done = [] }: UpgradeSpec,
+): Plan {
   const { uuid: replicaset, name = replicaset } = known.set;
-  const all = copiesOf(scene, known);
-  const writer = scene.registry.masters.get(replicaset)?.node ?? null;
-  const reachable = all.flatMap((copy) => {
-    const peer = copy.place?.peer ?? "";
-    return heardFrom(scene, peer) === null ? [] : [{ ...copy, peer }];
+  const all = placedReplicasOf(clusterView, known);
+  const writer = clusterView.registry.masters.get(replicaset)?.node ?? null;
+  const reachable = all.flatMap((replica) => {
+    const peer = replica.place?.peer ?? "";
+    return liveReportOf(clusterView, peer) === null ? [] : [{ ...replica, peer }];
   });
   if (reachable.length === 0) return refused(`upgrade the database ${name}`, "none of its hosts answers");
   const left = reachable.filter(({ uuid }) => !done.includes(uuid));
   const replicas = left.filter(({ uuid }) => uuid !== writer);
   const next = replicas.length > 0 ? replicas : left;
-  const warning = whyWritesStop(scene, known, reachable);
-  const steps = next.map(({ uuid: node, peer }): StepWish => {
-    const to = all.filter((copy) => copy.uuid !== node && mayLead(scene, copy)).map(({ uuid }) => uuid);
-    const params: CopyUpgrade = {
+  const warning = whyWritesStop(clusterView, known, reachable);
+  const steps = next.map(({ uuid: node, peer }): StepSpec => {
+    const to = all
+      .filter((replica) => replica.uuid !== node && isPromotable(clusterView, replica))
+      .map(({ uuid }) => uuid);
+    const params: ReplicaUpgradeParams = {
       replicaset,
       node,
       restart: restart === true,
       to,
       ...(warning !== null && { warning }),
     };
-    return { do: "hosts", work: UPGRADE, timeout_ms: LOAD_MS_MAX, tasks: [{ peer, params: { ...params } }] };
+    return {
+      do: "hosts",
+      work: UPGRADE_TASK,
+      timeout_ms: LOAD_MS_MAX,
+      tasks: [{ peer, params: { ...params } }],
+    };
   });
-  const away = done.length > 0 ? [] : all.filter((copy) => !reachable.some(({ uuid }) => uuid === copy.uuid));
-  const log = away.map(({ node }) => `${node.hostname} does not answer: its copy stays as it is`);
+  const unreachable =
+    done.length > 0 ? [] : all.filter((replica) => !reachable.some(({ uuid }) => uuid === replica.uuid));
+  const log = unreachable.map(({ node }) => `${node.hostname} does not answer: its copy stays as it is`);
   if (left.length > next.length) {
     // Plan the rest later, since the primary may have changed by then.
     const order = {
@@ -80,7 +92,7 @@ export function upgradeSteps(scene: Scene, known: KnownSet, { restart, done = []
   return {
     steps: [
       ...steps,
-      { do: "hosts", work: COMPLETE, timeout_ms: LOAD_MS_MAX, tasks },
+      { do: "hosts", work: COMPLETE_UPGRADE_TASK, timeout_ms: LOAD_MS_MAX, tasks },
       { do: "answer", result: { replicaset, name } },
     ],
     log,
@@ -89,16 +101,17 @@ export function upgradeSteps(scene: Scene, known: KnownSet, { restart, done = []
 
 /** Why the database takes no writes while one of the reachable replicas restarts; null: it takes them. */
 function whyWritesStop(
-  scene: Scene,
-  { set }: KnownSet,
-  reachable: ReturnType<typeof copiesOf>,
+  clusterView: ClusterView,
+  { set }: PlacedSet,
+  reachable: ReturnType<typeof placedReplicasOf>,
 ): string | null {
   const head = `Database ${set.name ?? set.uuid} takes no writes while`;
-  const primary = scene.registry.masters.get(set.uuid)?.node ?? set.master;
+  const primary = clusterView.registry.masters.get(set.uuid)?.node ?? set.master;
   const available = reachable.filter(({ off }) => !off).length;
   const quorum = majorityOf(set.nodes.filter(({ off }) => !off).length);
   if (set.promise === "safe" && quorum > 1 && available <= quorum)
     return `${head} a replica restarts and loads its data: safe needs ${quorum} replicas, and ${available} are available. Add a replica first to avoid this.`;
-  if (reachable.some((copy) => copy.uuid !== primary && mayLead(scene, copy))) return null;
+  if (reachable.some((replica) => replica.uuid !== primary && isPromotable(clusterView, replica)))
+    return null;
   return `${head} its primary restarts and loads its data: no replica can take over.`;
 }

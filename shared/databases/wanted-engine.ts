@@ -14,7 +14,7 @@ export interface Peer {
 }
 
 /** The complete desired state of a database. Anything absent from it is removed from the database. */
-export interface WantedEngine {
+export interface DesiredEngineState {
   /** What the application logs in as; null for none. */
   readonly user: Login | null;
   /** The replication login, or null for none. */

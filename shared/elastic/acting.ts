@@ -1,11 +1,11 @@
 import type { Binding, ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { Policy } from "#shared/registry/records/profile.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { balancingOf, type Balancing } from "./balancing.ts";
+import { parseBalancerSettings, type BalancerSettings } from "./balancing.ts";
 import { textOf } from "./fields.ts";
 import type { Adjustment } from "./sizes.ts";
 import { policyType, propertiesOf } from "./specs.ts";
-import type { CRITERIA, RECOVERIES } from "./types/policy-types.ts";
+import type { DELETION_CRITERIA, RECOVERY_ACTIONS } from "./types/policy-types.ts";
 
 /** The order in which policy types apply, lowest first (Senlin clusters API). */
 const PRIORITIES: Readonly<Record<string, number>> = {
@@ -23,7 +23,7 @@ export function priorityOf({ type }: Pick<Policy, "type">): number {
   return PRIORITIES[type.replace(/-[^-]*$/, "")] ?? 0;
 }
 
-export interface Scaling {
+export interface ScalingPolicy {
   readonly policy: string;
   readonly event: "CLUSTER_SCALE_IN" | "CLUSTER_SCALE_OUT";
   readonly adjustment: Adjustment;
@@ -33,21 +33,21 @@ export interface Scaling {
 }
 
 /** The webhook that is notified before nodes are deleted, and how long their deletion waits. */
-export interface Hook {
+export interface DeletionHook {
   /** If null, no webhook is called and clients must poll for waiting nodes. */
   readonly url: string | null;
   readonly timeoutS: number;
 }
 
-export interface Deletion {
-  readonly criteria: (typeof CRITERIA)[number];
+export interface DeletionPolicy {
+  readonly criteria: (typeof DELETION_CRITERIA)[number];
   readonly destroys: boolean;
   readonly graceS: number;
   readonly reducesDesired: boolean;
-  readonly hook: Hook | null;
+  readonly hook: DeletionHook | null;
 }
 
-export interface Batches {
+export interface BatchPolicy {
   readonly minInService: number;
   /** Maximum batch size, or -1 for no limit. */
   readonly maxSize: number;
@@ -66,30 +66,30 @@ interface Affinity {
   readonly zone: string | null;
 }
 
-export interface Health {
+export interface HealthPolicy {
   /** How long after its creation or last update a node is exempt from recovery. */
-  readonly patienceS: number;
-  readonly recovery: (typeof RECOVERIES)[number];
+  readonly gracePeriodS: number;
+  readonly recovery: (typeof RECOVERY_ACTIONS)[number];
 }
 
 /** The settings of an elastic cluster's enabled policies. Only scaling policies can occur more than once. */
-export interface Acting {
-  readonly scaling: readonly Scaling[];
-  readonly deletion: Deletion | null;
-  readonly batches: Batches | null;
+export interface EffectivePolicies {
+  readonly scaling: readonly ScalingPolicy[];
+  readonly deletion: DeletionPolicy | null;
+  readonly batches: BatchPolicy | null;
   readonly regions: readonly Zone[] | null;
   readonly zones: readonly Zone[] | null;
   readonly affinity: Affinity | null;
-  readonly balancing: Balancing | null;
-  readonly health: Health | null;
+  readonly balancing: BalancerSettings | null;
+  readonly health: HealthPolicy | null;
 }
 
 type Values = Readonly<Record<string, unknown>>;
 
-export function actingPolicies(
+export function effectivePolicies(
   { policies }: Pick<RegistryState, "policies">,
   cluster: ElasticCluster,
-): Acting {
+): EffectivePolicies {
   const bound = cluster.policies.flatMap((binding) => {
     const policy = policies.get(binding.policy);
     const type = binding.enabled && policy !== undefined ? policyType(policy.type) : undefined;
@@ -102,41 +102,41 @@ export function actingPolicies(
   const affinity = of("affinity");
   const zone = affinity?.["availability_zone"] ?? null;
   return {
-    scaling: bound.flatMap(({ kind, binding, said }) =>
-      kind === "scaling" ? [scalingOf(binding, said)] : [],
+    scaling: bound.flatMap(({ kind, binding, said: properties }) =>
+      kind === "scaling" ? [scalingOf(binding, properties)] : [],
     ),
-    deletion: mapped(of("deletion"), (said) => ({
-      criteria: said["criteria"] as Deletion["criteria"],
-      destroys: said["destroy_after_deletion"] === true,
-      graceS: Number(said["grace_period"]),
-      reducesDesired: said["reduce_desired_capacity"] === true,
-      hook: hookOf((said["hooks"] ?? {}) as Values),
+    deletion: mapNullable(of("deletion"), (properties) => ({
+      criteria: properties["criteria"] as DeletionPolicy["criteria"],
+      destroys: properties["destroy_after_deletion"] === true,
+      graceS: Number(properties["grace_period"]),
+      reducesDesired: properties["reduce_desired_capacity"] === true,
+      hook: hookOf((properties["hooks"] ?? {}) as Values),
     })),
-    batches: mapped(of("batch"), (said) => ({
-      minInService: Number(said["min_in_service"]),
-      maxSize: Number(said["max_batch_size"]),
-      pauseS: Number(said["pause_time"]),
+    batches: mapNullable(of("batch"), (properties) => ({
+      minInService: Number(properties["min_in_service"]),
+      maxSize: Number(properties["max_batch_size"]),
+      pauseS: Number(properties["pause_time"]),
     })),
-    regions: mapped(of("region_placement"), (said) => said["regions"] as readonly Zone[]),
-    zones: mapped(of("zone_placement"), (said) => said["zones"] as readonly Zone[]),
-    affinity: mapped(affinity, (said) => ({
-      rule: (said["servergroup"] as Values)["policies"] as Affinity["rule"],
+    regions: mapNullable(of("region_placement"), (properties) => properties["regions"] as readonly Zone[]),
+    zones: mapNullable(of("zone_placement"), (properties) => properties["zones"] as readonly Zone[]),
+    affinity: mapNullable(affinity, (properties) => ({
+      rule: (properties["servergroup"] as Values)["policies"] as Affinity["rule"],
       zone: zone === null ? null : textOf(zone),
     })),
-    balancing: mapped(of("loadbalance"), balancingOf),
-    health: mapped(of("health"), healthOf),
+    balancing: mapNullable(of("loadbalance"), parseBalancerSettings),
+    health: mapNullable(of("health"), healthOf),
   };
 }
 
-function mapped<T>(said: Values | null, read: (said: Values) => T): T | null {
-  return said === null ? null : read(said);
+function mapNullable<T>(properties: Values | null, read: (properties: Values) => T): T | null {
+  return properties === null ? null : read(properties);
 }
 
-function scalingOf({ policy, lastOp }: Binding, { event, adjustment }: Values): Scaling {
+function scalingOf({ policy, lastOp }: Binding, { event, adjustment }: Values): ScalingPolicy {
   const { type, number, min_step, best_effort, cooldown } = adjustment as Values;
   return {
     policy,
-    event: event as Scaling["event"],
+    event: event as ScalingPolicy["event"],
     adjustment: { type: type as Adjustment["type"], number: Number(number), minStep: Number(min_step) },
     bestEffort: best_effort === true,
     cooldownS: Number(cooldown),
@@ -144,17 +144,17 @@ function scalingOf({ policy, lastOp }: Binding, { event, adjustment }: Values): 
   };
 }
 
-function hookOf({ type, params, timeout }: Values): Hook | null {
+function hookOf({ type, params, timeout }: Values): DeletionHook | null {
   if (type === undefined) return null;
   const url = type === "webhook" ? textOf((params as Values)["url"]) : null;
   return { url, timeoutS: Number(timeout) };
 }
 
-function healthOf({ detection, recovery }: Values): Health {
-  const said = detection as Values;
-  const options = (said["options"] ?? said) as Values;
+function healthOf({ detection, recovery }: Values): HealthPolicy {
+  const properties = detection as Values;
+  const options = (properties["options"] ?? properties) as Values;
   const [action] = ((recovery as Values)["actions"] ?? []) as readonly {
-    readonly name: Health["recovery"];
+    readonly name: HealthPolicy["recovery"];
   }[];
-  return { patienceS: Number(options["node_update_timeout"]), recovery: action?.name ?? "RECREATE" };
+  return { gracePeriodS: Number(options["node_update_timeout"]), recovery: action?.name ?? "RECREATE" };
 }

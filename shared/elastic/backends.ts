@@ -1,12 +1,12 @@
-import { heardFrom, type Scene } from "#shared/instances/scene.ts";
+import { liveReportOf, type ClusterView } from "#shared/instances/scene.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { groupOf } from "#shared/registry/queries/groups.ts";
 import { nodesOfCluster } from "#shared/registry/queries/elastic.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { Policy } from "#shared/registry/records/profile.ts";
-import { actingPolicies } from "./acting.ts";
-import { balancingOf, type Balancing } from "./balancing.ts";
+import { effectivePolicies } from "./acting.ts";
+import { parseBalancerSettings, type BalancerSettings } from "./balancing.ts";
 import { policyType, propertiesOf } from "./specs.ts";
 
 /** The address at which a node serves requests. */
@@ -16,7 +16,7 @@ export interface Backend {
 }
 
 /** Returns whether the load balancer may route to a node, according to the registry. */
-export function takesRequests(
+export function acceptsRequests(
   { action }: Pick<ElasticCluster, "action">,
   { status, port, leaving }: ElasticNode,
 ): boolean {
@@ -24,31 +24,31 @@ export function takesRequests(
 }
 
 /** Returns the load balancer that a host must run for an elastic cluster, or null if none. */
-export function balancerOn(
-  scene: Scene,
+export function balancerSpecFor(
+  clusterView: ClusterView,
   self: MemberId,
   cluster: ElasticCluster | undefined,
-): { readonly balancing: Balancing; readonly backends: readonly Backend[] } | null {
+): { readonly balancing: BalancerSettings; readonly backends: readonly Backend[] } | null {
   if (cluster === undefined || cluster.policies.length === 0) return null;
-  const { balancing } = actingPolicies(scene.registry, cluster);
-  return balancing === null || !isIn(scene, self, balancing.zone)
+  const { balancing } = effectivePolicies(clusterView.registry, cluster);
+  return balancing === null || !isInZone(clusterView, self, balancing.zone)
     ? null
-    : { balancing, backends: backendsOf(scene, cluster) };
+    : { balancing, backends: backendsOf(clusterView, cluster) };
 }
 
-function isIn({ registry }: Scene, peer: MemberId, zone: string | null): boolean {
+function isInZone({ registry }: ClusterView, peer: MemberId, zone: string | null): boolean {
   return zone === null || groupOf(registry, registry.members.get(peer) ?? {})?.name === zone;
 }
 
 /** Returns the addresses of the routable nodes, except those that their hosts report as not running. */
-function backendsOf(scene: Scene, cluster: ElasticCluster): readonly Backend[] {
-  const { registry } = scene;
+function backendsOf(clusterView: ClusterView, cluster: ElasticCluster): readonly Backend[] {
+  const { registry } = clusterView;
   return nodesOfCluster(registry, cluster.id).flatMap((node) => {
     const { host = null } = registry.instances.get(node.instance) ?? {};
     const member = host === null ? undefined : registry.members.get(host);
-    if (member === undefined || node.port === null || !takesRequests(cluster, node)) return [];
-    const told = heardFrom(scene, member.peer)?.instances?.instances;
-    const report = told?.find(({ uuid }) => uuid === node.instance);
+    if (member === undefined || node.port === null || !acceptsRequests(cluster, node)) return [];
+    const reports = liveReportOf(clusterView, member.peer)?.instances?.instances;
+    const report = reports?.find(({ uuid }) => uuid === node.instance);
     if (report !== undefined && report.state !== "up") return [];
     return [{ address: member.addr, port: node.port }];
   });
@@ -58,25 +58,25 @@ function backendsOf(scene: Scene, cluster: ElasticCluster): readonly Backend[] {
  * Returns the client-facing address that a load-balancing policy would give a cluster, or an error message. Returns
  * null for other policies.
  */
-export function entranceOf(
-  scene: Scene,
+export function resolveVipAddress(
+  clusterView: ClusterView,
   cluster: Pick<ElasticCluster, "id">,
   { type, spec }: Policy,
 ): { readonly address: string } | string | null {
   const known = policyType(type);
   const balancing =
-    known?.name === "senlin.policy.loadbalance" ? balancingOf(propertiesOf(known, spec)) : null;
+    known?.name === "senlin.policy.loadbalance" ? parseBalancerSettings(propertiesOf(known, spec)) : null;
   if (balancing === null) return null;
-  const { registry } = scene;
+  const { registry } = clusterView;
   for (const other of registry.elasticClusters.values()) {
     if (other.id === cluster.id || other.policies.length === 0) continue;
-    if (actingPolicies(registry, other).balancing?.port === balancing.port)
+    if (effectivePolicies(registry, other).balancing?.port === balancing.port)
       return `The port ${balancing.port} is that of the cluster ${other.name} already; choose another 'protocol_port' for 'vip'.`;
   }
   const addresses = [...registry.members.values()].flatMap(({ peer, addr }) => {
-    const listens = heardFrom(scene, peer)?.instances?.balancer;
-    if (listens === undefined || !isIn(scene, peer, balancing.zone)) return [];
-    return [listens === "0.0.0.0" || listens === "::" ? addr : listens];
+    const listenAddress = liveReportOf(clusterView, peer)?.instances?.balancer;
+    if (listenAddress === undefined || !isInZone(clusterView, peer, balancing.zone)) return [];
+    return [listenAddress === "0.0.0.0" || listenAddress === "::" ? addr : listenAddress];
   });
   const [address] = addresses;
   if (address === undefined)

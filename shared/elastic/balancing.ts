@@ -1,7 +1,7 @@
 import { textOf } from "./fields.ts";
 
 /** How requests are spread over the nodes of a cluster (Senlin clusters API: loadbalance). */
-export interface Balancing {
+export interface BalancerSettings {
   /** The port that clients connect to. */
   readonly port: number;
   /** The address advertised to clients. Null uses the address of a host that runs the balancer. */
@@ -17,12 +17,12 @@ export interface Balancing {
   /** The session persistence cookie. `isOwn` means that the balancer sets it and nodes never see it. */
   readonly cookie: { readonly name: string; readonly isOwn: boolean } | null;
   /** Null disables health checks. */
-  readonly monitor: Monitor | null;
+  readonly monitor: HealthMonitor | null;
   /** The node group whose hosts run the balancer, or null for all hosts. */
   readonly zone: string | null;
 }
 
-interface Monitor {
+interface HealthMonitor {
   readonly everyS: number;
   readonly timeoutS: number;
   readonly fall: number;
@@ -38,9 +38,13 @@ const METHODS = { LEAST_CONNECTIONS: "leastconn", ROUND_ROBIN: "roundrobin", SOU
 const COOKIE = "SRV";
 
 /** Parses a load-balancing policy's properties. Returns null if it is disabled or invalid. */
-export function balancingOf(said: Values): Balancing | null {
-  const { pool, vip, monitor } = partsOf(said);
-  if (balancingFault(said) !== null || pool["admin_state_up"] !== true || vip["admin_state_up"] !== true)
+export function parseBalancerSettings(properties: Values): BalancerSettings | null {
+  const { pool, vip, monitor } = partsOf(properties);
+  if (
+    validateBalancerSettings(properties) !== null ||
+    pool["admin_state_up"] !== true ||
+    vip["admin_state_up"] !== true
+  )
     return null;
   const { type, cookie_name } = pool["session_persistence"] as Values;
   const method = type === "SOURCE_IP" ? "source" : METHODS[pool["lb_method"] as keyof typeof METHODS];
@@ -56,12 +60,12 @@ export function balancingOf(said: Values): Balancing | null {
     method,
     cookie: isCookie ? { name: isOwn ? COOKIE : textOf(cookie_name), isOwn } : null,
     monitor: monitor["admin_state_up"] === true ? monitorOf(monitor) : null,
-    zone: textOrNull(said["availability_zone"]),
+    zone: textOrNull(properties["availability_zone"]),
   };
 }
 
-function monitorOf(said: Values): Monitor {
-  const { type, delay, timeout, max_retries, http_method, url_path, expected_codes } = said;
+function monitorOf(properties: Values): HealthMonitor {
+  const { type, delay, timeout, max_retries, http_method, url_path, expected_codes } = properties;
   const http = { method: textOf(http_method), path: textOf(url_path), codes: textOf(expected_codes) };
   return {
     everyS: Number(delay),
@@ -72,8 +76,8 @@ function monitorOf(said: Values): Monitor {
   };
 }
 
-function partsOf(said: Values) {
-  const [pool, vip, monitor] = ["pool", "vip", "health_monitor"].map((name) => said[name] as Values);
+function partsOf(properties: Values) {
+  const [pool, vip, monitor] = ["pool", "vip", "health_monitor"].map((name) => properties[name] as Values);
   return { pool: pool ?? {}, vip: vip ?? {}, monitor: monitor ?? {} };
 }
 
@@ -82,13 +86,13 @@ function textOrNull(value: unknown): string | null {
 }
 
 /** Patterns for strings written to HAProxy's configuration. They exclude characters that would end a token. */
-const TEXTS = {
+const STRING_RULES = {
   cookie_name: [/^[\w.-]{1,64}$/, "may have letters, digits and _ . - only"],
   url_path: [/^\/[!-&(-~]{0,1023}$/, "must begin with / and have no spaces and quotes"],
   expected_codes: [/^\d{3}(-\d{3})?(,\d{3}(-\d{3})?){0,31}$/, "must be like 200, 200-204 or 200,202"],
 } as const;
 
-const NUMBERS = [
+const NUMBER_RANGES = [
   ["vip", "protocol_port", 1, 65_535],
   ["vip", "timeout_client_data", 1, 86_400_000],
   ["vip", "timeout_member_data", 1, 86_400_000],
@@ -98,10 +102,10 @@ const NUMBERS = [
 ] as const;
 
 /** Returns an error message if a load-balancing policy's properties are invalid or unsupported, otherwise null. */
-export function balancingFault(said: Values): string | null {
-  const { pool, vip, monitor } = partsOf(said);
-  for (const [part, name, min, max] of NUMBERS) {
-    const value = Number((said[part] as Values)[name]);
+export function validateBalancerSettings(properties: Values): string | null {
+  const { pool, vip, monitor } = partsOf(properties);
+  for (const [part, name, min, max] of NUMBER_RANGES) {
+    const value = Number((properties[part] as Values)[name]);
     if (value < min || value > max) return `the '${name}' for '${part}' must be from ${min} to ${max}`;
   }
   const limit = Number(vip["connection_limit"]);
@@ -119,7 +123,7 @@ export function balancingFault(said: Values): string | null {
   if (type === "APP_COOKIE" && textOf(cookie_name) === "")
     return "the 'session_persistence' APP_COOKIE needs a 'cookie_name'";
   const texts = { cookie_name, url_path: monitor["url_path"], expected_codes: monitor["expected_codes"] };
-  for (const [name, [pattern, rule]] of Object.entries(TEXTS)) {
+  for (const [name, [pattern, rule]] of Object.entries(STRING_RULES)) {
     const text = textOf(texts[name as keyof typeof texts]);
     if (text !== "" && !pattern.test(text)) return `the '${name}' ${rule}`;
   }

@@ -4,7 +4,7 @@ import type { Zone } from "./acting.ts";
  * Returns how many nodes to add to each zone, or remove if `count` is negative, to match the weights (Senlin clusters
  * API: zone and region placement). Null if they do not all fit.
  */
-export function distributed(
+export function distributeByWeight(
   zones: readonly Zone[],
   current: ReadonlyMap<string, number>,
   count: number,
@@ -19,9 +19,9 @@ export function distributed(
   for (const { name, weight, cap = -1 } of order) {
     const share = weights === 0 ? 0 : (total * weight) / weights;
     const has = current.get(name) ?? 0;
-    const most = cap < 0 ? Math.ceil(share) : Math.min(Math.ceil(share), cap);
-    const room = grows ? most - has : has - Math.floor(share);
-    const taken = Math.min(left, Math.max(0, room));
+    const limit = cap < 0 ? Math.ceil(share) : Math.min(Math.ceil(share), cap);
+    const available = grows ? limit - has : has - Math.floor(share);
+    const taken = Math.min(left, Math.max(0, available));
     if (taken > 0) plan.set(name, taken);
     left -= taken;
   }
@@ -29,12 +29,12 @@ export function distributed(
 }
 
 /** Like `distributeByWeight`, given each existing node's zone. Without zones, all nodes form one group. */
-export function distributedAmong(
+export function distributeFromPlacements(
   zones: readonly Zone[] | null,
-  places: readonly (string | null)[],
+  placements: readonly (string | null)[],
   count: number,
 ): ReadonlyMap<string | null, number> | null {
   if (zones === null) return new Map([[null, count]]);
-  const current = zones.map(({ name }) => [name, places.filter((one) => one === name).length] as const);
-  return distributed(zones, new Map(current), count);
+  const current = zones.map(({ name }) => [name, placements.filter((one) => one === name).length] as const);
+  return distributeByWeight(zones, new Map(current), count);
 }

@@ -15,34 +15,38 @@ export type Fields = Readonly<Record<string, Field>>;
 type Values = Readonly<Record<string, unknown>>;
 
 /** An invalid spec. The message is a full sentence, worded as in the Senlin clusters API. */
-export class SpecFault extends Error {}
+export class SpecValidationError extends Error {}
 
 /** Validates a spec's properties and fills in defaults. Throws `SpecValidationError`. */
-export function valuesOf(fields: Fields, given: Values): Record<string, unknown> {
-  const strange = Object.keys(given).find((name) => !Object.hasOwn(fields, name));
-  if (strange !== undefined) throw new SpecFault(`Unrecognizable spec item '${strange}'`);
+export function resolveSpecValues(fields: Fields, given: Values): Record<string, unknown> {
+  const unknownKey = Object.keys(given).find((name) => !Object.hasOwn(fields, name));
+  if (unknownKey !== undefined) throw new SpecValidationError(`Unrecognizable spec item '${unknownKey}'`);
   return Object.fromEntries(
     Object.entries(fields).map(([name, field]) => {
       const value = given[name] ?? null;
       if (value !== null) return [name, valueOf(field, value)];
-      if (field.required === true) throw new SpecFault(`Required spec item '${name}' not provided`);
-      const isWhole = field.type === "Map" && field.schema !== undefined;
-      return [name, field.default ?? (isWhole ? optional(field.schema) : null)];
+      if (field.required === true) throw new SpecValidationError(`Required spec item '${name}' not provided`);
+      const hasSchema = field.type === "Map" && field.schema !== undefined;
+      return [name, field.default ?? (hasSchema ? defaultsOf(field.schema) : null)];
     }),
   );
 }
 
 /** Returns the default values of an omitted map, or null if it has required properties. */
-function optional(schema: Fields): Values | null {
-  return Object.values(schema).some(({ required }) => required === true) ? null : valuesOf(schema, {});
+function defaultsOf(schema: Fields): Values | null {
+  return Object.values(schema).some(({ required }) => required === true)
+    ? null
+    : resolveSpecValues(schema, {});
 }
 
 function valueOf(field: Field, value: unknown): unknown {
-  const plain = plainOf(field, value);
+  const coerced = coerce(field, value);
   const { allowed } = field;
-  if (allowed !== undefined && !allowed.includes(textOf(plain)))
-    throw new SpecFault(`'${textOf(plain)}' must be one of the allowed values: ${allowed.join(", ")}`);
-  return plain;
+  if (allowed !== undefined && !allowed.includes(textOf(coerced)))
+    throw new SpecValidationError(
+      `'${textOf(coerced)}' must be one of the allowed values: ${allowed.join(", ")}`,
+    );
+  return coerced;
 }
 
 /** Converts a JSON value to a string. Null and undefined become the empty string. */
@@ -54,26 +58,28 @@ export function textOf(value: unknown): string {
 const TRUE = new Set(["true", "t", "yes", "y", "on", "1"]);
 const FALSE = new Set(["false", "f", "no", "n", "off", "0"]);
 
-function plainOf({ type, schema }: Field, value: unknown): unknown {
+function coerce({ type, schema }: Field, value: unknown): unknown {
   const text = textOf(value);
-  const no = (): SpecFault => new SpecFault(`The value '${text}' is not a valid ${type}`);
+  const invalid = (): SpecValidationError =>
+    new SpecValidationError(`The value '${text}' is not a valid ${type}`);
   switch (type) {
     case "String":
-      if (typeof value === "object") throw no();
+      if (typeof value === "object") throw invalid();
       return text;
     case "Integer":
-      if (typeof value === "boolean" || !/^[+-]?\d{1,15}$/.test(text.trim())) throw no();
+      if (typeof value === "boolean" || !/^[+-]?\d{1,15}$/.test(text.trim())) throw invalid();
       return Number(text);
     case "Boolean": {
       const word = text.trim().toLowerCase();
-      if (!TRUE.has(word) && !FALSE.has(word)) throw no();
+      if (!TRUE.has(word) && !FALSE.has(word)) throw invalid();
       return TRUE.has(word);
     }
     case "Map":
-      if (typeof value !== "object" || Array.isArray(value)) throw new SpecFault(`'${text}' is not a Map`);
-      return schema === undefined ? value : valuesOf(schema, value as Values);
+      if (typeof value !== "object" || Array.isArray(value))
+        throw new SpecValidationError(`'${text}' is not a Map`);
+      return schema === undefined ? value : resolveSpecValues(schema, value as Values);
     case "List": {
-      if (!Array.isArray(value)) throw new SpecFault(`'${text}' is not a List`);
+      if (!Array.isArray(value)) throw new SpecValidationError(`'${text}' is not a List`);
       const item = schema?.["*"];
       return item === undefined ? value : value.map((one: unknown) => valueOf(item, one));
     }

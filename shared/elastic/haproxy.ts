@@ -1,13 +1,13 @@
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
 import { ELASTIC_CLUSTER_NODES_MAX } from "#shared/registry/limits.ts";
 import type { Backend } from "./backends.ts";
-import type { Balancing } from "./balancing.ts";
+import type { BalancerSettings } from "./balancing.ts";
 
 // HAProxy's configuration file defines only how requests are balanced. Backends are set at runtime (Management Guide,
 // 9.3), so connections survive when nodes come and go.
 
 /** HAProxy may run as another user. The open mode is safe because only it and the agent can enter the directory. */
-const OPEN = "mode 666";
+const SOCKET_MODE = "mode 666";
 
 /** Name of the admin socket in HAProxy's working directory. */
 export const ADMIN_SOCKET = "admin";
@@ -19,17 +19,21 @@ const TUNNEL_MS = 3_600_000;
 
 /** @param key Must be equal on all hosts, so that their persistence cookies match. */
 export function haproxyConfig(
-  { port, connectionsMax, clientMs, nodeMs, isHttp, method, cookie, monitor }: Balancing,
+  { port, connectionsMax, clientMs, nodeMs, isHttp, method, cookie, monitor }: BalancerSettings,
   { listen, key }: { readonly listen: string; readonly key: string },
 ): string {
-  const most = connectionsMax > 0 ? connectionsMax : CONNECTIONS_MAX;
-  const isBoth = listen === "::";
+  const maxConnections = connectionsMax > 0 ? connectionsMax : CONNECTIONS_MAX;
+  const isDualStack = listen === "::";
   const check =
     monitor === null
       ? ""
       : ` check inter ${monitor.everyS}s fastinter 1s downinter 1s fall ${monitor.fall} rise 1${monitor.isTls ? " check-ssl verify none" : ""}`;
   return sections({
-    global: [`stats socket unix@${ADMIN_SOCKET} ${OPEN} level admin`, `maxconn ${most}`, "no strict-limits"],
+    global: [
+      `stats socket unix@${ADMIN_SOCKET} ${SOCKET_MODE} level admin`,
+      `maxconn ${maxConnections}`,
+      "no strict-limits",
+    ],
     defaults: [
       `mode ${isHttp ? "http" : "tcp"}`,
       "timeout connect 3s",
@@ -42,8 +46,8 @@ export function haproxyConfig(
       ...(isHttp ? ["option forwardfor", "timeout http-request 10s"] : []),
     ],
     "frontend clients": [
-      `bind ${hostInUrl(listen)}:${port}${isBoth ? " v4v6" : ""}`,
-      `maxconn ${most}`,
+      `bind ${hostInUrl(listen)}:${port}${isDualStack ? " v4v6" : ""}`,
+      `maxconn ${maxConnections}`,
       "default_backend nodes",
     ],
     "backend nodes": [
@@ -90,8 +94,8 @@ interface Slot extends Backend {
 const FORCED_MAINTENANCE = 1;
 
 /** Parses the output of `show servers state nodes`. */
-export function slotsIn(said: string): readonly Slot[] {
-  const [, head = "", ...lines] = said.split("\n");
+export function parseServerSlots(output: string): readonly Slot[] {
+  const [, head = "", ...lines] = output.split("\n");
   const names = head.replace(/^# /, "").split(" ");
   const [name, address, port, state] = ["srv_name", "srv_addr", "srv_port", "srv_admin_state"].map((one) =>
     names.indexOf(one),
@@ -111,13 +115,13 @@ export function slotsIn(said: string): readonly Slot[] {
 }
 
 /** Returns the commands that make HAProxy route to exactly these backends. */
-export function slotChanges(slots: readonly Slot[], backends: readonly Backend[]): readonly string[] {
+export function slotUpdateCommands(slots: readonly Slot[], backends: readonly Backend[]): readonly string[] {
   const keyOf = ({ address, port }: Backend): string => `${address} ${port}`;
   const missing = new Map(backends.map((backend) => [keyOf(backend), backend]));
   const closed = slots.flatMap((slot) => {
     // The first enabled slot for a backend is kept. Any duplicate is disabled.
-    const isWanted = slot.isOpen && missing.delete(keyOf(slot));
-    return slot.isOpen && !isWanted ? [`set server nodes/${slot.name} state maint`] : [];
+    const isDesired = slot.isOpen && missing.delete(keyOf(slot));
+    return slot.isOpen && !isDesired ? [`set server nodes/${slot.name} state maint`] : [];
   });
   const free = slots.filter(({ isOpen }) => !isOpen).values();
   const opened = [...missing.values()].flatMap(({ address, port }) => {

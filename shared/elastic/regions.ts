@@ -4,24 +4,28 @@ import type { Member } from "#shared/registry/records/member.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /** A node group's region is set by a tag such as `region:east`. */
-const TAG = "region:";
+const REGION_TAG_PREFIX = "region:";
 /** The region of untagged node groups, named like OpenStack's default region. */
-const ONLY = "RegionOne";
+const DEFAULT_REGION = "RegionOne";
 
 function regionOf({ tags }: Pick<NodeGroup, "tags">): string {
-  return tags.find((tag) => tag.startsWith(TAG) && tag !== TAG)?.slice(TAG.length) ?? ONLY;
+  return (
+    tags
+      .find((tag) => tag.startsWith(REGION_TAG_PREFIX) && tag !== REGION_TAG_PREFIX)
+      ?.slice(REGION_TAG_PREFIX.length) ?? DEFAULT_REGION
+  );
 }
 
 /** A region and a zone (node group) for placing nodes. Null matches any. */
-export interface Spot {
+export interface RegionAndZone {
   readonly region: string | null;
   readonly zone: string | null;
 }
 
-export function isIn(
+export function isMemberLocatedIn(
   registry: RegistryState,
   member: Pick<Member, "group">,
-  { region, zone }: Spot,
+  { region, zone }: RegionAndZone,
 ): boolean {
   const group = groupOf(registry, member);
   if (group === undefined) return region === null && zone === null;
@@ -35,7 +39,7 @@ export function zonesIn(registry: RegistryState, region: string | null): Readonl
 }
 
 /** Returns the regions or zones that a policy names but that do not exist, or null if all exist. */
-export function missingPlaces(
+export function findUnknownLocations(
   registry: RegistryState,
   properties: Readonly<Record<string, unknown>>,
 ): { readonly what: string; readonly names: readonly string[] } | null {
@@ -43,9 +47,9 @@ export function missingPlaces(
     regions: new Set(allGroups(registry).map(regionOf)),
     zones: zonesIn(registry, null),
   };
-  for (const [what, there] of Object.entries(known)) {
+  for (const [what, existing] of Object.entries(known)) {
     const named = (properties[what] ?? []) as readonly { readonly name: string }[];
-    const names = named.map(({ name }) => name).filter((name) => !there.has(name));
+    const names = named.map(({ name }) => name).filter((name) => !existing.has(name));
     if (names.length > 0) return { what, names };
   }
   return null;

@@ -12,7 +12,7 @@ export interface Adjustment {
   readonly minStep: number;
 }
 
-export interface SizeWish {
+export interface ResizeRequest {
   readonly adjustment: Adjustment | null;
   readonly minSize: number | null;
   /** -1 means no limit. */
@@ -24,7 +24,7 @@ export interface SizeWish {
 type Sizes = Pick<ElasticCluster, "minSize" | "maxSize" | "desired">;
 
 /** Returns the target node count, before limits are applied. */
-function adjusted({ type, number, minStep }: Adjustment, current: number): number {
+function applyAdjustment({ type, number, minStep }: Adjustment, current: number): number {
   if (type === "EXACT_CAPACITY") return Math.trunc(number);
   if (type === "CHANGE_IN_CAPACITY") return current + Math.trunc(number);
   const exact = (current * number) / 100;
@@ -35,30 +35,30 @@ function adjusted({ type, number, minStep }: Adjustment, current: number): numbe
 }
 
 /** Returns a cluster's sizes after a resize request, or an error message. */
-export function resized(cluster: Sizes, current: number, wish: SizeWish): Sizes | string {
-  const { adjustment, strict } = wish;
-  const minSize = wish.minSize ?? cluster.minSize;
-  const maxSize = wish.maxSize ?? cluster.maxSize;
-  const fitted = (size: number): number => Math.max(minSize, maxSize < 0 ? size : Math.min(size, maxSize));
-  const target = adjustment === null ? null : adjusted(adjustment, current);
-  const desired = target === null || strict ? target : fitted(target);
-  const fault = faultIn(cluster, { ...wish, desired });
-  if (fault !== null) return fault;
-  return { minSize, maxSize, desired: desired ?? (strict ? current : fitted(current)) };
+export function computeResize(cluster: Sizes, current: number, request: ResizeRequest): Sizes | string {
+  const { adjustment, strict } = request;
+  const minSize = request.minSize ?? cluster.minSize;
+  const maxSize = request.maxSize ?? cluster.maxSize;
+  const clamp = (size: number): number => Math.max(minSize, maxSize < 0 ? size : Math.min(size, maxSize));
+  const target = adjustment === null ? null : applyAdjustment(adjustment, current);
+  const desired = target === null || strict ? target : clamp(target);
+  const violation = checkSizeLimits(cluster, { ...request, desired });
+  if (violation !== null) return violation;
+  return { minSize, maxSize, desired: desired ?? (strict ? current : clamp(current)) };
 }
 
 const MAX = ELASTIC_CLUSTER_NODES_MAX;
 const TOO_MANY = `greater than the maximum number of nodes allowed per cluster (${MAX}).`;
 
 /** Returns the error message for the first violated size limit, or null. */
-export function faultIn(
+export function checkSizeLimits(
   cluster: Sizes,
   {
     desired,
     minSize: min,
     maxSize: max,
     strict,
-  }: Omit<SizeWish, "adjustment"> & { readonly desired: number | null },
+  }: Omit<ResizeRequest, "adjustment"> & { readonly desired: number | null },
 ): string | null {
   if (desired !== null) {
     const target = `The target capacity (${desired}) is`;

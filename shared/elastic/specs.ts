@@ -1,6 +1,6 @@
 import { ELASTIC_TIMEOUT_S_MAX } from "#shared/registry/limits.ts";
-import { balancingFault } from "./balancing.ts";
-import { SpecFault, textOf, valuesOf } from "./fields.ts";
+import { validateBalancerSettings } from "./balancing.ts";
+import { SpecValidationError, textOf, resolveSpecValues } from "./fields.ts";
 import { POLICY_TYPES, type SpecType } from "./types/policy-types.ts";
 import { PROFILE_TYPES, type ProfileType } from "./types/profile-types.ts";
 
@@ -14,11 +14,11 @@ export function fullNameOf({ name, version }: Pick<SpecType, "name" | "version">
   return `${name}-${version}`;
 }
 
-/** Returns a spec's versioned type name. A numeric version 1 means "1.0". Throws `SpecFault`. */
-export function namedType({ type, version }: Spec): string {
+/** Returns a spec's versioned type name. A numeric version 1 means "1.0". Throws `SpecValidationError`. */
+export function specTypeNameOf({ type, version }: Spec): string {
   for (const [name, value] of Object.entries({ type, version })) {
     if (value === undefined || value === null)
-      throw new SpecFault(`The '${name}' key is missing from the provided spec map.`);
+      throw new SpecValidationError(`The '${name}' key is missing from the provided spec map.`);
   }
   const number = typeof version === "number" && Number.isInteger(version) ? `${version}.0` : String(version);
   return `${String(type)}-${number}`;
@@ -32,16 +32,16 @@ export function profileType(name: string): ProfileType | undefined {
   return PROFILE_TYPES.find((type) => fullNameOf(type) === name);
 }
 
-/** Returns a spec's properties with defaults filled in. Throws `SpecFault`. */
+/** Returns a spec's properties with defaults filled in. Throws `SpecValidationError`. */
 export function propertiesOf({ fields }: SpecType, { properties }: Spec): Record<string, unknown> {
   if (properties === undefined || properties === null)
-    throw new SpecFault("Required spec item 'properties' not provided");
+    throw new SpecValidationError("Required spec item 'properties' not provided");
   if (typeof properties !== "object" || Array.isArray(properties))
-    throw new SpecFault("The 'properties' of a spec must be a Map");
-  return valuesOf(fields, properties as Spec);
+    throw new SpecValidationError("The 'properties' of a spec must be a Map");
+  return resolveSpecValues(fields, properties as Spec);
 }
 
-function deletionFault({ grace_period, hooks }: Spec): string | null {
+function validateDeletionPolicy({ grace_period, hooks }: Spec): string | null {
   const { type, params, timeout = 0 } = (hooks ?? {}) as Spec;
   for (const [what, seconds] of Object.entries({ grace_period, timeout })) {
     if (Number(seconds) < 0) return `the '${what}' must be >= 0`;
@@ -55,15 +55,15 @@ function deletionFault({ grace_period, hooks }: Spec): string | null {
 }
 
 /** Checks the policy constraints that field schemas cannot express. Returns an error message or null. */
-export function policyFault({ name }: SpecType, properties: Spec): string | null {
+export function validatePolicy({ name }: SpecType, properties: Spec): string | null {
   if (name === "senlin.policy.scaling") {
     const { number, min_step, cooldown } = properties["adjustment"] as Record<string, number>;
     if ((number ?? 0) <= 0) return "the 'number' for 'adjustment' must be > 0";
     if ((min_step ?? 0) < 0) return "the 'min_step' for 'adjustment' must be >= 0";
     if ((cooldown ?? 0) < 0) return "the 'cooldown' for 'adjustment' must be >= 0";
   }
-  if (name === "senlin.policy.deletion") return deletionFault(properties);
-  if (name === "senlin.policy.loadbalance") return balancingFault(properties);
+  if (name === "senlin.policy.deletion") return validateDeletionPolicy(properties);
+  if (name === "senlin.policy.loadbalance") return validateBalancerSettings(properties);
   if (name === "senlin.policy.health") {
     const { detection, recovery } = properties as Record<string, Record<string, unknown>>;
     const options = (detection?.["options"] ?? detection) as Record<string, unknown>;

@@ -1,4 +1,4 @@
-import { heardFrom, type Scene } from "#shared/instances/scene.ts";
+import { liveReportOf, type ClusterView } from "#shared/instances/scene.ts";
 import { INSTANCE_KINDS, type InstanceKind } from "#shared/model/instances.ts";
 import {
   INSTANCE_PARAM_CHARS_MAX,
@@ -28,7 +28,7 @@ const FLAVORS: Readonly<Record<string, readonly [vcpus: number, memory: number, 
 const ROOT_DISK = 10 * 1024;
 
 /** Parses a flavor name, an ID, or vCPUs and MiB as in `2x4096`. Returns null if unknown. */
-function flavorOf(text: string): Pick<Wanted, "vcpus" | "memory" | "rootDisk"> | null {
+function flavorOf(text: string): Pick<ProfileSettings, "vcpus" | "memory" | "rootDisk"> | null {
   const [, cpus, mib] = /^([1-9]\d{0,3})x([1-9]\d{0,8})$/.exec(text) ?? [];
   if (cpus !== undefined && mib !== undefined)
     return { vcpus: Number(cpus), memory: Number(mib), rootDisk: ROOT_DISK };
@@ -41,26 +41,28 @@ type Values = Readonly<Record<string, unknown>>;
 
 /** Returns a profile's instance template, given the systems that hosts now offer, or an error message. */
 export function templateOf(
-  scene: Scene,
+  clusterView: ClusterView,
   { type, spec }: Pick<Profile, "type" | "spec">,
 ): NodeTemplate | string {
   const known = profileType(type);
-  const wantedBy = known === undefined ? undefined : WANTED.get(known.name);
-  if (known === undefined || wantedBy === undefined) return `The profile type ${type} is not known.`;
-  const wanted = wantedBy(propertiesOf(known, spec));
-  if (typeof wanted === "string") return wanted;
-  const [long] = Object.keys(longOf(wanted.params));
-  if (long !== undefined && scene.registry.level < LONG_SINCE)
+  const parse = known === undefined ? undefined : PROFILE_PARSERS.get(known.name);
+  if (known === undefined || parse === undefined) return `The profile type ${type} is not known.`;
+  const settings = parse(propertiesOf(known, spec));
+  if (typeof settings === "string") return settings;
+  const [long] = Object.keys(longParamsOf(settings.params));
+  if (long !== undefined && clusterView.registry.level < LONG_PARAMS_SINCE)
     return `The '${long}' may have ${INSTANCE_PARAM_CHARS_MAX} characters until all hosts have been upgraded.`;
-  const kind = kindOf(scene, wanted.system);
-  return kind === null ? `No host offers the system '${wanted.system}'.` : template({ kind, ...wanted });
+  const kind = kindOf(clusterView, settings.system);
+  return kind === null
+    ? `No host offers the system '${settings.system}'.`
+    : buildTemplate({ kind, ...settings });
 }
 
 /** The rules level from which agents read long instance parameters from the profile. */
-const LONG_SINCE = 3;
+const LONG_PARAMS_SINCE = 3;
 
 /** Returns the parameters too long for an instance record. The host reads them from the profile instead. */
-function longOf(params: Readonly<Record<string, string>>): Record<string, string> {
+function longParamsOf(params: Readonly<Record<string, string>>): Record<string, string> {
   return Object.fromEntries(
     Object.entries(params).filter(([, value]) => value.length > INSTANCE_PARAM_CHARS_MAX),
   );
@@ -75,21 +77,25 @@ export function paramsOf(
   const profile = node?.instance === uuid ? profiles.get(node.profile) : undefined;
   const known = profile === undefined ? undefined : profileType(profile.type);
   if (profile === undefined || known === undefined) return params;
-  const wanted = WANTED.get(known.name)?.(propertiesOf(known, profile.spec));
-  return wanted === undefined || typeof wanted === "string"
+  const settings = PROFILE_PARSERS.get(known.name)?.(propertiesOf(known, profile.spec));
+  return settings === undefined || typeof settings === "string"
     ? params
-    : { ...longOf(wanted.params), ...params };
+    : { ...longParamsOf(settings.params), ...params };
 }
 
 /** Checks the profile constraints that field schemas cannot express. Returns an error message or null. */
-export function profileFault({ name }: Pick<ProfileType, "name">, said: Values): string | null {
-  if (name === "os.heat.stack" && said["template"] === null && textOf(said["template_url"]) === "")
+export function validateProfile({ name }: Pick<ProfileType, "name">, properties: Values): string | null {
+  if (
+    name === "os.heat.stack" &&
+    properties["template"] === null &&
+    textOf(properties["template_url"]) === ""
+  )
     return "Both template and template_url are not specified.";
-  const wanted = WANTED.get(name)?.(said);
-  return wanted === undefined || typeof wanted === "string" ? null : textsFault(wanted.params);
+  const settings = PROFILE_PARSERS.get(name)?.(properties);
+  return settings === undefined || typeof settings === "string" ? null : validateParams(settings.params);
 }
 
-function textsFault(params: Readonly<Record<string, string>>): string | null {
+function validateParams(params: Readonly<Record<string, string>>): string | null {
   const names = Object.keys(params);
   if (names.length > INSTANCE_PARAMS_MAX)
     return `An instance can be told ${INSTANCE_PARAMS_MAX} texts at most, and these are ${names.length}`;
@@ -101,13 +107,13 @@ function textsFault(params: Readonly<Record<string, string>>): string | null {
 }
 
 /** Returns an error message if the flavor is unknown. Such a profile can be stored but creates no instances. */
-export function flavorFault({ name }: Pick<ProfileType, "name">, said: Values): string | null {
-  const flavor = textOf(said["flavor"]);
+export function validateFlavor({ name }: Pick<ProfileType, "name">, properties: Values): string | null {
+  const flavor = textOf(properties["flavor"]);
   if (name !== "os.nova.server" || flavorOf(flavor) !== null) return null;
   return `The flavor '${flavor}' is not known; VCPUSxMIB, such as 1x512, is any size.`;
 }
 
-interface Wanted extends Pick<NodeTemplate, "system" | "vcpus" | "params"> {
+interface ProfileSettings extends Pick<NodeTemplate, "system" | "vcpus" | "params"> {
   /** Memory and disk sizes are in MiB. */
   readonly memory: number;
   readonly disks: readonly number[];
@@ -116,38 +122,45 @@ interface Wanted extends Pick<NodeTemplate, "system" | "vcpus" | "params"> {
 }
 
 /** Resources for instances whose profile type cannot specify any. */
-const PLAIN = { memory: 128, vcpus: 1, disks: [], rootDisk: ROOT_DISK } as const;
+const DEFAULT_RESOURCES = { memory: 128, vcpus: 1, disks: [], rootDisk: ROOT_DISK } as const;
 
 /** Per profile type, a function that turns its properties into instance settings or an error message. */
-const WANTED = new Map<string, (said: Values) => Wanted | string>([
+const PROFILE_PARSERS = new Map<string, (properties: Values) => ProfileSettings | string>([
   [
     "muster.instance",
-    (said) => ({
-      system: textOf(said["system"]),
-      memory: Number(said["memory"]),
-      vcpus: Number(said["vcpus"]),
-      disks: (said["disks"] ?? []) as readonly number[],
-      params: texts(said["params"] as Values | null),
+    (properties) => ({
+      system: textOf(properties["system"]),
+      memory: Number(properties["memory"]),
+      vcpus: Number(properties["vcpus"]),
+      disks: (properties["disks"] ?? []) as readonly number[],
+      params: stringifyValues(properties["params"] as Values | null),
     }),
   ],
   [
     "os.nova.server",
-    (said) => {
-      const flavor = flavorOf(textOf(said["flavor"]));
-      if (flavor === null) return flavorFault({ name: "os.nova.server" }, said) ?? "";
-      const params = texts({ ...(said["metadata"] as Values), ...given(said, "user_data") });
-      return { system: textOf(said["image"]), ...flavor, params, disks: [] };
+    (properties) => {
+      const flavor = flavorOf(textOf(properties["flavor"]));
+      if (flavor === null) return validateFlavor({ name: "os.nova.server" }, properties) ?? "";
+      const params = stringifyValues({
+        ...(properties["metadata"] as Values),
+        ...pickIfSet(properties, "user_data"),
+      });
+      return { system: textOf(properties["image"]), ...flavor, params, disks: [] };
     },
   ],
   [
     "container.dockerinc.docker",
-    (said) => ({ system: textOf(said["image"]), ...PLAIN, params: texts(given(said, "command")) }),
+    (properties) => ({
+      system: textOf(properties["image"]),
+      ...DEFAULT_RESOURCES,
+      params: stringifyValues(pickIfSet(properties, "command")),
+    }),
   ],
   ["os.heat.stack", () => "There is no Heat here that could make a stack."],
 ]);
 
-function given(said: Values, name: string): Values {
-  return said[name] === null ? {} : { [name]: said[name] };
+function pickIfSet(properties: Values, name: string): Values {
+  return properties[name] === null ? {} : { [name]: properties[name] };
 }
 
 /** Returns the node group that a profile requires for its nodes, or null for any. */
@@ -156,23 +169,23 @@ export function zoneOfProfile({ spec }: Pick<Profile, "spec">): string | null {
   return typeof zone === "string" && zone !== "" ? zone : null;
 }
 
-function template(wanted: Wanted & Pick<NodeTemplate, "kind">): NodeTemplate {
-  const { memory, disks: named, rootDisk, ...own } = wanted;
+function buildTemplate(settings: ProfileSettings & Pick<NodeTemplate, "kind">): NodeTemplate {
+  const { memory, disks: named, rootDisk, ...own } = settings;
   const disks = rootDisk !== undefined && INSTANCE_KINDS[own.kind].isGuest ? [rootDisk] : named;
   const disk_template = disks.length === 0 ? "diskless" : "file";
-  const long = longOf(own.params);
+  const long = longParamsOf(own.params);
   const params = Object.fromEntries(Object.entries(own.params).filter(([name]) => !(name in long)));
   return { ...own, params, memory: { min: memory, max: memory }, disks: [...disks], disk_template };
 }
 
-function texts(values: Values | null): Record<string, string> {
+function stringifyValues(values: Values | null): Record<string, string> {
   return Object.fromEntries(Object.entries(values ?? {}).map(([name, value]) => [name, textOf(value)]));
 }
 
 /** Returns a system's instance kind, according to the first host that offers it. */
-function kindOf(scene: Scene, system: string): InstanceKind | null {
-  for (const peer of scene.registry.members.keys()) {
-    const offered = heardFrom(scene, peer)?.instances?.systems.find(({ name }) => name === system);
+function kindOf(clusterView: ClusterView, system: string): InstanceKind | null {
+  for (const peer of clusterView.registry.members.keys()) {
+    const offered = liveReportOf(clusterView, peer)?.instances?.systems.find(({ name }) => name === system);
     if (offered !== undefined) return offered.kind;
   }
   return null;

@@ -1,8 +1,8 @@
-import type { Scene } from "#shared/instances/scene.ts";
+import type { ClusterView } from "#shared/instances/scene.ts";
 import { instanceViews, isRunning, type InstanceView } from "#shared/instances/views.ts";
 import type { CommandOf } from "#shared/registry/commands.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
-import { foundBad, foundWell } from "./plans/clusters.ts";
+import { unhealthyResult, healthyResult } from "./plans/clusters.ts";
 
 /** A restarted instance must be seen running for this long, since earlier reports may be of the old process. */
 const STEADY_MS = 1500;
@@ -12,17 +12,17 @@ const FAILED_MS = 3000;
 const ABANDONED_MS = 30_000;
 
 /** An instance's state, reduced to what matters for its elastic node. */
-type Sight = "runs" | "down" | "broken" | "unheard" | "gone";
+type ObservedState = "runs" | "down" | "broken" | "unheard" | "gone";
 
 /** The leader's latest observation of a node, and the monotonic time since which it has held. */
-export interface Sighting {
+export interface NodeObservation {
   readonly what: string;
   readonly sinceMs: number;
 }
 
-interface Word {
+interface NodeUpdates {
   /** Whether the result may change through elapsed time alone. */
-  readonly isOpen: boolean;
+  readonly needsRecheck: boolean;
   readonly finished: CommandOf<"elasticnode.finished">["nodes"];
   readonly found: CommandOf<"elasticnode.found">["nodes"];
 }
@@ -33,45 +33,46 @@ interface Word {
  *
  * @param live IDs of the actions in progress.
  */
-export function lookAtNodes(
-  scene: Scene,
-  seen: Map<string, Sighting>,
+export function evaluateNodes(
+  clusterView: ClusterView,
+  observations: Map<string, NodeObservation>,
   { nowMs, live }: { readonly nowMs: number; readonly live: ReadonlySet<string> },
-): Word {
-  const { elasticNodes } = scene.registry;
-  for (const id of seen.keys()) if (!elasticNodes.has(id)) seen.delete(id);
-  const views = new Map(instanceViews(scene).map((view) => [view.instance.uuid, view]));
-  const finished: Word["finished"] = [];
-  const found: Word["found"] = [];
-  let isOpen = false;
+): NodeUpdates {
+  const { elasticNodes } = clusterView.registry;
+  for (const id of observations.keys()) if (!elasticNodes.has(id)) observations.delete(id);
+  const views = new Map(instanceViews(clusterView).map((view) => [view.instance.uuid, view]));
+  const finished: NodeUpdates["finished"] = [];
+  const found: NodeUpdates["found"] = [];
+  let needsRecheck = false;
   for (const node of elasticNodes.values()) {
     const view = views.get(node.instance);
-    const sight = sightOf(view);
+    const observed = observedStateOf(view);
     const port = view?.report?.port;
-    const answers = port === undefined ? {} : { port };
-    const what = `${node.instance} ${node.work} ${node.action} ${sight}`;
-    const known = seen.get(node.id);
-    if (known?.what !== what) seen.set(node.id, { what, sinceMs: nowMs });
+    const portField = port === undefined ? {} : { port };
+    const what = `${node.instance} ${node.work} ${node.action} ${observed}`;
+    const known = observations.get(node.id);
+    if (known?.what !== what) observations.set(node.id, { what, sinceMs: nowMs });
     const forMs = known?.what === what ? nowMs - known.sinceMs : 0;
-    if (node.work !== null || node.status !== "active" || sight !== "runs") isOpen = true;
+    if (node.work !== null || node.status !== "active" || observed !== "runs") needsRecheck = true;
     if (node.work === null) {
-      const news = foundOf(node, { sight, forMs, isWanted: view?.instance.wanted === "up" });
-      const isMoved = sight === "runs" && port !== undefined && port !== node.port;
-      if (news !== null && (news.status !== node.status || isMoved)) found.push({ ...news, ...answers });
+      const update = checkResultOf(node, { observed, forMs, shouldRun: view?.instance.wanted === "up" });
+      const hasPortChanged = observed === "runs" && port !== undefined && port !== node.port;
+      if (update !== null && (update.status !== node.status || hasPortChanged))
+        found.push({ ...update, ...portField });
       continue;
     }
     const failure = failureOf(node, {
-      sight,
+      observed,
       forMs,
       why: view?.report?.why ?? "",
       isLive: live.has(node.action),
     });
-    if (failure !== undefined) finished.push({ id: node.id, instance: node.instance, failure, ...answers });
+    if (failure !== undefined) finished.push({ id: node.id, instance: node.instance, failure, ...portField });
   }
-  return { finished, found, isOpen };
+  return { finished, found, needsRecheck };
 }
 
-function sightOf(view: InstanceView | undefined): Sight {
+function observedStateOf(view: InstanceView | undefined): ObservedState {
   if (view === undefined) return "gone";
   if (isRunning(view) === true) return "runs";
   if (view.report === null) return "unheard";
@@ -83,31 +84,31 @@ function sightOf(view: InstanceView | undefined): Sight {
 function failureOf(
   { work, operation }: ElasticNode,
   {
-    sight,
+    observed,
     forMs,
     why,
     isLive,
-  }: Pick<Seen, "sight" | "forMs"> & { readonly why: string; readonly isLive: boolean },
+  }: Pick<Observation, "observed" | "forMs"> & { readonly why: string; readonly isLive: boolean },
 ): string | null | undefined {
-  if (work === "delete") return sight === "gone" ? null : undefined;
-  if (sight === "gone") return "Its instance was deleted.";
-  if (operation === "stop") return sight === "runs" || sight === "unheard" ? undefined : null;
-  const isSame = operation !== null && operation !== "recreate";
-  if (sight === "runs" && (!isSame || forMs >= STEADY_MS)) return null;
-  if (sight === "broken" && forMs >= FAILED_MS) return why === "" ? "It ended by itself." : why;
-  if (sight !== "runs" && !isLive && forMs >= ABANDONED_MS) return "It does not run.";
+  if (work === "delete") return observed === "gone" ? null : undefined;
+  if (observed === "gone") return "Its instance was deleted.";
+  if (operation === "stop") return observed === "runs" || observed === "unheard" ? undefined : null;
+  const keepsInstance = operation !== null && operation !== "recreate";
+  if (observed === "runs" && (!keepsInstance || forMs >= STEADY_MS)) return null;
+  if (observed === "broken" && forMs >= FAILED_MS) return why === "" ? "It ended by itself." : why;
+  if (observed !== "runs" && !isLive && forMs >= ABANDONED_MS) return "It does not run.";
   return undefined;
 }
 
-interface Seen {
-  readonly sight: Sight;
+interface Observation {
+  readonly observed: ObservedState;
   readonly forMs: number;
-  readonly isWanted: boolean;
+  readonly shouldRun: boolean;
 }
 
-function foundOf({ id }: ElasticNode, { sight, forMs, isWanted }: Seen) {
-  if (sight === "runs") return foundWell(id);
+function checkResultOf({ id }: ElasticNode, { observed, forMs, shouldRun }: Observation) {
+  if (observed === "runs") return healthyResult(id);
   if (forMs < FAILED_MS) return null;
   // A deliberately stopped instance is a warning, not an error.
-  return foundBad(id, isWanted || sight === "gone" ? "error" : "warning");
+  return unhealthyResult(id, shouldRun || observed === "gone" ? "error" : "warning");
 }

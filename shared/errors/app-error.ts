@@ -33,12 +33,12 @@ export function isKind<K extends ErrorKind>(error: unknown, kind: K): error is A
 
 /** Whether a string read from the network or disk is a known error kind. */
 export function isErrorKind(text: string): text is ErrorKind {
-  return Object.hasOwn(SENTENCES, text);
+  return Object.hasOwn(MESSAGES, text);
 }
 
-type Sentences = { readonly [K in ErrorKind]: (facts: ErrorFacts[K]) => string };
+type MessageFormatters = { readonly [K in ErrorKind]: (facts: ErrorFacts[K]) => string };
 
-const SENTENCES: Sentences = {
+const MESSAGES: MessageFormatters = {
   bad_request: ({ field, rule }) => `${field}: ${rule}`,
   not_found: ({ what }) => `${what} does not exist`,
   method_not_allowed: ({ allowed }) => `this method is not allowed here; allowed: ${allowed.join(", ")}`,
@@ -58,7 +58,8 @@ const SENTENCES: Sentences = {
     key === null
       ? "the write was sent but its outcome is unknown; look whether it took effect before you repeat it, for it had no Idempotency-Key"
       : `the write was sent but its outcome is unknown; repeat it with Idempotency-Key ${key}`,
-  index_not_reached: ({ index, wanted }) => `this agent has applied index ${index}, not yet ${wanted}`,
+  index_not_reached: ({ index, wanted: desired }) =>
+    `this agent has applied index ${index}, not yet ${desired}`,
   disk_full: ({ host, path, free_bytes, needed_bytes }) =>
     `the disk under ${path} on ${host} is full (${free_bytes} bytes free, ${needed_bytes} wanted); make room there`,
   request_expired: () => "this request was answered or given up before",
@@ -130,8 +131,8 @@ const SENTENCES: Sentences = {
   group_in_use: ({ group, members }) => `the node group ${group} still has the members ${members.join(", ")}`,
   instance_exists: ({ instance }) => `the instance ${instance} already exists`,
   instance_not_found: ({ instance }) => `the instance ${instance} does not exist`,
-  instance_marked: ({ instance, wanted, what }) =>
-    `the instance ${instance} is marked to be ${wanted}, so nobody can ${what} it`,
+  instance_marked: ({ instance, wanted: desired, what }) =>
+    `the instance ${instance} is marked to be ${desired}, so nobody can ${what} it`,
   no_host_fits: ({ instance, reasons }) =>
     `no host can take the instance ${instance}${reasons.length === 0 ? "" : `: ${reasons.join("; ")}`}`,
   network_exists: ({ name }) => `the network ${name} already exists`,
@@ -157,5 +158,5 @@ const SENTENCES: Sentences = {
 };
 
 function describe<K extends ErrorKind>(kind: K, facts: ErrorFacts[K]): string {
-  return SENTENCES[kind](facts);
+  return MESSAGES[kind](facts);
 }

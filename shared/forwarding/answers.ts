@@ -2,13 +2,14 @@
 // https://redis.io/docs/latest/develop/reference/protocol-spec/
 
 const [LF, MINUS, PLUS, ZERO, NINE] = [10, 45, 43, 48, 57];
-const of = (signs: string): ReadonlySet<number> => new Set(signs.split("").map((sign) => sign.charCodeAt(0)));
+const typeBytes = (signs: string): ReadonlySet<number> =>
+  new Set(signs.split("").map((sign) => sign.charCodeAt(0)));
 /** RESP types followed by a length, that many bytes, and CRLF. */
-const TEXTS = of("$=!");
+const BULK_TYPES = typeBytes("$=!");
 /** RESP types followed by a count and that many values (arrays) or pairs (maps). */
-const LISTS = of("*~>");
-const MAPS = of("%|");
-const ALL = of("+-:_#,($=!*~>%|");
+const ARRAY_TYPES = typeBytes("*~>");
+const MAP_TYPES = typeBytes("%|");
+const ALL_TYPES = typeBytes("+-:_#,($=!*~>%|");
 /** RESP3 attribute: metadata about the next value. */
 const ATTRIBUTE = 124;
 /** RESP3 push: an unsolicited message. */
@@ -18,21 +19,21 @@ const PUSH = 62;
 const QUEUED = "+QUEUED";
 
 /** Finds reply boundaries in a stream, regardless of how it is chunked. */
-export class AnswerReader {
+export class ReplyReader {
   /** Values remaining in the current reply. At 0, the next byte starts a new reply. */
   #values = 0;
   /** Bytes remaining in the current bulk string. */
   #bytes = 0;
   /** Parser state of the current line: its type byte (0 before the line starts) and its number so far. */
-  #sign = 0;
+  #lineType = 0;
   #number = 0;
   #isNegative = false;
-  #begin = "";
+  #statusPrefix = "";
 
   /** Type byte of the most recent reply. */
   type = 0;
 
-  get isWhole(): boolean {
+  get isComplete(): boolean {
     return this.#values === 0;
   }
 
@@ -50,7 +51,7 @@ export class AnswerReader {
   }
 
   get isQueued(): boolean {
-    return this.#begin === QUEUED;
+    return this.#statusPrefix === QUEUED;
   }
 
   /** Reads to the end of the reply or the chunk and returns that offset. Returns null for invalid RESP. */
@@ -58,7 +59,7 @@ export class AnswerReader {
     let at = from;
     if (this.#values === 0) {
       this.#values = 1;
-      this.#begin = "";
+      this.#statusPrefix = "";
       this.type = bytes[at] ?? 0;
     }
     while (at < bytes.length && this.#values > 0) {
@@ -71,16 +72,17 @@ export class AnswerReader {
       }
       const byte = bytes[at] ?? 0;
       at += 1;
-      if (this.#sign === 0) {
-        if (!ALL.has(byte)) return null;
-        this.#sign = byte;
+      if (this.#lineType === 0) {
+        if (!ALL_TYPES.has(byte)) return null;
+        this.#lineType = byte;
         this.#number = 0;
         this.#isNegative = false;
-        if (byte === PLUS && this.isStatus) this.#begin = "+";
+        if (byte === PLUS && this.isStatus) this.#statusPrefix = "+";
       } else if (byte === LF) this.#endLine();
       else if (this.isStatus) {
         // Keep one character more than `+QUEUED`, which is enough for an exact comparison.
-        if (byte !== 13 && this.#begin.length <= QUEUED.length) this.#begin += String.fromCharCode(byte);
+        if (byte !== 13 && this.#statusPrefix.length <= QUEUED.length)
+          this.#statusPrefix += String.fromCharCode(byte);
       } else if (byte === MINUS) this.#isNegative = true;
       else if (byte >= ZERO && byte <= NINE) this.#number = this.#number * 10 + byte - ZERO;
     }
@@ -88,14 +90,14 @@ export class AnswerReader {
   }
 
   #endLine(): void {
-    const sign = this.#sign;
-    this.#sign = 0;
+    const sign = this.#lineType;
+    this.#lineType = 0;
     const number = this.#isNegative ? -1 : this.#number;
-    if (TEXTS.has(sign)) {
+    if (BULK_TYPES.has(sign)) {
       if (number >= 0) this.#bytes = number + 2;
       else this.#values -= 1;
-    } else if (LISTS.has(sign)) this.#values += Math.max(0, number) - 1;
-    else if (MAPS.has(sign)) this.#values += 2 * Math.max(0, number) - (sign === ATTRIBUTE ? 0 : 1);
+    } else if (ARRAY_TYPES.has(sign)) this.#values += Math.max(0, number) - 1;
+    else if (MAP_TYPES.has(sign)) this.#values += 2 * Math.max(0, number) - (sign === ATTRIBUTE ? 0 : 1);
     else this.#values -= 1;
   }
 }

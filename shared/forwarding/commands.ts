@@ -19,7 +19,7 @@ const [LF, CR, STAR, DOLLAR, MINUS, ZERO, NINE] = [10, 13, 42, 36, 45, 48, 57];
 
 /** Finds command boundaries in a stream, regardless of how it is chunked. */
 export class CommandReader {
-  #part: "begin" | "line" | "count" | "length" | "word" | "rest" = "begin";
+  #state: "begin" | "line" | "count" | "length" | "word" | "rest" = "begin";
   /** The count or length being parsed. */
   #number = 0;
   #isNegative = false;
@@ -32,7 +32,7 @@ export class CommandReader {
 
   /** The name of the partly received command. Null if there is none or its name is incomplete. */
   get incompleteName(): string | null {
-    return this.#part === "begin" ? null : (this.#read[0]?.toLowerCase() ?? null);
+    return this.#state === "begin" ? null : (this.#read[0]?.toLowerCase() ?? null);
   }
 
   /** Returns the commands that this chunk completes. Null means invalid input: the rest cannot be parsed. */
@@ -40,18 +40,18 @@ export class CommandReader {
     const found: SentCommand[] = [];
     let at = 0;
     while (at < bytes.length) {
-      if (this.#part === "rest" || this.#part === "word") {
-        at = this.#pass(bytes, at, found);
+      if (this.#state === "rest" || this.#state === "word") {
+        at = this.#consumeWord(bytes, at, found);
         continue;
       }
       const byte = bytes[at] ?? 0;
       at += 1;
-      if (this.#part === "begin") {
-        this.#part = byte === STAR ? "count" : "line";
+      if (this.#state === "begin") {
+        this.#state = byte === STAR ? "count" : "line";
         this.#read = [];
         if (byte === STAR) continue;
       }
-      if (this.#part === "line") {
+      if (this.#state === "line") {
         if (byte !== LF) this.#line += String.fromCharCode(byte);
         else this.#endLine(found, at);
         // Reject control characters in inline commands, which detects a TLS handshake at once.
@@ -63,18 +63,18 @@ export class CommandReader {
     return found;
   }
 
-  #pass(bytes: Uint8Array, from: number, found: SentCommand[]): number {
+  #consumeWord(bytes: Uint8Array, from: number, found: SentCommand[]): number {
     const to = Math.min(bytes.length, from + this.#bytes);
-    if (this.#part === "word")
+    if (this.#state === "word")
       for (let at = from; at < to && this.#word.length < WORD_MAX; at += 1)
         this.#word += String.fromCharCode(bytes[at] ?? 0);
     this.#bytes -= to - from;
     if (this.#bytes > 0) return to;
-    if (this.#part === "word") this.#read.push(this.#word.replace(/\r\n?$/, ""));
+    if (this.#state === "word") this.#read.push(this.#word.replace(/\r\n?$/, ""));
     this.#word = "";
     this.#words -= 1;
-    this.#part = this.#words === 0 ? "begin" : "length";
-    if (this.#words === 0) this.#tell(found, to);
+    this.#state = this.#words === 0 ? "begin" : "length";
+    if (this.#words === 0) this.#emit(found, to);
     return to;
   }
 
@@ -82,22 +82,22 @@ export class CommandReader {
   #digit(byte: number): boolean {
     if (byte >= ZERO && byte <= NINE) this.#number = this.#number * 10 + byte - ZERO;
     else if (byte === MINUS) this.#isNegative = true;
-    else return byte === CR || byte === LF || (byte === DOLLAR && this.#part === "length");
+    else return byte === CR || byte === LF || (byte === DOLLAR && this.#state === "length");
     return this.#number <= Number.MAX_SAFE_INTEGER;
   }
 
   #endNumber(): void {
     const number = this.#isNegative ? 0 : this.#number;
-    const isCount = this.#part === "count";
+    const isCount = this.#state === "count";
     this.#number = 0;
     this.#isNegative = false;
     if (isCount) {
       this.#words = number;
       // Redis ignores an empty command.
-      this.#part = number === 0 ? "begin" : "length";
+      this.#state = number === 0 ? "begin" : "length";
     } else {
       this.#bytes = number + 2;
-      this.#part = this.#read.length < 2 ? "word" : "rest";
+      this.#state = this.#read.length < 2 ? "word" : "rest";
     }
   }
 
@@ -107,11 +107,11 @@ export class CommandReader {
       .split(/\s+/)
       .filter((word) => word !== "");
     this.#line = "";
-    this.#part = "begin";
-    if (this.#read.length > 0) this.#tell(found, end);
+    this.#state = "begin";
+    if (this.#read.length > 0) this.#emit(found, end);
   }
 
-  #tell(found: SentCommand[], end: number): void {
+  #emit(found: SentCommand[], end: number): void {
     const [name = "", argument = ""] = this.#read;
     found.push({ name: name.toLowerCase(), argument: argument.toLowerCase(), end });
   }

@@ -1,18 +1,18 @@
-import { AnswerReader } from "./answers.ts";
+import { ReplyReader } from "./answers.ts";
 import { CommandReader, type SentCommand } from "./commands.ts";
 
 /** Replication status of the writes whose replies are being held back. */
-export interface Gate {
+export interface ConfirmationGate {
   state: "waits" | "open" | "lost";
 }
 
 /** Whole or partial replies that are released to the client together. */
 interface Segment {
   /** Null if the segment waits only for earlier segments. */
-  readonly gate: Gate | null;
+  readonly gate: ConfirmationGate | null;
   readonly pieces: Uint8Array[];
   /** Number of replies that start in this segment. */
-  answers: number;
+  replyCount: number;
 }
 
 /** Error sent to the client instead of the reply to a write whose replication was not confirmed. */
@@ -20,13 +20,13 @@ export const UNKNOWN =
   "-UNKNOWN whether this write lasts: too few databases of the set have confirmed it in time\r\n";
 
 /** Completed commands are dropped from the queue in batches of this size. */
-const FORGOTTEN_AT_ONCE = 1024;
+const QUEUE_TRIM_THRESHOLD = 1024;
 
 /** A script chooses its own reply, so even an error may follow a write. */
 const SCRIPTS = new Set(["eval", "evalsha", "fcall"]);
 
 /** Returns whether a command produces no reply, several replies, or an endless one. */
-function isUncounted({ name, argument }: SentCommand): boolean {
+function breaksReplyPairing({ name, argument }: SentCommand): boolean {
   const never = ["monitor", "sync", "psync", "replconf"];
   return name.endsWith("subscribe") || never.includes(name) || (name === "client" && argument === "reply");
 }
@@ -35,19 +35,19 @@ function isUncounted({ name, argument }: SentCommand): boolean {
  * Holds back replies to writes on one Redis connection until they are replicated, preserving order. If replies cannot
  * be matched to commands, as with subscriptions or TLS, everything after a write is held briefly.
  */
-export class HeldAnswers {
+export class ReplyBuffer {
   readonly #mayWrite: (command: string) => boolean;
   readonly #commands = new CommandReader();
-  readonly #answers = new AnswerReader();
+  readonly #replies = new ReplyReader();
   /** The names of the commands that have no reply yet. */
-  #asked: string[] = [];
+  #pendingCommands: string[] = [];
   /** Whether Redis is certainly queueing commands: every reply since MULTI was `+QUEUED`. */
   #isQueueing = false;
   #next = 0;
-  #isCounted = true;
+  #isPaired = true;
   #hasWritten = false;
   /** Confirmation gate of the reply being read. Undefined before the first reply. */
-  #current: Gate | null | undefined;
+  #current: ConfirmationGate | null | undefined;
   /** Chunks of an incomplete status line, for which it is not yet known whether it must be held. */
   #line: Uint8Array[] = [];
   #held: Segment[] = [];
@@ -64,18 +64,18 @@ export class HeldAnswers {
   }
 
   /** Tracks data from the client. Call before forwarding it to the database. */
-  sent(bytes: Uint8Array): void {
-    if (!this.#isCounted && this.#hasWritten) return;
+  onRequestData(bytes: Uint8Array): void {
+    if (!this.#isPaired && this.#hasWritten) return;
     const commands = this.#commands.push(bytes);
     if (commands === null) {
-      this.#isCounted = false;
+      this.#isPaired = false;
       this.#hasWritten = true;
       return;
     }
     for (const command of commands) {
       this.#hasWritten ||= this.#mayWrite(command.name);
-      if (isUncounted(command)) this.#isCounted = false;
-      if (this.#isCounted) this.#asked.push(command.name);
+      if (breaksReplyPairing(command)) this.#isPaired = false;
+      if (this.#isPaired) this.#pendingCommands.push(command.name);
     }
   }
 
@@ -83,34 +83,34 @@ export class HeldAnswers {
    * Buffers data from the database. Returns a gate to open once all writes so far are replicated, or null if none of
    * the data must wait.
    */
-  got(bytes: Uint8Array): Gate | null {
-    const gate: Gate = { state: "waits" };
+  onReplyData(bytes: Uint8Array): ConfirmationGate | null {
+    const gate: ConfirmationGate = { state: "waits" };
     let isUsed = false;
     let at = 0;
     while (at < bytes.length) {
-      const begins = this.#answers.isWhole;
-      const to = this.#isCounted ? this.#answers.read(bytes, at) : null;
+      const begins = this.#replies.isComplete;
+      const to = this.#isPaired ? this.#replies.read(bytes, at) : null;
       if (to === null) {
         // From here on, replies cannot be matched to commands.
-        this.#isCounted = false;
+        this.#isPaired = false;
         this.#flushLine(this.#hasWritten ? gate : null);
         this.#hold(bytes.subarray(at), this.#hasWritten ? gate : null, 0);
         return isUsed || this.#hasWritten ? gate : null;
       }
-      const piece = bytes.subarray(at, to);
+      const chunk = bytes.subarray(at, to);
       at = to;
-      const { isWhole, isStatus } = this.#answers;
-      if (isStatus && !isWhole) {
-        this.#line.push(piece);
-        this.#heldBytes += piece.length;
+      const { isComplete, isStatus } = this.#replies;
+      if (isStatus && !isComplete) {
+        this.#line.push(chunk);
+        this.#heldBytes += chunk.length;
         continue;
       }
       if (begins || isStatus) {
         this.#current = this.#mustWait() ? gate : null;
         isUsed ||= this.#current === gate;
         this.#flushLine(this.#current);
-        this.#hold(piece, this.#current, 1);
-      } else this.#hold(piece, this.#current ?? null, 0);
+        this.#hold(chunk, this.#current, 1);
+      } else this.#hold(chunk, this.#current ?? null, 0);
     }
     return isUsed ? gate : null;
   }
@@ -122,13 +122,13 @@ export class HeldAnswers {
   take(): { readonly pieces: readonly (Uint8Array | string)[]; readonly ends: boolean } {
     const pieces: (Uint8Array | string)[] = [];
     let done = 0;
-    for (const { gate, pieces: own, answers } of this.#held) {
+    for (const { gate, pieces: own, replyCount } of this.#held) {
       if (gate?.state === "waits") break;
       done += 1;
-      for (const piece of own) this.#heldBytes -= piece.length;
+      for (const chunk of own) this.#heldBytes -= chunk.length;
       if (gate?.state !== "lost") pieces.push(...own);
-      else if (answers > 0) pieces.push(UNKNOWN.repeat(answers));
-      else if (!this.#isCounted) return { pieces, ends: true };
+      else if (replyCount > 0) pieces.push(UNKNOWN.repeat(replyCount));
+      else if (!this.#isPaired) return { pieces, ends: true };
     }
     if (done > 0) this.#held = this.#held.slice(done);
     return { pieces, ends: false };
@@ -136,15 +136,15 @@ export class HeldAnswers {
 
   /** Returns whether the reply that is starting belongs to an executed write. */
   #mustWait(): boolean {
-    const { isPush, isError, isQueued } = this.#answers;
+    const { isPush, isError, isQueued } = this.#replies;
     if (isPush) return false;
-    const name = this.#asked[this.#next];
+    const name = this.#pendingCommands[this.#next];
     this.#next += 1;
-    if (this.#next === this.#asked.length) {
-      this.#asked = [];
+    if (this.#next === this.#pendingCommands.length) {
+      this.#pendingCommands = [];
       this.#next = 0;
-    } else if (this.#next >= FORGOTTEN_AT_ONCE) {
-      this.#asked = this.#asked.slice(this.#next);
+    } else if (this.#next >= QUEUE_TRIM_THRESHOLD) {
+      this.#pendingCommands = this.#pendingCommands.slice(this.#next);
       this.#next = 0;
     }
     this.#isQueueing = name === "multi" ? !isError : this.#isQueueing && isQueued;
@@ -152,31 +152,31 @@ export class HeldAnswers {
     return this.#mayWrite(name) && !this.#isQueueing && (!isError || SCRIPTS.has(name));
   }
 
-  #flushLine(gate: Gate | null): void {
-    for (const piece of this.#line) {
-      this.#heldBytes -= piece.length;
-      this.#hold(piece, gate, 0);
+  #flushLine(gate: ConfirmationGate | null): void {
+    for (const chunk of this.#line) {
+      this.#heldBytes -= chunk.length;
+      this.#hold(chunk, gate, 0);
     }
     this.#line = [];
   }
 
-  #hold(piece: Uint8Array, gate: Gate | null, answers: number): void {
-    this.#heldBytes += piece.length;
+  #hold(chunk: Uint8Array, gate: ConfirmationGate | null, replyCount: number): void {
+    this.#heldBytes += chunk.length;
     const last = this.#held.at(-1);
     if (last === undefined || last.gate !== gate) {
-      this.#held.push({ gate, pieces: [piece], answers });
+      this.#held.push({ gate, pieces: [chunk], replyCount });
       return;
     }
-    last.answers += answers;
+    last.replyCount += replyCount;
     const before = last.pieces.at(-1);
-    const whole = before === undefined ? null : joined(before, piece);
-    if (whole === null) last.pieces.push(piece);
+    const whole = before === undefined ? null : mergeAdjacent(before, chunk);
+    if (whole === null) last.pieces.push(chunk);
     else last.pieces[last.pieces.length - 1] = whole;
   }
 }
 
 /** Merges two adjacent views of the same buffer. Returns null if they are not adjacent. */
-function joined(one: Uint8Array, next: Uint8Array): Uint8Array | null {
+function mergeAdjacent(one: Uint8Array, next: Uint8Array): Uint8Array | null {
   const { buffer, byteOffset, length } = one;
   if (buffer !== next.buffer || byteOffset + length !== next.byteOffset) return null;
   return new Uint8Array(buffer, byteOffset, length + next.length);

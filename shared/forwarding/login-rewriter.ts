@@ -1,6 +1,6 @@
 import { DEFAULT_USER, isOpen, portUser, type PortRole } from "#shared/databases/port-users.ts";
 import type { Login } from "#shared/databases/wanted-engine.ts";
-import { CommandReader as ArgumentReader, Unreadable } from "#shared/sentinel/command-reader.ts";
+import { CommandReader as ArgumentReader, RespProtocolError } from "#shared/sentinel/command-reader.ts";
 
 import { CommandReader } from "./commands.ts";
 import type { Filtered, RequestFilter } from "./request-filter.ts";
@@ -48,8 +48,8 @@ export class LoginRewriter implements RequestFilter {
     for (const { name, end } of commands) {
       if (name === "auth" || name === "hello") {
         passUpTo(start);
-        const fits = this.#size + end - start <= LOGIN_BYTES_MAX;
-        const words = fits ? decode([...this.#pending, bytes.subarray(start, end)]) : null;
+        const isWithinLimit = this.#size + end - start <= LOGIN_BYTES_MAX;
+        const words = isWithinLimit ? decode([...this.#pending, bytes.subarray(start, end)]) : null;
         if (words === null) return { pieces, ends: true };
         const renamed = this.#rename(name, words);
         if (renamed !== null) {
@@ -94,11 +94,11 @@ export function implicitLogin({ login, role }: PortLogin): Uint8Array | null {
 /** Returns the command's words, or null if it is malformed. */
 function decode(pieces: readonly Uint8Array[]): readonly string[] | null {
   const reader = new ArgumentReader();
-  for (const piece of pieces) reader.push(String.fromCharCode(...piece));
+  for (const chunk of pieces) reader.push(String.fromCharCode(...chunk));
   try {
     return reader.next();
   } catch (error) {
-    if (error instanceof Unreadable) return null;
+    if (error instanceof RespProtocolError) return null;
     throw error;
   }
 }

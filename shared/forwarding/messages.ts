@@ -10,12 +10,12 @@ const Login = Type.Object({ name: Type.String(), password: Type.String() });
 const Server = Type.Object({ host: Type.String(), port: Port, login: Nullable(Login) });
 export type Server = Readonly<Static<typeof Server>>;
 
-const Safe = Type.Object({
+const ConfirmationConfig = Type.Object({
   replicas: Type.Integer({ minimum: 1 }),
   /** Login used for confirming writes, or null if the database requires none. */
   login: Nullable(Login),
 });
-export type Safe = Readonly<Static<typeof Safe>>;
+export type ConfirmationConfig = Readonly<Static<typeof ConfirmationConfig>>;
 
 /** The proxy's route for one replica set port. */
 const Route = Type.Object({
@@ -29,7 +29,7 @@ const Route = Type.Object({
    * Number of replicas that must have a write before its reply is released, since Redis replies before replicating.
    * Null disables this.
    */
-  safe: Nullable(Safe),
+  safe: Nullable(ConfirmationConfig),
   /** With `safe`: all replicas. Absent while older agents may run one without an append-only file: then WAIT alone decides. */
   peers: Type.Optional(Type.Array(Server)),
   /** Set when a read port targets the primary, so the proxy must block writes. `login` is the registered one. */
@@ -38,12 +38,12 @@ const Route = Type.Object({
 export type Route = Readonly<Static<typeof Route>>;
 
 /** The proxy's complete configuration, which the agent sends as one line of JSON on each change. */
-export const Orders = Type.Object({
+export const ProxyConfig = Type.Object({
   /** IP addresses to listen on. */
   listen: Type.Array(Type.String()),
   routes: Type.Array(Route),
 });
-export interface Orders {
+export interface ProxyConfig {
   readonly listen: readonly string[];
   readonly routes: readonly Route[];
 }
@@ -67,9 +67,9 @@ const PortReport = Type.Object({
 export type PortReport = Readonly<Static<typeof PortReport>>;
 
 /** The proxy's status report to its agent, as one line of JSON. */
-export const ForwarderReport = Type.Object({
+export const ProxyReport = Type.Object({
   /** The proxy's software version. */
   version: Type.String(),
   ports: Type.Array(PortReport),
 });
-export type ForwarderReport = Readonly<Static<typeof ForwarderReport>>;
+export type ProxyReport = Readonly<Static<typeof ProxyReport>>;

@@ -3,19 +3,19 @@ import { confirmsAtPort, PORT_USERS_LEVEL } from "#shared/databases/port-users.t
 import { majorityOf } from "#shared/databases/quorum.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { loginOf } from "#shared/databases/assignment.ts";
-import { placesOf } from "#shared/databases/seats.ts";
+import { nodeLocationsOf } from "#shared/databases/seats.ts";
 import { EngineKind } from "#shared/model/engine-kinds.ts";
 import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
 import { fnv1a52 } from "#shared/registry/digest.ts";
-import type { Master } from "#shared/registry/records/master.ts";
+import type { Primary } from "#shared/registry/records/master.ts";
 import type { RegisteredNode } from "#shared/registry/records/node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { watchedSets, type WatchedNode, type WatchedSet } from "#shared/sentinel/watched-sets.ts";
+import { advertisedSets, type AdvertisedNode, type AdvertisedSet } from "#shared/sentinel/watched-sets.ts";
 
 import type { Route, Server } from "./messages.ts";
 
-interface Scene {
+interface RoutingContext {
   readonly self: MemberId;
   readonly isAlive: (peer: MemberId) => boolean;
   /** Returns a node's `login:password`, or undefined if it requires no login. */
@@ -26,20 +26,20 @@ interface Scene {
  * Returns the proxy routes of all applied replica sets. Skips ports on which a database listens itself, since a host
  * would proxy to itself.
  */
-export function routesOf(state: Readonly<RegistryState>, scene: Scene): readonly Route[] {
+export function routesOf(state: Readonly<RegistryState>, context: RoutingContext): readonly Route[] {
   const applied = appliedConfiguration(state);
   if (applied === null) return [];
   const { replicaSets, nodes } = applied;
-  const isLed = ({ port, readPort }: ReplicaSet): boolean => port !== undefined || readPort !== undefined;
-  const sets = new Map(replicaSets.filter(isLed).map((set) => [set.uuid, set]));
+  const isProxied = ({ port, readPort }: ReplicaSet): boolean => port !== undefined || readPort !== undefined;
+  const sets = new Map(replicaSets.filter(isProxied).map((set) => [set.uuid, set]));
   if (sets.size === 0) return [];
-  const places = placesOf(state);
+  const places = nodeLocationsOf(state);
   const hasPortUsers = state.level >= PORT_USERS_LEVEL;
-  const loginAt = ({ uuid }: WatchedNode): Server["login"] => {
+  const loginAt = ({ uuid }: AdvertisedNode): Server["login"] => {
     const node = nodes.find((one) => one.uuid === uuid);
-    return node === undefined ? null : loginOf(scene.userOf(node));
+    return node === undefined ? null : loginOf(context.userOf(node));
   };
-  const routes = watchedSets(state, scene.isAlive, EngineKind.enum).flatMap((watched): Route[] => {
+  const routes = advertisedSets(state, context.isAlive, EngineKind.enum).flatMap((watched): Route[] => {
     const { uuid: replicaset, master, takesWrites, epoch: term } = watched;
     const set = sets.get(replicaset);
     if (set === undefined) return [];
@@ -53,10 +53,10 @@ export function routesOf(state: Readonly<RegistryState>, scene: Scene): readonly
       return { safe: { replicas, login: loginAt(master) }, ...(hasPortUsers && { peers }) };
     };
     const reads = (): Pick<Route, "target" | "readOnly"> => {
-      const reader = readerOf(watched, {
+      const reader = readReplicaOf(watched, {
         record: state.masters.get(replicaset),
-        isHere: ({ uuid }) => places.get(uuid)?.peer === scene.self,
-        self: scene.self,
+        isHere: ({ uuid }) => places.get(uuid)?.peer === context.self,
+        self: context.self,
       });
       if (reader !== undefined) return { target: targetOf(reader) };
       if (!hasPortUsers) return { target: primary };
@@ -75,25 +75,25 @@ export function routesOf(state: Readonly<RegistryState>, scene: Scene): readonly
  * Picks this host's read replica: the local one, else an in-sync one by hash to spread load. Never picks one that is
  * being promoted.
  */
-function readerOf(
-  { replicas }: WatchedSet,
+function readReplicaOf(
+  { replicas }: AdvertisedSet,
   {
     record,
     isHere,
     self,
   }: {
-    readonly record: Master | undefined;
-    readonly isHere: (node: WatchedNode) => boolean;
+    readonly record: Primary | undefined;
+    readonly isHere: (node: AdvertisedNode) => boolean;
     readonly self: MemberId;
   },
-): WatchedNode | undefined {
+): AdvertisedNode | undefined {
   const following = replicas.filter(
     ({ uuid, isUp }) => isUp && uuid !== record?.node && record?.synced?.includes(uuid) !== false,
   );
-  const rankOf = (node: WatchedNode): number => (isHere(node) ? -1 : fnv1a52(`${self} ${node.uuid}`));
+  const rankOf = (node: AdvertisedNode): number => (isHere(node) ? -1 : fnv1a52(`${self} ${node.uuid}`));
   return following.toSorted((a, b) => rankOf(a) - rankOf(b))[0];
 }
 
-function targetOf({ host, port }: WatchedNode): NonNullable<Route["target"]> {
+function targetOf({ host, port }: AdvertisedNode): NonNullable<Route["target"]> {
   return { host, port: Number(port) };
 }

@@ -1,7 +1,7 @@
 /** Field indexes in each entry of the `COMMAND` reply. https://redis.io/docs/latest/commands/command/ */
 const [NAME, FLAGS, SUBCOMMANDS] = [0, 2, 9];
 /** EXEC runs the queued commands, so it may write although its flags do not show that. */
-const CARRIES_OUT = "exec";
+const EXEC = "exec";
 
 /**
  * Returns a predicate for whether a lowercase command name may change data. Scripts are recognized only by
@@ -9,9 +9,9 @@ const CARRIES_OUT = "exec";
  *
  * @param commands Redis's reply to `COMMAND`.
  */
-export function writersAmong(commands: unknown): (name: string) => boolean {
+export function writeCommandClassifier(commands: unknown): (name: string) => boolean {
   const known = new Map(listOf(commands).map((command) => [nameOf(command), writes(command)]));
-  known.set(CARRIES_OUT, true);
+  known.set(EXEC, true);
   return (name) => known.get(name) ?? true;
 }
 

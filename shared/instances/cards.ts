@@ -12,21 +12,21 @@ const MAC_PREFIX = "aa:00:00";
 export const POOL = "pool";
 
 /** A requested NIC. A null `mac` is generated, and an `ip` of `POOL` is allocated from its network. */
-export type WantedNic = Omit<InstanceNic, "mac"> & { readonly mac: string | null };
+export type NicRequest = Omit<InstanceNic, "mac"> & { readonly mac: string | null };
 
 /** A NIC with its network's settings for one host applied. An empty `link` means no host device is attached. */
-export interface ConnectedCard extends Omit<InstanceNic, "network"> {
+export interface ResolvedNic extends Omit<InstanceNic, "network"> {
   readonly network: Network | undefined;
   readonly mode: string;
   readonly link: string;
   readonly vlan: string;
 }
 
-export function connected(
+export function resolveNic(
   registry: Readonly<RegistryState>,
   host: Member | null,
   nic: InstanceNic,
-): ConnectedCard {
+): ResolvedNic {
   const network = nic.network === null ? undefined : registry.networks.get(nic.network);
   const group = host === null ? undefined : groupOf(registry, host)?.uuid;
   const link = network?.links.find((one) => one.group === group);
@@ -44,13 +44,17 @@ export function connected(
  * is given one.
  */
 export function fixedAddressOf(
-  card: ConnectedCard,
-  all: readonly ConnectedCard[],
+  nic: ResolvedNic,
+  all: readonly ResolvedNic[],
 ): { readonly address: string; readonly gateway: string | null } | null {
-  const { ip, network, link } = card;
+  const { ip, network, link } = nic;
   if (link === "" || ip === null || network === undefined) return null;
-  const isWayOut = all.find((one) => one.link !== "" && one.ip !== null && one.network?.gateway) === card;
-  return { address: `${ip}/${network.subnet.split("/")[1]}`, gateway: isWayOut ? network.gateway : null };
+  const isDefaultRoute =
+    all.find((one) => one.link !== "" && one.ip !== null && one.network?.gateway) === nic;
+  return {
+    address: `${ip}/${network.subnet.split("/")[1]}`,
+    gateway: isDefaultRoute ? network.gateway : null,
+  };
 }
 
 export function nameServersOf(params: Instance["params"]): readonly string[] {
@@ -60,7 +64,7 @@ export function nameServersOf(params: Instance["params"]): readonly string[] {
 /** Gives each NIC that lacks a MAC address an unused one, derived from its UUID. */
 export function withMacs(
   { instances }: Pick<RegistryState, "instances">,
-  nics: readonly WantedNic[],
+  nics: readonly NicRequest[],
 ): InstanceNic[] {
   const taken = new Set([...instances.values()].flatMap((one) => one.nics.map(({ mac }) => mac)));
   return nics.map((nic) => {
@@ -76,24 +80,24 @@ export function withMacs(
  */
 export function withAddresses(
   registry: Pick<RegistryState, "instances" | "networks">,
-  nics: readonly WantedNic[],
-  others: readonly WantedNic[] = [],
-): readonly WantedNic[] | string {
-  const given: WantedNic[] = [];
+  nics: readonly NicRequest[],
+  others: readonly NicRequest[] = [],
+): readonly NicRequest[] | string {
+  const assigned: NicRequest[] = [];
   for (const nic of nics) {
     const network = registry.networks.get(nic.network ?? "");
     if (nic.ip !== POOL || network === undefined) {
-      given.push(nic);
+      assigned.push(nic);
       continue;
     }
     // Also avoid addresses that later NICs request explicitly.
-    const beside = [...others, ...nics, ...given].filter((one) => one.network === network.uuid);
-    const taken = beside.flatMap(({ ip }) => (ip === null || ip === POOL ? [] : [ip]));
+    const sameNetwork = [...others, ...nics, ...assigned].filter((one) => one.network === network.uuid);
+    const taken = sameNetwork.flatMap(({ ip }) => (ip === null || ip === POOL ? [] : [ip]));
     const ip = freeAddress(registry, network, taken);
     if (ip === null) return `${network.subnet} is full`;
-    given.push({ ...nic, ip });
+    assigned.push({ ...nic, ip });
   }
-  return given;
+  return assigned;
 }
 
 function freeMac(uuid: string, taken: ReadonlySet<string>): string {

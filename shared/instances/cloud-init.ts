@@ -1,11 +1,11 @@
 import type { Instance } from "#shared/registry/records/instance.ts";
-import { fixedAddressOf, nameServersOf, type ConnectedCard } from "./cards.ts";
+import { fixedAddressOf, nameServersOf, type ResolvedNic } from "./cards.ts";
 
 // Contents of cloud-init's CIDATA seed disk (its documentation: "NoCloud"). JSON is valid YAML and safely quotes user
 // input.
 
-type Seeded = Pick<Instance, "uuid" | "name" | "installed" | "params"> & {
-  readonly cards: readonly ConnectedCard[];
+type SeedInput = Pick<Instance, "uuid" | "name" | "installed" | "params"> & {
+  readonly cards: readonly ResolvedNic[];
 };
 
 /**
@@ -18,12 +18,12 @@ export function seedFiles({
   installed,
   params,
   cards,
-}: Seeded): Readonly<Record<string, string>> {
+}: SeedInput): Readonly<Record<string, string>> {
   const keys = (params["ssh_key"] ?? "").split(/[\r\n]+/).flatMap((one) => one.trim() || []);
   // A reinstall changes the instance ID, which makes cloud-init run again.
   const meta = { "instance-id": `${uuid}-${installed}`, "local-hostname": name, "public-keys": keys };
   const dns = nameServersOf(params);
-  const ethernets = cards.map((card, place) => [`eth${place}`, ethernetOf(card, dns, cards)] as const);
+  const ethernets = cards.map((nic, index) => [`eth${index}`, ethernetOf(nic, dns, cards)] as const);
   return {
     "meta-data": `${JSON.stringify(meta)}\n`,
     "user-data": params["user_data"] ?? "#cloud-config\n{}\n",
@@ -31,9 +31,9 @@ export function seedFiles({
   };
 }
 
-function ethernetOf(card: ConnectedCard, dns: readonly string[], all: readonly ConnectedCard[]): object {
-  const match = { macaddress: card.mac };
-  const fixed = fixedAddressOf(card, all);
+function ethernetOf(nic: ResolvedNic, dns: readonly string[], all: readonly ResolvedNic[]): object {
+  const match = { macaddress: nic.mac };
+  const fixed = fixedAddressOf(nic, all);
   if (fixed === null) return { match, dhcp4: true };
   return {
     match,

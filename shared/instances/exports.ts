@@ -1,7 +1,7 @@
 import type { InstanceExport } from "#shared/model/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
-import { heardFrom, type Scene } from "./scene.ts";
+import { liveReportOf, type ClusterView } from "./scene.ts";
 
 /** Returns the summary of an instance export that is reported to other hosts. */
 export function exportOf(instance: Instance): InstanceExport {
@@ -13,19 +13,19 @@ export function exportOf(instance: Instance): InstanceExport {
 }
 
 /** Returns the exports stored on a host, or none if it is unresponsive. */
-export function exportsOn(scene: Scene, { peer }: Member): readonly InstanceExport[] {
-  return heardFrom(scene, peer)?.instances?.exports ?? [];
+export function exportsOn(clusterView: ClusterView, { peer }: Member): readonly InstanceExport[] {
+  return liveReportOf(clusterView, peer)?.instances?.exports ?? [];
 }
 
 /** Finds an export and its host by name, ignoring case. */
 export function findExport(
-  scene: Scene,
+  clusterView: ClusterView,
   name: string,
-  hosts: Iterable<Member> = scene.registry.members.values(),
+  hosts: Iterable<Member> = clusterView.registry.members.values(),
 ): { readonly host: Member; readonly found: InstanceExport } | null {
-  const wanted = name.toLowerCase();
+  const lowerName = name.toLowerCase();
   for (const host of hosts) {
-    const found = exportsOn(scene, host).find((one) => one.name.toLowerCase() === wanted);
+    const found = exportsOn(clusterView, host).find((one) => one.name.toLowerCase() === lowerName);
     if (found !== undefined) return { host, found };
   }
   return null;

@@ -1,14 +1,14 @@
 import type { MemberId } from "#shared/lib/ids.ts";
 import { groupOf } from "#shared/registry/queries/groups.ts";
-import { isIrreplaceable, isPinned } from "#shared/registry/queries/instances.ts";
+import { hasUnreplicatedData, isPinned } from "#shared/registry/queries/instances.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /** Ganeti's auto-repair tags (harep(1)), which allow or block restarting an instance on another host. */
-const REPAIR = "ganeti:watcher:autorepair:";
-const MOVING = /^(?:failover|reinstall)$/;
-const STAYING = /^(?:suspend(?::.*)?|fix-storage|migrate)$/;
+const AUTOREPAIR_TAG_PREFIX = "ganeti:watcher:autorepair:";
+const ALLOWS_FAILOVER = /^(?:failover|reinstall)$/;
+const BLOCKS_FAILOVER = /^(?:suspend(?::.*)?|fix-storage|migrate)$/;
 
 /** The leader's view of an instance's hosts. */
 export interface HostsView {
@@ -17,7 +17,7 @@ export interface HostsView {
   /** Whether a host has definitely failed and can no longer hold a lease. */
   readonly isLost: (peer: MemberId) => boolean;
   /** Whether the former host's lease has definitely expired. Meaningless while the instance has a host. */
-  readonly isFree: boolean;
+  readonly hasLeaseExpired: boolean;
 }
 
 /**
@@ -25,15 +25,15 @@ export interface HostsView {
  * or would help. An instance whose disks are on a lost host waits for it. If its new host is lost before the disks
  * arrive, it returns to their source.
  */
-export function nextStep(instance: Instance, view: HostsView): "release" | "place" | null {
-  const { host, released, made, wanted, deleting, source } = instance;
+export function nextFailoverStep(instance: Instance, view: HostsView): "release" | "place" | null {
+  const { host, released, made, wanted: desired, deleting, source } = instance;
   if (deleting) return null;
   const isBound = isPinned(instance) && made && source === null;
-  if (host === null) return released || (!isBound && view.isFree) ? "place" : null;
+  if (host === null) return released || (!isBound && view.hasLeaseExpired) ? "place" : null;
   if (isBound) return null;
   if (!view.isMember(host)) return "release";
   if (!view.isLost(host)) return null;
-  return source !== null || (wanted === "up" && whyItWaits(view.registry, instance) === null)
+  return source !== null || (desired === "up" && whyNoFailover(view.registry, instance) === null)
     ? "release"
     : null;
 }
@@ -42,10 +42,10 @@ export function nextStep(instance: Instance, view: HostsView): "release" | "plac
  * Returns why an instance does not fail over when its host is lost, or null if it does. Tag precedence: instance, node
  * group, cluster.
  */
-export function whyItWaits(registry: RegistryState, instance: Instance): string | null {
+export function whyNoFailover(registry: RegistryState, instance: Instance): string | null {
   const host = instance.host ?? "";
   if (isPinned(instance)) return `its disks are on ${nameOf(registry, host)}`;
-  if (isIrreplaceable(instance) && instance.made) {
+  if (hasUnreplicatedData(instance) && instance.made) {
     const { replica } = instance;
     return replica === undefined
       ? "it has no replica"
@@ -59,10 +59,12 @@ export function whyItWaits(registry: RegistryState, instance: Instance): string 
     ["the cluster", registry.cluster?.tags],
   ] as const;
   for (const [who, tags = []] of tagged) {
-    const repairs = tags.flatMap((tag) => (tag.startsWith(REPAIR) ? tag.slice(REPAIR.length) : []));
-    const staying = repairs.find((repair) => STAYING.test(repair));
-    if (staying !== undefined) return `${who} has the tag ${REPAIR}${staying}`;
-    if (repairs.some((repair) => MOVING.test(repair))) break;
+    const repairs = tags.flatMap((tag) =>
+      tag.startsWith(AUTOREPAIR_TAG_PREFIX) ? tag.slice(AUTOREPAIR_TAG_PREFIX.length) : [],
+    );
+    const blocking = repairs.find((repair) => BLOCKS_FAILOVER.test(repair));
+    if (blocking !== undefined) return `${who} has the tag ${AUTOREPAIR_TAG_PREFIX}${blocking}`;
+    if (repairs.some((repair) => ALLOWS_FAILOVER.test(repair))) break;
   }
   return null;
 }

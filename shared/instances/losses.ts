@@ -1,16 +1,16 @@
-import type { StepWish } from "#shared/jobs/wish.ts";
-import { inBytes } from "#shared/lib/wording.ts";
+import type { StepSpec } from "#shared/jobs/wish.ts";
+import { formatBytes } from "#shared/lib/wording.ts";
 import { DISK_TEMPLATES } from "#shared/model/instances.ts";
-import { requested, sideEffect, type Loss } from "#shared/model/losses.ts";
+import { requestedLoss, sideEffectLoss, type Loss } from "#shared/model/losses.ts";
 import { levelOfVersion } from "#shared/registry/level.ts";
 import { isReplaced } from "#shared/registry/queries/elastic.ts";
-import { isIrreplaceable, placeOf } from "#shared/registry/queries/instances.ts";
+import { hasUnreplicatedData, assignedHostOf } from "#shared/registry/queries/instances.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { findExport } from "./exports.ts";
-import type { Scene } from "./scene.ts";
-import { EXPORT, REMAKE } from "./work.ts";
+import type { ClusterView } from "./scene.ts";
+import { EXPORT_TASK, RECREATE_DISKS_TASK } from "./work.ts";
 
 const MIB = 2 ** 20;
 
@@ -25,34 +25,38 @@ export function instanceLosses(before: Instance, state: State): Loss[] {
     const text = isReplaced(state, before)
       ? `Instance ${name} is replaced by a new one, without ${contentOf(disks)}. ${retention(state, before)}`
       : `Instance ${name} is deleted with ${contentOf(disks)}.`;
-    return [requested("data", text)];
+    return [requestedLoss("data", text)];
   }
   if (after.installed > before.installed) return [reinstallLoss(state, before, after)];
   const removed = disks.flatMap((disk, i) =>
     after.disks.some((one) => one.uuid === disk.uuid)
       ? []
-      : requested("data", `Disk ${i} of instance ${name} (${inBytes(disk.size * MIB)}) is deleted.`),
+      : requestedLoss("data", `Disk ${i} of instance ${name} (${formatBytes(disk.size * MIB)}) is deleted.`),
   );
   return [...removed, ...replicaLosses(state, before, after), ...downtime(before, after)];
 }
 
 /** Returns the data and uptime losses that a planned job's host tasks would cause. */
 export function instanceTaskLosses(
-  scene: Scene,
-  { work, tasks }: Extract<StepWish, { do: "hosts" }>,
+  clusterView: ClusterView,
+  { work, tasks }: Extract<StepSpec, { do: "hosts" }>,
 ): Loss[] {
   return tasks.flatMap(({ peer, params }) => {
-    const instance = scene.registry.instances.get(String(params["uuid"]));
-    const host = scene.registry.members.get(peer);
+    const instance = clusterView.registry.instances.get(String(params["uuid"]));
+    const host = clusterView.registry.members.get(peer);
     if (instance === undefined || host === undefined) return [];
-    const { name, wanted } = instance;
-    if (work === REMAKE)
-      return requested("data", `Missing disks of instance ${name} are replaced by empty ones.`);
-    if (work !== EXPORT) return [];
-    const overwrites = findExport(scene, name, [host]) !== null;
+    const { name, wanted: desired } = instance;
+    if (work === RECREATE_DISKS_TASK)
+      return requestedLoss("data", `Missing disks of instance ${name} are replaced by empty ones.`);
+    if (work !== EXPORT_TASK) return [];
+    const overwrites = findExport(clusterView, name, [host]) !== null;
     return [
-      ...(overwrites ? [requested("data", `The former export of ${name} on ${host.name} is replaced.`)] : []),
-      ...(wanted === "up" ? [requested("uptime", `Instance ${name} is stopped during the export.`)] : []),
+      ...(overwrites
+        ? [requestedLoss("data", `The former export of ${name} on ${host.name} is replaced.`)]
+        : []),
+      ...(desired === "up"
+        ? [requestedLoss("uptime", `Instance ${name} is stopped during the export.`)]
+        : []),
     ];
   });
 }
@@ -62,29 +66,33 @@ export function instanceDepartureLosses(state: State, peer: string): Loss[] {
   const host = nameOf(state, peer);
   return [...state.instances.values()].flatMap((instance) => {
     const { name, replica } = instance;
-    if (replica?.host === peer) return requested("data", `Instance ${name} loses its replica on ${host}.`);
-    if (placeOf(instance) !== peer) return [];
-    return isIrreplaceable(instance)
-      ? requested("data", `Instance ${name} loses its disks, which only ${host} has. The files stay there.`)
-      : requested("uptime", `Instance ${name} stops on ${host}.`);
+    if (replica?.host === peer)
+      return requestedLoss("data", `Instance ${name} loses its replica on ${host}.`);
+    if (assignedHostOf(instance) !== peer) return [];
+    return hasUnreplicatedData(instance)
+      ? requestedLoss(
+          "data",
+          `Instance ${name} loses its disks, which only ${host} has. The files stay there.`,
+        )
+      : requestedLoss("uptime", `Instance ${name} stops on ${host}.`);
   });
 }
 
 function reinstallLoss(state: State, before: Instance, after: Instance): Loss {
   const { name, disks } = before;
-  const host = nameOf(state, placeOf(before) ?? "");
-  if (placeOf(after) !== placeOf(before))
-    return requested(
+  const host = nameOf(state, assignedHostOf(before) ?? "");
+  if (assignedHostOf(after) !== assignedHostOf(before))
+    return requestedLoss(
       "data",
       `Instance ${name} gets empty disks, and gives up ${contentOf(disks)} on ${host}.`,
     );
   if (disks.length > 1 && !keepsFiles(state, before))
-    return sideEffect(
+    return sideEffectLoss(
       `All disks of instance ${name} are erased, because ${host} runs a muster older than 0.4.0.`,
     );
   const erased = disks.length === 0 ? "directory" : "first disk and the directory";
   const others = disks.length > 1 ? " Its other disks are kept." : "";
-  return requested(
+  return requestedLoss(
     "data",
     `The reinstall erases the ${erased} of instance ${name}.${others} ${retention(state, before)}`,
   );
@@ -95,24 +103,27 @@ function replicaLosses(state: State, { name, replica }: Instance, { replica: nex
   const host = nameOf(state, replica.host);
   if (next.madeAt !== replica.madeAt)
     return [
-      requested("data", `The replica of instance ${name} on ${host} is discarded before a new one is built.`),
+      requestedLoss(
+        "data",
+        `The replica of instance ${name} on ${host} is discarded before a new one is built.`,
+      ),
     ];
   const isTrusted = replica.state === "behind" && next.state !== "behind";
   return isTrusted
-    ? [requested("data", `Instance ${name} loses the writes that its replica on ${host} lacks.`)]
+    ? [requestedLoss("data", `Instance ${name} loses the writes that its replica on ${host} lacks.`)]
     : [];
 }
 
 function downtime(before: Instance, after: Instance): Loss[] {
   if (before.wanted !== "up") return [];
-  if (after.wanted !== "up") return [requested("uptime", `Instance ${before.name} stops.`)];
+  if (after.wanted !== "up") return [requestedLoss("uptime", `Instance ${before.name} stops.`)];
   const restarts = after.restarted > before.restarted || after.host !== before.host;
-  return restarts ? [requested("uptime", `Instance ${before.name} restarts.`)] : [];
+  return restarts ? [requestedLoss("uptime", `Instance ${before.name} restarts.`)] : [];
 }
 
 function contentOf(disks: Instance["disks"]): string {
   if (disks.length === 0) return "its directory";
-  const size = inBytes(disks.reduce((sum, disk) => sum + disk.size, 0) * MIB);
+  const size = formatBytes(disks.reduce((sum, disk) => sum + disk.size, 0) * MIB);
   return disks.length === 1 ? `its disk (${size})` : `its ${disks.length} disks (${size})`;
 }
 
@@ -123,5 +134,5 @@ function retention(state: State, instance: Instance): string {
 }
 
 function keepsFiles({ members }: State, instance: Instance): boolean {
-  return levelOfVersion(members.get(placeOf(instance) ?? "")?.software_version ?? "") >= 4;
+  return levelOfVersion(members.get(assignedHostOf(instance) ?? "")?.software_version ?? "") >= 4;
 }

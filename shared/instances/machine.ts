@@ -10,10 +10,10 @@ import { PLAIN_UUID } from "#shared/registry/records/fields.ts";
 const SLOTS = { first: 3, last: 30 };
 const SEED_SLOT = 31;
 /** QEMU's memory overhead: a fixed amount plus a fraction of guest memory. */
-const OWN_MIB = 192;
-const OWN_PART = 1 / 64;
+const OVERHEAD_MIB = 192;
+const OVERHEAD_FRACTION = 1 / 64;
 /** The emulator's translation cache. With a quarter of this size, it is flushed 30 times while Debian boots. */
-const TRANSLATED_MIB = 256;
+const TRANSLATION_CACHE_MIB = 256;
 
 const Word = Type.String({ pattern: String.raw`^\w[\w.-]{0,63}$` });
 const Device = {
@@ -21,18 +21,18 @@ const Device = {
   slot: Type.Integer({ minimum: SLOTS.first, maximum: SLOTS.last }),
 };
 const Disk = Type.Object({ ...Device, size: Type.Integer({ minimum: 0 }) });
-const Card = Type.Object({
+const Nic = Type.Object({
   ...Device,
   mac: Type.String({ pattern: "^[0-9a-f:]{17}$" }),
   model: Word,
   /** Identifies the NIC's host-side connection. A different value means that it must be reconnected. */
   link: Type.String(),
 });
-export type MachineDisk = Readonly<Static<typeof Disk>>;
-export type MachineCard = Readonly<Static<typeof Card>>;
+export type VmDisk = Readonly<Static<typeof Disk>>;
+export type VmNic = Readonly<Static<typeof Nic>>;
 
 /** A VM's guest-visible hardware. A migration target must reproduce it exactly to load the guest's memory. */
-export const Machine = Type.Object({
+export const VmHardware = Type.Object({
   type: Word,
   cpu: Word,
   accelerator: Type.Enum(["kvm", "tcg"]),
@@ -41,14 +41,14 @@ export const Machine = Type.Object({
   vcpus: Type.Integer({ minimum: 1 }),
   localTime: Type.Boolean(),
   disks: Type.Array(Disk),
-  cards: Type.Array(Card),
+  cards: Type.Array(Nic),
 });
-export type Machine = Readonly<Static<typeof Machine>>;
+export type VmHardware = Readonly<Static<typeof VmHardware>>;
 
 /** A VM's desired disks and NICs, from the registry. */
 export interface Devices {
-  readonly disks: readonly Omit<MachineDisk, "slot">[];
-  readonly cards: readonly Omit<MachineCard, "slot">[];
+  readonly disks: readonly Omit<VmDisk, "slot">[];
+  readonly cards: readonly Omit<VmNic, "slot">[];
 }
 
 /** The capabilities of a host's QEMU. */
@@ -58,18 +58,18 @@ export interface Hypervisor {
   /** Why guests are emulated on this host, or null if KVM is available. */
   readonly whyEmulated: string | null;
   /** Whether QEMU supports exiting when the guest kernel panics. */
-  readonly endsAtPanic: boolean;
+  readonly exitsOnPanic: boolean;
 }
 
 /** Returns the hardware for a cold start of a VM. Throws if this host cannot run it. */
-export function newMachine(
-  { memory, vcpus, ...devices }: Devices & Pick<Machine, "memory" | "vcpus">,
+export function newVmHardware(
+  { memory, vcpus, ...devices }: Devices & Pick<VmHardware, "memory" | "vcpus">,
   parameters: HypervisorParameters,
   hypervisor: Hypervisor,
-): Machine {
+): VmHardware {
   const { kvm_flag: kvm, machine_version: type, cpu_type: cpu, use_localtime } = parameters;
   const hasKvm = kvm === "enabled" || (kvm === "" && hypervisor.whyEmulated === null);
-  const empty: Machine = {
+  const empty: VmHardware = {
     type: type || (hypervisor.types[0] ?? "pc"),
     cpu,
     accelerator: hasKvm ? "kvm" : "tcg",
@@ -79,41 +79,44 @@ export function newMachine(
     disks: [],
     cards: [],
   };
-  demandFit(empty, hypervisor);
-  return { ...empty, ...changesTo(empty, devices).added };
+  requireHypervisorSupport(empty, hypervisor);
+  return { ...empty, ...diffDevices(empty, devices).added };
 }
 
 /** Throws if this host's QEMU lacks the VM's machine type or accelerator. */
-export function demandFit({ type, accelerator }: Machine, { types, whyEmulated }: Hypervisor): void {
+export function requireHypervisorSupport(
+  { type, accelerator }: VmHardware,
+  { types, whyEmulated }: Hypervisor,
+): void {
   if (!types.includes(type))
     throw new Error(`this host's QEMU has no machine ${type}; its newest is ${types[0]}`);
   if (accelerator === "kvm" && whyEmulated !== null) throw new Error(`it needs KVM, and ${whyEmulated}`);
 }
 
-export function cardModelOf({ nic_type: type }: HypervisorParameters): string {
+export function nicModelOf({ nic_type: type }: HypervisorParameters): string {
   return type === "paravirtual" ? "virtio-net-pci" : type;
 }
 
-interface Changes {
-  readonly removed: Pick<Machine, "disks" | "cards">;
-  readonly added: Pick<Machine, "disks" | "cards">;
+interface DeviceChanges {
+  readonly removed: Pick<VmHardware, "disks" | "cards">;
+  readonly added: Pick<VmHardware, "disks" | "cards">;
   /** Disks to enlarge, with their new sizes. */
-  readonly grown: readonly MachineDisk[];
+  readonly grown: readonly VmDisk[];
 }
 
 /**
  * Returns the devices to remove, add and grow. A changed NIC is removed and re-added. Throws if no PCI slot is free.
  */
-export function changesTo(machine: Machine, wanted: Devices): Changes {
-  const isSame = (one: Devices["cards"][number], other: MachineCard): boolean =>
+export function diffDevices(machine: VmHardware, desired: Devices): DeviceChanges {
+  const isSame = (one: Devices["cards"][number], other: VmNic): boolean =>
     one.uuid === other.uuid && one.mac === other.mac && one.link === other.link;
   const removed = {
-    disks: machine.disks.filter(({ uuid }) => !wanted.disks.some((one) => one.uuid === uuid)),
-    cards: machine.cards.filter((card) => !wanted.cards.some((one) => isSame(one, card))),
+    disks: machine.disks.filter(({ uuid }) => !desired.disks.some((one) => one.uuid === uuid)),
+    cards: machine.cards.filter((nic) => !desired.cards.some((one) => isSame(one, nic))),
   };
   const freed = new Set([...removed.disks, ...removed.cards].map(({ slot }) => slot));
   const taken = new Set([...machine.disks, ...machine.cards].map(({ slot }) => slot)).difference(freed);
-  const placed = <T>(device: T): T & { readonly slot: number } => {
+  const withSlot = <T>(device: T): T & { readonly slot: number } => {
     let slot = SLOTS.first;
     while (taken.has(slot)) slot += 1;
     if (slot > SLOTS.last)
@@ -121,25 +124,29 @@ export function changesTo(machine: Machine, wanted: Devices): Changes {
     taken.add(slot);
     return { ...device, slot };
   };
-  const cards = wanted.cards.filter((one) => !machine.cards.some((card) => isSame(one, card))).map(placed);
-  const disks = wanted.disks
+  const cards = desired.cards.filter((one) => !machine.cards.some((nic) => isSame(one, nic))).map(withSlot);
+  const disks = desired.disks
     .filter(({ uuid }) => !machine.disks.some((one) => one.uuid === uuid))
-    .map(placed);
+    .map(withSlot);
   const grown = machine.disks.flatMap((disk) => {
-    const size = wanted.disks.find(({ uuid }) => uuid === disk.uuid)?.size ?? 0;
+    const size = desired.disks.find(({ uuid }) => uuid === disk.uuid)?.size ?? 0;
     return size > disk.size ? [{ ...disk, size }] : [];
   });
   return { removed, added: { disks, cards }, grown };
 }
 
-export function isUnchanged({ removed, added, grown }: Changes): boolean {
+export function isUnchanged({ removed, added, grown }: DeviceChanges): boolean {
   return [removed.disks, removed.cards, added.disks, added.cards, grown].every(({ length }) => length === 0);
 }
 
 /** Returns the resource limits for a VM's QEMU process, including overhead. */
-export function processLimitsOf({ memory, vcpus, accelerator }: Machine): Pick<Machine, "memory" | "vcpus"> {
-  const own = OWN_MIB + (accelerator === "tcg" ? TRANSLATED_MIB : 0);
-  return { memory: Math.ceil(memory * (1 + OWN_PART)) + own, vcpus: vcpus + 1 };
+export function processLimitsOf({
+  memory,
+  vcpus,
+  accelerator,
+}: VmHardware): Pick<VmHardware, "memory" | "vcpus"> {
+  const overhead = OVERHEAD_MIB + (accelerator === "tcg" ? TRANSLATION_CACHE_MIB : 0);
+  return { memory: Math.ceil(memory * (1 + OVERHEAD_FRACTION)) + overhead, vcpus: vcpus + 1 };
 }
 
 /** QEMU IDs of a device and of its host-side backend. */
@@ -158,7 +165,7 @@ const DRIVERS = {
 
 /** The disk format is never probed: a guest could write another format's header that references any host file. */
 export function diskBackend(
-  disk: MachineDisk,
+  disk: VmDisk,
   on: string | { readonly node: string },
   form: DiskForm = "raw",
 ): Options {
@@ -170,112 +177,118 @@ export function diskBackend(
   return { ...format, "node-name": backendName(disk), discard: "unmap", file };
 }
 
-export function diskDevice(disk: MachineDisk): Options {
+export function diskDevice(disk: VmDisk): Options {
   // The serial appears in the guest's /dev/disk/by-id and is limited to 20 characters.
   const serial = disk.uuid.replaceAll("-", "").slice(0, 20);
-  return { driver: "virtio-blk-pci", ...placeOf(disk), drive: backendName(disk), serial, werror: "stop" };
+  return {
+    driver: "virtio-blk-pci",
+    ...pciAddressOf(disk),
+    drive: backendName(disk),
+    serial,
+    werror: "stop",
+  };
 }
 
 /** A NIC's backend: a host tap device, or user-mode networking with an optional host-to-guest port forward. */
-export type Connection = { readonly tap: string } | { readonly forward: readonly [number, number] | null };
+export type NicConnection = { readonly tap: string } | { readonly forward: readonly [number, number] | null };
 
-export function cardBackend(card: MachineCard, connection: Connection): Options {
-  const id = backendName(card);
+export function nicBackend(nic: VmNic, connection: NicConnection): Options {
+  const id = backendName(nic);
   if ("tap" in connection) return { type: "tap", id, ifname: connection.tap, script: "no", downscript: "no" };
   const { forward } = connection;
   return { type: "user", id, ...(forward && { hostfwd: [{ str: `tcp::${forward[0]}-:${forward[1]}` }] }) };
 }
 
 /** Omits the network boot ROM, which is part of guest memory and differs in size between QEMU versions. */
-export function cardDevice(card: MachineCard): Options {
-  return { driver: card.model, ...placeOf(card), netdev: backendName(card), mac: card.mac, romfile: "" };
+export function nicDevice(nic: VmNic): Options {
+  return { driver: nic.model, ...pciAddressOf(nic), netdev: backendName(nic), mac: nic.mac, romfile: "" };
 }
 
-function placeOf(device: { readonly slot: number }): Options {
+function pciAddressOf(device: { readonly slot: number }): Options {
   return { id: deviceName(device), addr: device.slot.toString(16) };
 }
 
 /** The host-specific inputs to a VM's QEMU command line. */
-export interface Surroundings {
+export interface VmEnvironment {
   readonly name: string;
   readonly uuid: string;
-  readonly fileOf: (disk: MachineDisk) => string;
+  readonly fileOf: (disk: VmDisk) => string;
   /** The disk format. Raw files if omitted. */
   readonly form?: DiskForm | undefined;
-  readonly connectionOf: (card: MachineCard) => Connection;
+  readonly connectionOf: (nic: VmNic) => NicConnection;
   /** File names in QEMU's working directory. */
   readonly files: Readonly<Record<"monitor" | "mirror" | "serial" | "vnc" | "seed", string>>;
   /** The kernel for direct boot, or null to boot from the first disk. */
   readonly kernel: { readonly path: string; readonly initrd: string | null; readonly append: string } | null;
   /** Whether the VM receives its memory from another host. It stays paused until resumed. */
-  readonly isAwaited: boolean;
+  readonly isMigrationTarget: boolean;
   /** Whether the disks have a replica. The VM then has a second monitor and starts paused. */
   readonly isMirrored: boolean;
-  readonly endsAtPanic: boolean;
+  readonly exitsOnPanic: boolean;
 }
 
 const SANDBOX = "on,obsolete=deny,elevateprivileges=deny,spawn=deny,resourcecontrol=deny";
 
 type Option = readonly [name: string, value?: string | Options];
 
-const ALWAYS: readonly Option[] = [["nodefaults"], ["no-user-config"], ["sandbox", SANDBOX]];
+const COMMON_OPTIONS: readonly Option[] = [["nodefaults"], ["no-user-config"], ["sandbox", SANDBOX]];
 const socket = (path: string): string => `socket,path=${path},server=on,wait=off`;
 
 /**
  * Returns QEMU's arguments. It reads monitor commands from stdin and writes serial output to descriptor 4; see
  * machine.sh.
  */
-export function argumentsOf(machine: Machine, around: Surroundings): readonly string[] {
-  const { files, kernel, uuid } = around;
+export function qemuArguments(machine: VmHardware, environment: VmEnvironment): readonly string[] {
+  const { files, kernel, uuid } = environment;
   const seed = { driver: "file", filename: files.seed, locking: "off", "read-only": true };
-  return wordsOf([
-    ...ALWAYS,
-    ["name", `guest=${around.name}`],
+  return toArguments([
+    ...COMMON_OPTIONS,
+    ["name", `guest=${environment.name}`],
     ...(/^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$/.test(uuid) ? [["uuid", uuid] as const] : []),
     ["machine", machine.type],
-    ["accel", machine.accelerator === "kvm" ? "kvm" : `tcg,tb-size=${TRANSLATED_MIB}`],
+    ["accel", machine.accelerator === "kvm" ? "kvm" : `tcg,tb-size=${TRANSLATION_CACHE_MIB}`],
     ["cpu", machine.cpu],
     ["smp", String(machine.vcpus)],
     ["m", `${machine.memory}M`],
     ["rtc", `base=${machine.localTime ? "localtime" : "utc"}`],
     ["monitor", "stdio"],
     ...monitorAt("monitor", files.monitor),
-    ...(around.isMirrored ? monitorAt("mirror", files.mirror) : []),
+    ...(environment.isMirrored ? monitorAt("mirror", files.mirror) : []),
     ["chardev", `${socket(files.serial)},id=serial,logfile=/dev/fd/4,logappend=on`],
     ["serial", "chardev:serial"],
     ["vnc", `unix:${files.vnc}`],
     ["device", { driver: "VGA", addr: "2", vgamem_mb: 8 }],
     ["device", { driver: "pvpanic" }],
-    ...(around.endsAtPanic ? [["action", "panic=exit-failure"] as const] : []),
-    ...machine.cards.flatMap((card) => [
-      ["netdev", cardBackend(card, around.connectionOf(card))] as const,
-      ["device", cardDevice(card)] as const,
+    ...(environment.exitsOnPanic ? [["action", "panic=exit-failure"] as const] : []),
+    ...machine.cards.flatMap((nic) => [
+      ["netdev", nicBackend(nic, environment.connectionOf(nic))] as const,
+      ["device", nicDevice(nic)] as const,
     ]),
-    ...machine.disks.flatMap((disk, place) => [
-      ["blockdev", diskBackend(disk, around.fileOf(disk), around.form)] as const,
-      ["device", { ...diskDevice(disk), ...(place === 0 && { bootindex: 1 }) }] as const,
+    ...machine.disks.flatMap((disk, index) => [
+      ["blockdev", diskBackend(disk, environment.fileOf(disk), environment.form)] as const,
+      ["device", { ...diskDevice(disk), ...(index === 0 && { bootindex: 1 }) }] as const,
     ]),
     ["blockdev", { ...seed, "node-name": "seed" }],
-    ["device", { driver: "virtio-blk-pci", ...placeOf({ slot: SEED_SLOT }), drive: "seed" }],
+    ["device", { driver: "virtio-blk-pci", ...pciAddressOf({ slot: SEED_SLOT }), drive: "seed" }],
     ...(kernel === null ? [] : [["kernel", kernel.path] as const, ["append", kernel.append] as const]),
     ...(kernel?.initrd ? [["initrd", kernel.initrd] as const] : []),
-    ...(around.isAwaited ? [["incoming", "defer"] as const] : []),
-    ...(around.isAwaited || around.isMirrored ? [["S"] as const] : []),
+    ...(environment.isMigrationTarget ? [["incoming", "defer"] as const] : []),
+    ...(environment.isMigrationTarget || environment.isMirrored ? [["S"] as const] : []),
   ]);
 }
 
 /** Returns the arguments for a QEMU without a guest, which only receives writes to a disk replica. */
-export function replicaArgumentsOf(
-  disks: readonly MachineDisk[],
-  around: Pick<Surroundings, "name" | "files" | "fileOf">,
+export function replicaQemuArguments(
+  disks: readonly VmDisk[],
+  environment: Pick<VmEnvironment, "name" | "files" | "fileOf">,
 ): readonly string[] {
-  return wordsOf([
-    ...ALWAYS,
-    ["name", `replica-of-${around.name}`],
+  return toArguments([
+    ...COMMON_OPTIONS,
+    ["name", `replica-of-${environment.name}`],
     ["machine", "none"],
     ["display", "none"],
-    ...monitorAt("monitor", around.files.monitor),
-    ...disks.map((disk) => ["blockdev", diskBackend(disk, around.fileOf(disk))] as const),
+    ...monitorAt("monitor", environment.files.monitor),
+    ...disks.map((disk) => ["blockdev", diskBackend(disk, environment.fileOf(disk))] as const),
   ]);
 }
 
@@ -286,15 +299,15 @@ function monitorAt(id: string, path: string): readonly Option[] {
   ];
 }
 
-function wordsOf(options: readonly Option[]): readonly string[] {
+function toArguments(options: readonly Option[]): readonly string[] {
   return options.flatMap(([name, value]) => {
     if (value === undefined) return [`-${name}`];
-    return [`-${name}`, typeof value === "string" ? value : textOf(name, value)];
+    return [`-${name}`, typeof value === "string" ? value : formatOption(name, value)];
   });
 }
 
 /** Only newer QEMU versions accept JSON for `-netdev`, so it uses key=value pairs. No value contains a comma. */
-function textOf(name: string, options: Options): string {
+function formatOption(name: string, options: Options): string {
   if (name !== "netdev") return JSON.stringify(options);
   const { hostfwd = [], ...plain } = options as { readonly hostfwd?: readonly { readonly str: string }[] };
   const pairs = [...Object.entries(plain), ...hostfwd.map(({ str }) => ["hostfwd", str])];

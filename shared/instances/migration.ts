@@ -4,15 +4,15 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import { awaitedStep, liveJobs } from "#shared/registry/queries/jobs.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { MIGRATE } from "./moves.ts";
+import { MIGRATE_TASK } from "./moves.ts";
 
 /** What a host persists before it sends or receives a VM; see `migration` and `term` in `Instance`. */
-export const MigrationPart = Type.Object({
+export const MigrationRole = Type.Object({
   side: Type.Enum(["source", "destination"]),
   index: Type.Integer(),
   term: Type.Integer(),
 });
-export type MigrationPart = Readonly<Static<typeof MigrationPart>>;
+export type MigrationRole = Readonly<Static<typeof MigrationRole>>;
 
 /**
  * Decides whether this host's copy of a migrating VM resumes, is killed, or waits. At most one of the two copies may
@@ -20,8 +20,8 @@ export type MigrationPart = Readonly<Static<typeof MigrationPart>>;
  *
  * @param applied This host's applied log index, which may be lower after a restart than before it.
  */
-export function fateOf(
-  { side, index, term }: MigrationPart,
+export function migrationOutcomeOf(
+  { side, index, term }: MigrationRole,
   instance: Instance | undefined,
   { self, applied }: { readonly self: MemberId; readonly applied: number },
 ): "open" | "runs" | "ends" {
@@ -33,12 +33,12 @@ export function fateOf(
 }
 
 /** Returns whether a job is still waiting for this instance to be migrated. */
-export function isMigrationAsked(state: Readonly<RegistryState>, uuid: string): boolean {
+export function isMigrationRequested(state: Readonly<RegistryState>, uuid: string): boolean {
   return liveJobs(state).some((job) => {
     const step = awaitedStep(job);
     return (
       step?.do === "hosts" &&
-      step.work === MIGRATE &&
+      step.work === MIGRATE_TASK &&
       step.tasks.some(({ params }) => params["uuid"] === uuid)
     );
   });

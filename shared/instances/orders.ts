@@ -1,25 +1,25 @@
 import { Type, type Static, type TObject } from "typebox";
 
-import type { StepWish } from "#shared/jobs/wish.ts";
+import type { StepSpec } from "#shared/jobs/wish.ts";
 import { INSTANCE_NICS_MAX } from "#shared/registry/limits.ts";
 import { groupOf } from "#shared/registry/queries/groups.ts";
-import { placeOf } from "#shared/registry/queries/instances.ts";
+import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import { Peer, Uuid } from "#shared/registry/records/fields.ts";
 import { InstanceNic, type Instance } from "#shared/registry/records/instance.ts";
 import { instanceRules } from "#shared/registry/reducers/instance.ts";
-import type { Wishes } from "./allocation.ts";
+import type { PlacementConstraints } from "./allocation.ts";
 import { moveInstance } from "./moves.ts";
 import { receiveInstance } from "./remote.ts";
-import { replaceDisks, REPLACEMENTS } from "./replacing.ts";
-import type { Scene } from "./scene.ts";
-import { failing, PLAN_MS_MAX, type InstanceWork } from "./steps.ts";
-import { createInstance, importInstance, remakeDisks, type NewInstance } from "./work.ts";
+import { replaceDisks, REPLACE_DISKS_MODES } from "./replacing.ts";
+import type { ClusterView } from "./scene.ts";
+import { failedPlan, PLAN_MS_MAX, type InstancePlan } from "./steps.ts";
+import { createInstance, importInstance, recreateDisks, type NewInstance } from "./work.ts";
 
 // Instance orders that need a host. The leader chooses it when the order is due, so that capacity is never allocated
 // twice.
 
 /** Placement constraints, all of which must hold. */
-const Where = Type.Object({
+const PlacementRequest = Type.Object({
   host: Type.Optional(Peer),
   /** UUID of a node group. */
   group: Type.Optional(Uuid),
@@ -34,121 +34,136 @@ const Where = Type.Object({
   /** If the current host is unresponsive, accepts losing the writes that the replica lacks. */
   evenIfBehind: Type.Optional(Type.Boolean()),
 });
-export type Where = Readonly<Static<typeof Where>>;
+export type PlacementRequest = Readonly<Static<typeof PlacementRequest>>;
 
 const {
   host: _host,
   memory_room: _room,
   secondary: _secondary,
   nics: _nics,
-  ...said
+  ...createFields
 } = instanceRules["instance.create"].body.properties;
-const { mac, ...card } = InstanceNic.properties;
-const Nic = Type.Object({ ...card, mac: Type.Union([mac, Type.Null()]) });
-const Wish = Type.Unsafe<NewInstance>(
-  Type.Object({ ...said, nics: Type.Array(Nic, { maxItems: INSTANCE_NICS_MAX }) }),
+const { mac, ...nicFields } = InstanceNic.properties;
+const Nic = Type.Object({ ...nicFields, mac: Type.Union([mac, Type.Null()]) });
+const NewInstanceSchema = Type.Unsafe<NewInstance>(
+  Type.Object({ ...createFields, nics: Type.Array(Nic, { maxItems: INSTANCE_NICS_MAX }) }),
 );
 
 /** Fields common to the orders that create an instance. */
-const New = {
-  wish: Wish,
-  where: Where,
+const NewInstanceFields = {
+  wish: NewInstanceSchema,
+  where: PlacementRequest,
   /** Whether the job's result identifies the chosen host by name or by UUID. */
   tells: Type.Enum(["name", "uuid"]),
 };
 
 interface Kind<S extends TObject = TObject> {
   readonly body: S;
-  readonly work: (scene: Scene, order: Static<S>, wishes: Wishes) => InstanceWork;
+  readonly work: (
+    clusterView: ClusterView,
+    order: Static<S>,
+    constraints: PlacementConstraints,
+  ) => InstancePlan;
 }
 
 const kind = <S extends TObject>(one: Kind<S>): Kind<S> => one;
 
 const KINDS = {
   create_instance: kind({
-    body: Type.Object(New),
-    work: (scene, { wish }, wishes) => createInstance(scene, wish, wishes),
+    body: Type.Object(NewInstanceFields),
+    work: (clusterView, { wish: spec }, constraints) => createInstance(clusterView, spec, constraints),
   }),
   /** Creates an instance from an export's disks. */
   import_instance: kind({
     body: Type.Object({
-      ...New,
+      ...NewInstanceFields,
       from: Type.Object({ peer: Peer, name: Type.String() }),
     }),
-    work: (scene, { wish, from }, wishes) => importInstance(scene, wish, from, wishes),
+    work: (clusterView, { wish: spec, from }, constraints) =>
+      importInstance(clusterView, spec, from, constraints),
   }),
   /** Receives an instance from another cluster. */
   receive_instance: kind({
     body: Type.Object({
-      ...New,
+      ...NewInstanceFields,
       origin: Type.Object({ handshake: Type.Unknown(), certificate: Type.String() }),
     }),
-    work: (scene, { wish, origin }, wishes) => receiveInstance(scene, wish, origin, wishes),
+    work: (clusterView, { wish: spec, origin }, constraints) =>
+      receiveInstance(clusterView, spec, origin, constraints),
   }),
   move_instance: kind({
     body: Type.Object({
       instance: Uuid,
-      where: Where,
+      where: PlacementRequest,
       migration: Type.Optional(Type.Enum(["live", "non-live"])),
     }),
-    work: (scene, { instance, migration }, wishes) =>
-      withInstance(scene, instance, (known) =>
-        moveInstance(scene, known, { ...wishes, ...(migration && { migration }) }),
+    work: (clusterView, { instance, migration }, constraints) =>
+      withInstance(clusterView, instance, (known) =>
+        moveInstance(clusterView, known, { ...constraints, ...(migration && { migration }) }),
       ),
   }),
   replace_disks: kind({
-    body: Type.Object({ instance: Uuid, where: Where, mode: Type.Enum([...REPLACEMENTS]) }),
-    work: (scene, { instance, mode }, wishes) =>
-      withInstance(scene, instance, (known) => replaceDisks(scene, known, mode, wishes)),
+    body: Type.Object({ instance: Uuid, where: PlacementRequest, mode: Type.Enum([...REPLACE_DISKS_MODES]) }),
+    work: (clusterView, { instance, mode }, constraints) =>
+      withInstance(clusterView, instance, (known) => replaceDisks(clusterView, known, mode, constraints)),
   }),
   remake_disks: kind({
     /** `places` lists disk indexes. If omitted, all lost disks are recreated. */
     body: Type.Object({
       instance: Uuid,
-      where: Where,
+      where: PlacementRequest,
       places: Type.Optional(Type.Array(Type.Integer({ minimum: 0 }))),
     }),
-    work: (scene, { instance, places }, wishes) =>
-      withInstance(scene, instance, (known) =>
-        remakeDisks(scene, known, { ...wishes, ...(places === undefined ? {} : { places }) }),
+    work: (clusterView, { instance, places }, constraints) =>
+      withInstance(clusterView, instance, (known) =>
+        recreateDisks(clusterView, known, { ...constraints, ...(places === undefined ? {} : { places }) }),
       ),
   }),
 };
 
-type What = keyof typeof KINDS;
+type OrderKindName = keyof typeof KINDS;
 export type InstanceOrder = {
-  readonly [W in What]: { readonly what: W } & Static<(typeof KINDS)[W]["body"]>;
-}[What];
+  readonly [W in OrderKindName]: { readonly what: W } & Static<(typeof KINDS)[W]["body"]>;
+}[OrderKindName];
 
 /** The schema of each instance order, by kind. */
-export const INSTANCE_ORDERS: Readonly<Record<What, TObject>> = Object.fromEntries(
+export const INSTANCE_ORDERS: Readonly<Record<OrderKindName, TObject>> = Object.fromEntries(
   Object.entries(KINDS).map(([what, { body }]) => [what, body]),
 ) as never;
 
 /** Wraps an order in the single step that a dialect submits and the leader expands. */
-export function ordered(order: InstanceOrder): Omit<InstanceWork, "host"> {
+export function planOnLeader(order: InstanceOrder): Omit<InstancePlan, "host"> {
   const uuid = "instance" in order ? order.instance : order.wish.uuid;
   const steps = [{ do: "plan", order, timeout_ms: PLAN_MS_MAX }] as const;
   return { steps, locks: [{ object: `instances/${uuid}` }], log: [] };
 }
 
 /** Expands an order into steps based on the current state, with log lines that explain the choice of host. */
-export function instanceSteps(scene: Scene, order: InstanceOrder): Pick<InstanceWork, "steps" | "log"> {
+export function instanceSteps(
+  clusterView: ClusterView,
+  order: InstanceOrder,
+): Pick<InstancePlan, "steps" | "log"> {
   const { work } = KINDS[order.what] as unknown as Kind;
   const { likely, ...where } = order.where;
-  const at = "instance" in order ? scene.registry.instances.get(order.instance) : undefined;
-  const wishes = wishesOf(scene, where, at);
-  const told = likely === undefined ? null : work(scene, order, { ...wishes, among: new Set([likely]) });
-  const { steps, log, host } = told === null || told.host === null ? work(scene, order, wishes) : told;
-  const answer: readonly StepWish[] =
+  const at = "instance" in order ? clusterView.registry.instances.get(order.instance) : undefined;
+  const constraints = constraintsOf(clusterView, where, at);
+  const preferred =
+    likely === undefined ? null : work(clusterView, order, { ...constraints, among: new Set([likely]) });
+  const { steps, log, host } =
+    preferred === null || preferred.host === null ? work(clusterView, order, constraints) : preferred;
+  const resultSteps: readonly StepSpec[] =
     "tells" in order && host !== null ? [{ do: "answer", result: [host[order.tells]] }] : [];
-  return { steps: [...steps, ...answer], log };
+  return { steps: [...steps, ...resultSteps], log };
 }
 
 /** Converts a placement request to allocator constraints. `instance` is the one to place, if it already exists. */
-export function wishesOf({ registry }: Scene, where: Where, instance?: Instance): Wishes {
+export function constraintsOf(
+  { registry }: ClusterView,
+  where: PlacementRequest,
+  instance?: Instance,
+): PlacementConstraints {
   const { host, group, elsewhere = false, ignorePolicy, secondary, evenIfBehind } = where;
-  const at = instance === undefined ? null : placeOf(instance);
+  const at = instance === undefined ? null : assignedHostOf(instance);
   const isLimited = host !== undefined || group !== undefined || elsewhere;
   const among = [...registry.members.values()].filter(
     (member) =>
@@ -165,12 +180,12 @@ export function wishesOf({ registry }: Scene, where: Where, instance?: Instance)
 }
 
 function withInstance(
-  { registry }: Scene,
+  { registry }: ClusterView,
   uuid: string,
-  work: (instance: Instance) => InstanceWork,
-): InstanceWork {
+  work: (instance: Instance) => InstancePlan,
+): InstancePlan {
   const known = registry.instances.get(uuid);
   return known === undefined
-    ? failing({ kind: "instance_not_found", facts: { instance: uuid } })
+    ? failedPlan({ kind: "instance_not_found", facts: { instance: uuid } })
     : work(known);
 }

@@ -1,21 +1,21 @@
-import type { StepWish } from "#shared/jobs/wish.ts";
-import { nearest } from "#shared/lib/nearest.ts";
+import type { StepSpec } from "#shared/jobs/wish.ts";
+import { closestMatch } from "#shared/lib/nearest.ts";
 import { parametersOf, typedParameters } from "#shared/model/hypervisor-parameters.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import type { ConnectedCard } from "./cards.ts";
-import { heardFrom, type Scene } from "./scene.ts";
-import { hostOf, MAKE_MS_MAX, onHost } from "./steps.ts";
-import { shownParamsOf } from "./views.ts";
+import type { ResolvedNic } from "./cards.ts";
+import { liveReportOf, type ClusterView } from "./scene.ts";
+import { hostOf, DISK_TASK_TIMEOUT_MS, hostTaskStep } from "./steps.ts";
+import { visibleParamsOf } from "./views.ts";
 
 // The inputs that Ganeti OS definition scripts receive about a VM; see ganeti-os-interface(7).
 
 type Texts = Readonly<Record<string, string>>;
 
 /** Name of the host task that checks parameters against an OS definition. */
-export const VERIFY = "instances.verify";
+export const VERIFY_OS_TASK = "instances.verify";
 
 /** Parameters that every VM accepts. */
-const OF_MACHINES = new Set(["ssh_key", "user_data", "dns", "guest_port", "port"]);
+const COMMON_VM_PARAMS = new Set(["ssh_key", "user_data", "dns", "guest_port", "port"]);
 
 /** Lists the systems that an OS definition provides, named as in Ganeti. `name+variant` selects a single variant. */
 export function systemsOfDefinition(
@@ -35,37 +35,42 @@ export function systemsOfDefinition(
  */
 export function parametersFor(given: Texts, known: readonly string[] | null): Texts | string {
   if (known === null) return {};
-  const unknown = Object.keys(given).find((name) => !known.includes(name) && !OF_MACHINES.has(name));
+  const unknown = Object.keys(given).find((name) => !known.includes(name) && !COMMON_VM_PARAMS.has(name));
   if (unknown === undefined)
     return Object.fromEntries(Object.entries(given).filter(([name]) => known.includes(name)));
-  const meant = nearest(unknown, [...known, ...OF_MACHINES]);
-  return `it has no parameter '${unknown}'${meant === null ? "" : `; did you mean ${meant}?`}`;
+  const suggestion = closestMatch(unknown, [...known, ...COMMON_VM_PARAMS]);
+  return `it has no parameter '${unknown}'${suggestion === null ? "" : `; did you mean ${suggestion}?`}`;
 }
 
 /** Returns the steps that verify a system and its parameters before an instance's disks are erased. */
-export function verifying(
-  scene: Scene,
+export function osVerificationSteps(
+  clusterView: ClusterView,
   instance: Instance,
   changes: Partial<Pick<Instance, "system" | "params">>,
-): readonly StepWish[] {
+): readonly StepSpec[] {
   const { system = instance.system, params = instance.params } = changes;
-  const host = hostOf(scene, instance);
+  const host = hostOf(clusterView, instance);
   if (host === null) return [];
   // Match the OS definition even if the variant is unknown or omitted.
   const isNamed = ({ name }: { readonly name: string }): boolean =>
     name.split("+")[0] === system.split("+")[0];
-  const offered = heardFrom(scene, host.peer)?.instances?.systems ?? [];
-  const meant = offered.find(({ name }) => name === system) ?? offered.find(isNamed);
-  if (meant?.verifies !== true) return [];
+  const offered = liveReportOf(clusterView, host.peer)?.instances?.systems ?? [];
+  const match = offered.find(({ name }) => name === system) ?? offered.find(isNamed);
+  if (match?.verifies !== true) return [];
   return [
-    onHost(VERIFY, host, { system, params: shownParamsOf({ ...instance, params }, true) }, MAKE_MS_MAX),
+    hostTaskStep(
+      VERIFY_OS_TASK,
+      host,
+      { system, params: visibleParamsOf({ ...instance, params }, true) },
+      DISK_TASK_TIMEOUT_MS,
+    ),
   ];
 }
 
 /** Returns the environment variables that describe an instance to OS scripts. */
-export function factsOf(
+export function osScriptVariables(
   instance: Instance,
-  here: { readonly host: string; readonly cards: readonly ConnectedCard[] },
+  here: { readonly host: string; readonly cards: readonly ResolvedNic[] },
 ): Texts {
   const hvparams = parametersOf(instance.hvparams);
   const { memory, vcpus, spindles, autoBalance } = instance;
@@ -90,16 +95,16 @@ export function factsOf(
       always_failover: false,
     }),
     ...named("INSTANCE_HV", typedParameters(hvparams)),
-    ...instance.disks.flatMap(({ uuid, name }, place) => named(`DISK_${place}`, { UUID: uuid, NAME: name })),
+    ...instance.disks.flatMap(({ uuid, name }, index) => named(`DISK_${index}`, { UUID: uuid, NAME: name })),
     ...named("NIC", { COUNT: here.cards.length }),
-    ...here.cards.flatMap((card, place) => named(`NIC_${place}`, ofCard(card, hvparams.nic_type))),
+    ...here.cards.flatMap((nic, index) => named(`NIC_${index}`, nicVariables(nic, hvparams.nic_type))),
   ]);
 }
 
 /** A null value omits the variable. */
 type Values = Readonly<Record<string, string | number | boolean | null>>;
 
-function ofCard({ mac, uuid, name, ip, mode, link, network }: ConnectedCard, type: string): Values {
+function nicVariables({ mac, uuid, name, ip, mode, link, network }: ResolvedNic, type: string): Values {
   return {
     MAC: mac,
     UUID: uuid,

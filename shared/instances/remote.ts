@@ -1,38 +1,38 @@
 import { instanceNamed } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import type { Wishes } from "./allocation.ts";
-import type { Scene } from "./scene.ts";
+import type { PlacementConstraints } from "./allocation.ts";
+import type { ClusterView } from "./scene.ts";
 import {
-  answers,
+  isHostResponsive,
   commands,
-  failing,
-  homeless,
+  failedPlan,
+  noHostFailure,
   hostOf,
-  madeBy,
-  MAKE_MS_MAX,
-  noRoom,
-  onHost,
-  settle,
+  markCreatedStep,
+  DISK_TASK_TIMEOUT_MS,
+  noCapacityFailure,
+  hostTaskStep,
+  settleStep,
   START_MS_MAX,
-  unreachable,
-  workOn,
-  type InstanceWork,
+  unreachableFailure,
+  instancePlan,
+  type InstancePlan,
 } from "./steps.ts";
-import { creationsOf, deleteInstance, type NewInstance } from "./work.ts";
+import { placeNewInstances, deleteInstance, type NewInstance } from "./work.ts";
 
 // Moves an instance between clusters, as driven by Ganeti's `move-instance`: the source prepares, the target listens,
 // the source sends. The clusters authenticate with a shared secret that only their hosts read. Data in jobs is signed
 // with it and grants nothing without it.
 
 /** Names of the host tasks that produce the handshake, send an instance, and receive one. */
-export const PREPARE = "instances.prepare";
-export const SEND = "instances.send";
-export const RECEIVE = "instances.receive";
+export const PREPARE_TRANSFER_TASK = "instances.prepare";
+export const SEND_INSTANCE_TASK = "instances.send";
+export const RECEIVE_INSTANCE_TASK = "instances.receive";
 
 /** Prefix of the job log line that gives the import's endpoint as JSON. */
-export const AWAITED = "remote-import ";
+export const REMOTE_IMPORT_LOG_PREFIX = "remote-import ";
 
-const ANSWER_MS_MAX = 60_000;
+const PREPARE_TIMEOUT_MS = 60_000;
 
 /** The receiving cluster's details, not yet verified. The sending host verifies them. */
 export interface Recipient {
@@ -50,14 +50,18 @@ export interface Origin {
 }
 
 /** Plans the task whose result is the handshake to pass to the receiving cluster. */
-export function prepareInstance(scene: Scene, instance: Instance): InstanceWork {
+export function prepareInstance(clusterView: ClusterView, instance: Instance): InstancePlan {
   const { uuid, name, disks } = instance;
-  const host = hostOf(scene, instance);
-  if (host === null) return homeless(instance);
-  if (!answers(scene, host)) return unreachable(host);
-  if (disks.length > 0) return workOn(uuid, host, [onHost(PREPARE, host, {}, ANSWER_MS_MAX)]);
+  const host = hostOf(clusterView, instance);
+  if (host === null) return noHostFailure(instance);
+  if (!isHostResponsive(clusterView, host)) return unreachableFailure(host);
+  if (disks.length > 0)
+    return instancePlan(uuid, host, [hostTaskStep(PREPARE_TRANSFER_TASK, host, {}, PREPARE_TIMEOUT_MS)]);
   const reason = "it has no disks that could be sent; make it anew there";
-  return failing({ kind: "change_refused", facts: { what: `prepare ${name} for another cluster`, reason } });
+  return failedPlan({
+    kind: "change_refused",
+    facts: { what: `prepare ${name} for another cluster`, reason },
+  });
 }
 
 /**
@@ -65,34 +69,36 @@ export function prepareInstance(scene: Scene, instance: Instance): InstanceWork 
  * it is copied.
  */
 export function sendInstance(
-  scene: Scene,
+  clusterView: ClusterView,
   instance: Instance,
   to: Recipient,
   { leaves }: { readonly leaves: boolean },
-): InstanceWork {
+): InstancePlan {
   const { uuid } = instance;
-  const host = hostOf(scene, instance);
-  if (host === null) return homeless(instance);
-  if (!answers(scene, host)) return unreachable(host);
-  const send = onHost(SEND, host, { uuid, ...to, leaves }, MAKE_MS_MAX);
-  return workOn(uuid, host, [send, ...(leaves ? deleteInstance(scene, instance).steps : [])]);
+  const host = hostOf(clusterView, instance);
+  if (host === null) return noHostFailure(instance);
+  if (!isHostResponsive(clusterView, host)) return unreachableFailure(host);
+  const send = hostTaskStep(SEND_INSTANCE_TASK, host, { uuid, ...to, leaves }, DISK_TASK_TIMEOUT_MS);
+  return instancePlan(uuid, host, [send, ...(leaves ? deleteInstance(clusterView, instance).steps : [])]);
 }
 
 /** Plans receiving an instance from another cluster. It is created only once it has fully arrived. */
 export function receiveInstance(
-  scene: Scene,
-  wish: NewInstance,
+  clusterView: ClusterView,
+  spec: NewInstance,
   from: Origin,
-  wishes: Wishes = {},
-): InstanceWork {
-  const { uuid, name, wanted } = wish;
-  const twin = instanceNamed(scene.registry, name);
-  if (twin !== undefined) return failing({ kind: "instance_exists", facts: { instance: twin.name } });
-  const isUp = wanted === "up";
-  const [found] = creationsOf(scene, [{ ...wish, wanted: isUp ? "down" : wanted }], wishes);
-  if (found === undefined || found.host === null) return noRoom(name, found ?? { host: null, reasons: [] });
+  constraints: PlacementConstraints = {},
+): InstancePlan {
+  const { uuid, name, wanted: desired } = spec;
+  const existing = instanceNamed(clusterView.registry, name);
+  if (existing !== undefined)
+    return failedPlan({ kind: "instance_exists", facts: { instance: existing.name } });
+  const isUp = desired === "up";
+  const [found] = placeNewInstances(clusterView, [{ ...spec, wanted: isUp ? "down" : desired }], constraints);
+  if (found === undefined || found.host === null)
+    return noCapacityFailure(name, found ?? { host: null, reasons: [] });
   const { host, create, log } = found;
-  const take = onHost(RECEIVE, host, { create, ...from }, MAKE_MS_MAX);
-  const start = [commands({ type: "instance.start", uuid }), settle(uuid, host, START_MS_MAX)];
-  return workOn(uuid, host, [take, madeBy(uuid), ...(isUp ? start : [])], log);
+  const receive = hostTaskStep(RECEIVE_INSTANCE_TASK, host, { create, ...from }, DISK_TASK_TIMEOUT_MS);
+  const start = [commands({ type: "instance.start", uuid }), settleStep(uuid, host, START_MS_MAX)];
+  return instancePlan(uuid, host, [receive, markCreatedStep(uuid), ...(isUp ? start : [])], log);
 }

@@ -1,66 +1,68 @@
-import type { StepWish } from "#shared/jobs/wish.ts";
+import type { StepSpec } from "#shared/jobs/wish.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
-import { allocateReplica, type Wishes } from "./allocation.ts";
-import { canMigrate, migratedTo, movedTo } from "./moves.ts";
-import type { Scene } from "./scene.ts";
+import { allocateReplica, type PlacementConstraints } from "./allocation.ts";
+import { canMigrate, migrationSteps, coldMoveSteps } from "./moves.ts";
+import type { ClusterView } from "./scene.ts";
 import {
-  answers,
-  caughtUp,
+  isHostResponsive,
+  catchUpStep,
   commands,
-  failing,
-  homeless,
+  failedPlan,
+  noHostFailure,
   hostOf,
-  noRoom,
-  unreachable,
-  workOn,
-  type InstanceWork,
+  noCapacityFailure,
+  unreachableFailure,
+  instancePlan,
+  type InstancePlan,
 } from "./steps.ts";
 
 /**
  * Which copy of mirrored disks is rebuilt from the other (Ganeti remote API: `replace-disks`): the primary's, the
  * replica in place, the replica on a new host, or only the replica's missing writes.
  */
-export const REPLACEMENTS = ["on_primary", "on_secondary", "new_secondary", "auto"] as const;
-export type Replacement = (typeof REPLACEMENTS)[number];
+export const REPLACE_DISKS_MODES = ["on_primary", "on_secondary", "new_secondary", "auto"] as const;
+export type ReplaceDisksMode = (typeof REPLACE_DISKS_MODES)[number];
 
 /** Plans rebuilding one copy of an instance's mirrored disks. A running instance keeps running. */
 export function replaceDisks(
-  scene: Scene,
+  clusterView: ClusterView,
   instance: Instance,
-  mode: Replacement,
-  wishes: Wishes,
-): InstanceWork {
+  mode: ReplaceDisksMode,
+  constraints: PlacementConstraints,
+): InstancePlan {
   const { uuid, name, replica } = instance;
-  const host = hostOf(scene, instance);
-  if (host === null) return homeless(instance);
-  if (!answers(scene, host)) return unreachable(host);
-  const copied = (from: Member, to: Member): StepWish[] => [
+  const host = hostOf(clusterView, instance);
+  if (host === null) return noHostFailure(instance);
+  if (!isHostResponsive(clusterView, host)) return unreachableFailure(host);
+  const rebuildSteps = (from: Member, to: Member): StepSpec[] => [
     commands({ type: "instance.mirror", uuid, to: to.peer }),
-    caughtUp(uuid, from),
+    catchUpStep(uuid, from),
   ];
   if (mode === "new_secondary") {
-    const place = allocateReplica(scene, instance, host, wishes);
-    return place.host === null
-      ? noRoom(name, place)
-      : workOn(uuid, host, copied(host, place.host), place.log);
+    const allocation = allocateReplica(clusterView, instance, host, constraints);
+    return allocation.host === null
+      ? noCapacityFailure(name, allocation)
+      : instancePlan(uuid, host, rebuildSteps(host, allocation.host), allocation.log);
   }
-  const secondary = scene.registry.members.get(replica?.host ?? "");
+  const secondary = clusterView.registry.members.get(replica?.host ?? "");
   if (secondary === undefined) {
     const reason = "no host has a replica of them; choose one (muster instances replica --to)";
-    return failing({ kind: "change_refused", facts: { what: `replace the disks of ${name}`, reason } });
+    return failedPlan({ kind: "change_refused", facts: { what: `replace the disks of ${name}`, reason } });
   }
-  if (!answers(scene, secondary)) return unreachable(secondary);
-  if (mode === "auto") return workOn(uuid, host, [caughtUp(uuid, host)]);
-  if (mode === "on_secondary") return workOn(uuid, host, copied(host, secondary));
-  const moved = (from: Member, to: Member): StepWish[] =>
-    canMigrate(scene, instance) ? migratedTo(instance, { from, to, mode: "live" }) : movedTo(instance, to);
+  if (!isHostResponsive(clusterView, secondary)) return unreachableFailure(secondary);
+  if (mode === "auto") return instancePlan(uuid, host, [catchUpStep(uuid, host)]);
+  if (mode === "on_secondary") return instancePlan(uuid, host, rebuildSteps(host, secondary));
+  const moveSteps = (from: Member, to: Member): StepSpec[] =>
+    canMigrate(clusterView, instance)
+      ? migrationSteps(instance, { from, to, mode: "live" })
+      : coldMoveSteps(instance, to);
   const steps = [
-    caughtUp(uuid, host),
-    ...moved(host, secondary),
-    ...copied(secondary, host),
-    ...moved(secondary, host),
-    caughtUp(uuid, host),
+    catchUpStep(uuid, host),
+    ...moveSteps(host, secondary),
+    ...rebuildSteps(secondary, host),
+    ...moveSteps(secondary, host),
+    catchUpStep(uuid, host),
   ];
-  return workOn(uuid, host, steps, [`it is on ${secondary.name} meanwhile`]);
+  return instancePlan(uuid, host, steps, [`it is on ${secondary.name} meanwhile`]);
 }

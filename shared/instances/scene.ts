@@ -4,7 +4,7 @@ import type { HostInstances } from "#shared/model/instances.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-interface HostHeard {
+interface HostView {
   readonly report: {
     readonly facts: HostFacts;
     readonly instances?: HostInstances;
@@ -15,21 +15,24 @@ interface HostHeard {
 }
 
 /** One agent's view of the cluster: its registry and the hosts' gossiped state. */
-export interface Scene {
+export interface ClusterView {
   readonly registry: Readonly<RegistryState>;
-  readonly membership: { view(peer: MemberId): HostHeard };
+  readonly membership: { view(peer: MemberId): HostView };
 }
 
 /** Returns a host's latest report, or null unless the host is alive or suspect. */
-export function heardFrom({ membership }: Scene, peer: MemberId): HostHeard["report"] {
+export function liveReportOf({ membership }: ClusterView, peer: MemberId): HostView["report"] {
   const { liveness, report } = membership.view(peer);
   return liveness === "alive" || liveness === "suspect" ? report : null;
 }
 
 /** Returns why a host cannot take new workloads, as a phrase to follow its name, or null if it can. */
-export function whyUnfit(scene: Scene, { peer, status, outOfService }: Member): string | null {
+export function whyUnschedulable(
+  clusterView: ClusterView,
+  { peer, status, outOfService }: Member,
+): string | null {
   if (outOfService !== undefined) return `is ${outOfService}`;
   if (status === "joining") return "has not joined yet";
-  if (heardFrom(scene, peer) === null) return "does not answer";
+  if (liveReportOf(clusterView, peer) === null) return "does not answer";
   return null;
 }

@@ -1,10 +1,10 @@
 import type { MemberId } from "#shared/lib/ids.ts";
 import { withoutSecrets } from "#shared/lib/secrets.ts";
 import { INSTANCE_KINDS, type InstanceReport } from "#shared/model/instances.ts";
-import { instancesByName, placeOf } from "#shared/registry/queries/instances.ts";
+import { instancesByName, assignedHostOf } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
-import { heardFrom, type Scene } from "./scene.ts";
+import { liveReportOf, type ClusterView } from "./scene.ts";
 
 /** An instance's status, as named by Ganeti's remote API. */
 type InstanceStatus =
@@ -29,13 +29,13 @@ export interface InstanceView {
 }
 
 /** Returns views of all instances, sorted by name. */
-export function instanceViews(scene: Scene): InstanceView[] {
-  const reports = new Reports(scene);
-  return instancesByName(scene.registry).map((instance) => viewOf(scene, reports, instance));
+export function instanceViews(clusterView: ClusterView): InstanceView[] {
+  const reports = new ReportIndex(clusterView);
+  return instancesByName(clusterView.registry).map((instance) => viewOf(clusterView, reports, instance));
 }
 
-export function instanceView(scene: Scene, instance: Instance): InstanceView {
-  return viewOf(scene, new Reports(scene), instance);
+export function instanceView(clusterView: ClusterView, instance: Instance): InstanceView {
+  return viewOf(clusterView, new ReportIndex(clusterView), instance);
 }
 
 /** Returns whether the instance's host reports it as running, or null without a report. */
@@ -44,19 +44,19 @@ export function isRunning({ report }: Pick<InstanceView, "report">): boolean | n
 }
 
 /** An instance's parameters. Only administrators see secrets, and no caller sees the `user_data` of a guest. */
-export function shownParamsOf({ kind, params }: Instance, showsSecrets: boolean): Instance["params"] {
+export function visibleParamsOf({ kind, params }: Instance, showsSecrets: boolean): Instance["params"] {
   const { user_data: _hidden, ...rest } = params;
-  const shown = INSTANCE_KINDS[kind].isGuest ? rest : params;
-  return showsSecrets ? shown : (withoutSecrets(shown) as Instance["params"]);
+  const visible = INSTANCE_KINDS[kind].isGuest ? rest : params;
+  return showsSecrets ? visible : (withoutSecrets(visible) as Instance["params"]);
 }
 
 /** Indexes all hosts' instance reports by instance UUID. */
-class Reports {
+class ReportIndex {
   readonly #byInstance = new Map<string, { readonly peer: MemberId; readonly report: InstanceReport }[]>();
 
-  constructor(scene: Scene) {
-    for (const peer of scene.registry.members.keys()) {
-      for (const report of heardFrom(scene, peer)?.instances?.instances ?? []) {
+  constructor(clusterView: ClusterView) {
+    for (const peer of clusterView.registry.members.keys()) {
+      for (const report of liveReportOf(clusterView, peer)?.instances?.instances ?? []) {
         const known = this.#byInstance.get(report.uuid);
         if (known === undefined) this.#byInstance.set(report.uuid, [{ peer, report }]);
         else known.push({ peer, report });
@@ -75,30 +75,31 @@ class Reports {
   }
 }
 
-function viewOf(scene: Scene, reports: Reports, instance: Instance): InstanceView {
-  const peer = placeOf(instance);
-  const host = (peer === null ? undefined : scene.registry.members.get(peer)) ?? null;
-  const said = reports.of(instance.uuid, peer);
+function viewOf(clusterView: ClusterView, reports: ReportIndex, instance: Instance): InstanceView {
+  const peer = assignedHostOf(instance);
+  const host = (peer === null ? undefined : clusterView.registry.members.get(peer)) ?? null;
+  const reported = reports.of(instance.uuid, peer);
   // The registry records a finished migration shortly before the two hosts' reports reflect it.
   const hasMigrated = instance.cameBy !== undefined;
-  const report = hasMigrated && said?.state === "starting" ? { ...said, state: "up" as const } : said;
+  const report =
+    hasMigrated && reported?.state === "starting" ? { ...reported, state: "up" as const } : reported;
   const isElsewhere = reports.runsElsewhere(instance.uuid, hasMigrated ? [peer, instance.former] : [peer]);
-  return { instance, host, report, status: statusOf(scene, { instance, host, report }, isElsewhere) };
+  return { instance, host, report, status: statusOf(clusterView, { instance, host, report }, isElsewhere) };
 }
 
 function statusOf(
-  scene: Scene,
+  clusterView: ClusterView,
   { instance, host, report }: Omit<InstanceView, "status">,
   isElsewhere: boolean,
 ): InstanceStatus {
-  const { wanted } = instance;
-  const idle = wanted === "offline" ? "ADMIN_offline" : wanted === "down" ? "ADMIN_down" : "ERROR_down";
+  const { wanted: desired } = instance;
+  const idle = desired === "offline" ? "ADMIN_offline" : desired === "down" ? "ADMIN_down" : "ERROR_down";
   // An instance that has not been placed yet does not count as being on a failed host.
-  if (host === null) return placeOf(instance) === null ? idle : "ERROR_nodedown";
+  if (host === null) return assignedHostOf(instance) === null ? idle : "ERROR_nodedown";
   if (host.outOfService === "offline") return "ERROR_nodeoffline";
-  if (heardFrom(scene, host.peer) === null) return "ERROR_nodedown";
+  if (liveReportOf(clusterView, host.peer) === null) return "ERROR_nodedown";
   if (isElsewhere) return "ERROR_wrongnode";
   if (isRunning({ report }) === true)
-    return wanted === "up" || report?.state === "stopping" ? "running" : "ERROR_up";
-  return wanted === "up" && report?.state === "ended" ? "USER_down" : idle;
+    return desired === "up" || report?.state === "stopping" ? "running" : "ERROR_up";
+  return desired === "up" && report?.state === "ended" ? "USER_down" : idle;
 }

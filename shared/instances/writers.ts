@@ -6,27 +6,27 @@ import { Type, type Static } from "typebox";
 const WRITERS_MAX = 64;
 
 /** The hosts that have run an instance on these disks, oldest first, each with its `term` (see `Instance`). */
-export const Writers = Type.Array(
+export const DiskWriters = Type.Array(
   Type.Object({ term: Type.Integer(), host: Type.String({ maxLength: 253 }) }),
   {
     maxItems: WRITERS_MAX,
   },
 );
-export type Writers = Static<typeof Writers>;
-type Writer = Writers[number];
+export type DiskWriters = Static<typeof DiskWriters>;
+type Writer = DiskWriters[number];
 
 /** Appends a writer, or returns the same array if it is already the latest. */
-export function withWriter(writers: Writers, writer: Writer): Writers {
+export function withWriter(writers: DiskWriters, writer: Writer): DiskWriters {
   return writers.at(-1)?.term === writer.term ? writers : [...writers, writer].slice(-WRITERS_MAX);
 }
 
 /** Returns a writer that is newer than the given registry index, if any. */
-export function laterWriter(writers: Writers, index: number): Writer | undefined {
+export function laterWriter(writers: DiskWriters, index: number): Writer | undefined {
   return writers.find(({ term }) => term > index);
 }
 
 /** Returns the last writer of a copy about to be overwritten, if that writer never wrote the original. */
-export function unknownWriter(copy: Writers, original: Writers): Writer | undefined {
+export function unknownWriter(copy: DiskWriters, original: DiskWriters): Writer | undefined {
   const last = copy.at(-1);
   return original.some(({ term }) => term === last?.term) ? undefined : last;
 }

@@ -1,23 +1,23 @@
-import { someOf } from "#shared/lib/wording.ts";
-import type { TroubleKind } from "#shared/model/troubles.ts";
+import { formatNameList } from "#shared/lib/wording.ts";
+import type { HostIssueKind } from "#shared/model/troubles.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 
-import { troublesAt, type Found, type Known } from "./found.ts";
+import { hostIssuesAt, type DetectedIssue, type IssueContext } from "./found.ts";
 
 /** Time allowed for a host to fetch the login key after it joins or the key is rotated. */
-const FETCHED_MS = 60_000;
+const KEY_FETCH_GRACE_MS = 60_000;
 
 /** Reports hosts whose certificates come neither from the cluster's CA nor from an operator. */
-export function authorityIssues(known: Known): Found[] {
-  const authority = known.registry.cluster?.authority;
+export function authorityIssues(context: IssueContext): DetectedIssue[] {
+  const authority = context.registry.cluster?.authority;
   if (authority === undefined) return [];
-  const locked = toldOf(known, "authority_unreadable", known.now - FETCHED_MS);
+  const locked = hostsReporting(context, "authority_unreadable", context.now - KEY_FETCH_GRACE_MS);
   if (locked !== null)
     return [
       {
         ...locked,
         kind: "authority_unreadable",
-        summary: `the key of the cluster's authority cannot be read on ${someOf(locked.hosts)}`,
+        summary: `the key of the cluster's authority cannot be read on ${formatNameList(locked.hosts)}`,
         meaning:
           "Certificates are not issued there, nor renewed: clients refuse these hosts, now or within 90 days.",
         remedy:
@@ -25,13 +25,13 @@ export function authorityIssues(known: Known): Found[] {
         command: "muster authority renew",
       },
     ];
-  const older = authority.forAll === true ? null : toldOf(known, "certificate_older");
+  const older = authority.forAll === true ? null : hostsReporting(context, "certificate_older");
   if (older === null) return [];
   return [
     {
       ...older,
       kind: "certificate_self_signed",
-      summary: `the certificates from before the upgrade are still served on ${someOf(older.hosts)}`,
+      summary: `the certificates from before the upgrade are still served on ${formatNameList(older.hosts)}`,
       meaning:
         "Clients that trust these certificates go on. Those that trust the cluster's authority refuse these hosts.",
       remedy: "Let all clients trust what muster authority prints, beside what they trust now. Only then:",
@@ -41,11 +41,11 @@ export function authorityIssues(known: Known): Found[] {
 }
 
 /** Hosts with a name that the name constraints of the cluster's CA forbid. */
-export function constraintIssues(known: Known): Found[] {
-  return membersByUid(known.registry).flatMap(({ peer, name }) =>
-    troublesAt(known, peer)
+export function constraintIssues(context: IssueContext): DetectedIssue[] {
+  return membersByUid(context.registry).flatMap(({ peer, name }) =>
+    hostIssuesAt(context, peer)
       .filter(({ kind }) => kind === "authority_constrained")
-      .map(({ why, since }): Found => ({
+      .map(({ why, since }): DetectedIssue => ({
         kind: "authority_constrained",
         subject: name,
         hosts: [name],
@@ -60,16 +60,16 @@ export function constraintIssues(known: Known): Found[] {
 }
 
 /** Returns the hosts that have reported this kind of issue since `before` or earlier, or null if none. */
-function toldOf(known: Known, kind: TroubleKind, before = Infinity) {
-  const told = membersByUid(known.registry).flatMap(({ peer, name }) =>
-    troublesAt(known, peer).flatMap((one) =>
+function hostsReporting(context: IssueContext, kind: HostIssueKind, before = Infinity) {
+  const reports = membersByUid(context.registry).flatMap(({ peer, name }) =>
+    hostIssuesAt(context, peer).flatMap((one) =>
       one.kind === kind && one.since <= before ? [{ name, since: one.since }] : [],
     ),
   );
-  if (told.length === 0) return null;
+  if (reports.length === 0) return null;
   return {
     subject: "",
-    hosts: told.map(({ name }) => name),
-    since: Math.min(...told.map(({ since }) => since)),
+    hosts: reports.map(({ name }) => name),
+    since: Math.min(...reports.map(({ since }) => since)),
   };
 }

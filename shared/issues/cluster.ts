@@ -1,18 +1,18 @@
 import { isOlder } from "#shared/lib/compare-versions.ts";
-import { shellWord, someOf } from "#shared/lib/wording.ts";
+import { shellQuote, formatNameList } from "#shared/lib/wording.ts";
 import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
 
-import { isThere, type Found, type Known } from "./found.ts";
+import { isThere, type DetectedIssue, type IssueContext } from "./found.ts";
 import { yieldTo } from "./remedies.ts";
 
 export const START_AGENT = "systemctl restart muster";
 
 /** Returns the issues that affect the cluster as a whole. */
-export function clusterIssues(known: Known): Found[] {
-  return [...splitOf(known), ...majorityOf(known), ...versionsOf(known)];
+export function clusterIssues(context: IssueContext): DetectedIssue[] {
+  return [...splitIssues(context), ...quorumIssues(context), ...versionIssues(context)];
 }
 
-function splitOf({ split, registry }: Known): Found[] {
+function splitIssues({ split, registry }: IssueContext): DetectedIssue[] {
   if (split === null) return [];
   const host = nameOf(registry, split.peer);
   return [
@@ -30,7 +30,7 @@ function splitOf({ split, registry }: Known): Found[] {
 }
 
 /** Reports lost quorum, unless an election can still succeed or this agent is halted and its view is stale. */
-function majorityOf({ consensus, registry, self, now }: Known): Found[] {
+function quorumIssues({ consensus, registry, self, now }: IssueContext): DetectedIssue[] {
   const { quorum, electing, halted, ageMs, config } = consensus;
   if (quorum || electing || halted !== null) return [];
   const missing = consensus.missing.filter((peer) => peer !== self).map((peer) => nameOf(registry, peer));
@@ -56,7 +56,7 @@ function majorityOf({ consensus, registry, self, now }: Known): Found[] {
   return [
     {
       ...issue,
-      summary: `no majority: ${needed} of ${voters} voters are needed; missing: ${someOf(missing)}`,
+      summary: `no majority: ${needed} of ${voters} voters are needed; missing: ${formatNameList(missing)}`,
       remedy:
         "If they run, this host is cut off: muster doctor. If their disks are lost for good: muster recover --dry-run. Else bring them back:",
       command: START_AGENT,
@@ -65,8 +65,8 @@ function majorityOf({ consensus, registry, self, now }: Known): Found[] {
   ];
 }
 
-function versionsOf(known: Known): Found[] {
-  const { registry, membership } = known;
+function versionIssues(context: IssueContext): DetectedIssue[] {
+  const { registry, membership } = context;
   const members = membersByUid(registry);
   const versions = [...new Set(members.map((one) => one.software_version))];
   const newest = versions.reduce((best, one) => (isOlder(best, one) ? one : best), versions[0] ?? "");
@@ -82,10 +82,10 @@ function versionsOf(known: Known): Found[] {
       subject: "",
       hosts: older.map(({ name }) => name),
       since: upgraded.length === 0 ? null : Math.min(...upgraded),
-      summary: `not all hosts run ${newest}: ${someOf(older.map((one) => `${one.name} has ${one.software_version}`))}`,
+      summary: `not all hosts run ${newest}: ${formatNameList(older.map((one) => `${one.name} has ${one.software_version}`))}`,
       meaning: "What is new cannot be used, and this list may lack what is wrong on the older hosts.",
       remedy: "Finish the upgrade, host by host. In the folder with the package:",
-      command: `apt-get install -y ${shellWord(file)}`,
+      command: `apt-get install -y ${shellQuote(file)}`,
       on: next.name,
     },
   ];

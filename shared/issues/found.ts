@@ -5,7 +5,7 @@ import type { HostFacts } from "#shared/model/hardware.ts";
 import type { HostInstances } from "#shared/model/instances.ts";
 import type { RemedyAction } from "#shared/model/issues.ts";
 import type { ServiceReport } from "#shared/model/services.ts";
-import type { Trouble } from "#shared/model/troubles.ts";
+import type { HostIssue } from "#shared/model/troubles.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /** All issue kinds and their severities, in display order: causes come before their effects. */
@@ -44,7 +44,7 @@ export const ISSUE_KINDS = {
 type IssueKind = keyof typeof ISSUE_KINDS;
 
 /** The output of an issue rule. See `Issue` in the model. */
-export interface Found {
+export interface DetectedIssue {
   readonly kind: IssueKind;
   readonly subject: string;
   readonly hosts: readonly string[];
@@ -61,14 +61,14 @@ export interface Found {
 }
 
 /** An agent's view of another host. See `Membership`. */
-export interface Heard {
+export interface ObservedHost {
   readonly report: {
     readonly facts: HostFacts;
     readonly services?: readonly ServiceReport[];
     readonly instances?: HostInstances;
     readonly closedPorts?: readonly ClosedPort[];
     /** Absent if the host's agent is too old to report issues. */
-    readonly troubles?: readonly Trouble[];
+    readonly troubles?: readonly HostIssue[];
   } | null;
   readonly liveness: "alive" | "suspect" | "dead" | "left" | "unknown";
   readonly lastSeenMsAgo: number | null;
@@ -77,11 +77,11 @@ export interface Heard {
 }
 
 /** All inputs of the issue rules. They are in the agent's memory, so no host is queried. */
-export interface Known {
+export interface IssueContext {
   readonly now: EpochMs;
   readonly self: MemberId;
   readonly registry: Readonly<RegistryState>;
-  readonly membership: { view(peer: MemberId): Heard };
+  readonly membership: { view(peer: MemberId): ObservedHost };
   readonly consensus: {
     readonly quorum: boolean;
     readonly electing: boolean;
@@ -93,7 +93,7 @@ export interface Known {
   readonly split: { readonly incarnation: number; readonly peer: MemberId } | null;
 }
 
-export function isThere({ liveness }: Heard): boolean {
+export function isThere({ liveness }: ObservedHost): boolean {
   return liveness === "alive" || liveness === "suspect";
 }
 
@@ -101,8 +101,11 @@ export function isThere({ liveness }: Heard): boolean {
  * Returns a host's reported issues, with times converted to the local clock. Empty for an unresponsive host, whose last
  * report may be outdated.
  */
-export function troublesAt({ membership }: Pick<Known, "membership">, peer: MemberId): readonly Trouble[] {
-  const heard = membership.view(peer);
-  const told = isThere(heard) ? (heard.report?.troubles ?? []) : [];
-  return told.map((one) => ({ ...one, since: one.since - (heard.clockOffsetMs ?? 0) }));
+export function hostIssuesAt(
+  { membership }: Pick<IssueContext, "membership">,
+  peer: MemberId,
+): readonly HostIssue[] {
+  const hostView = membership.view(peer);
+  const reported = isThere(hostView) ? (hostView.report?.troubles ?? []) : [];
+  return reported.map((one) => ({ ...one, since: one.since - (hostView.clockOffsetMs ?? 0) }));
 }

@@ -1,36 +1,36 @@
-import { inBytes, roughly, shellWord, someOf, typedName } from "#shared/lib/wording.ts";
-import type { Trouble } from "#shared/model/troubles.ts";
+import { formatBytes, formatDuration, shellQuote, formatNameList, cliNameOrId } from "#shared/lib/wording.ts";
+import type { HostIssue } from "#shared/model/troubles.ts";
 import { hostLoads } from "#shared/registry/queries/instances.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
 import { START_AGENT } from "./cluster.ts";
-import { isThere, troublesAt, type Found, type Known } from "./found.ts";
+import { isThere, hostIssuesAt, type DetectedIssue, type IssueContext } from "./found.ts";
 import { undrain } from "./remedies.ts";
 
 const AGENT_LOG = "journalctl -u muster -p warning -n 30 --no-pager";
 
 /** Returns the issues of hosts and their agents. */
-export function hostIssues(known: Known): Found[] {
-  const members = membersByUid(known.registry);
+export function hostIssues(context: IssueContext): DetectedIssue[] {
+  const members = membersByUid(context.registry);
   return [
-    ...silentOnes(known, members),
+    ...hostDownIssues(context, members),
     ...members.flatMap(outOfService),
     ...members.flatMap((member) =>
-      troublesAt(known, member.peer).flatMap((trouble) => {
-        const found = told(known, member, trouble);
+      hostIssuesAt(context, member.peer).flatMap((hostIssue) => {
+        const found = describeHostIssue(context, member, hostIssue);
         const { name } = member;
         return found === null
           ? []
-          : [{ subject: name, hosts: [name], since: trouble.since, on: name, ...found }];
+          : [{ subject: name, hosts: [name], since: hostIssue.since, on: name, ...found }];
       }),
     ),
-    ...clocksOff(known).map(({ host, offsetMs }): Found => ({
+    ...clocksOff(context).map(({ host, offsetMs }): DetectedIssue => ({
       kind: "clock_off",
       subject: host,
       hosts: [host],
       since: null,
-      summary: `the clock of ${host} is ${roughly(offsetMs)} ${offsetMs > 0 ? "ahead" : "behind"}`,
+      summary: `the clock of ${host} is ${formatDuration(offsetMs)} ${offsetMs > 0 ? "ahead" : "behind"}`,
       meaning: "Its logs and backups have wrong times, and from 5 s on joins through it are refused.",
       remedy: "Let NTP set it; that needs chrony or systemd-timesyncd:",
       command: "timedatectl set-ntp true",
@@ -44,7 +44,10 @@ export function clocksOff({
   self,
   membership,
   registry,
-}: Pick<Known, "self" | "membership" | "registry">): { readonly host: string; readonly offsetMs: number }[] {
+}: Pick<IssueContext, "self" | "membership" | "registry">): {
+  readonly host: string;
+  readonly offsetMs: number;
+}[] {
   const others = [...registry.members.values()].flatMap(({ peer, name }) => {
     const { clockOffsetMs, clockAlarm } = membership.view(peer);
     return peer === self || clockOffsetMs === null
@@ -59,22 +62,25 @@ export function clocksOff({
 }
 
 /** Reports unresponsive hosts, except those that are out of service or have not been seen yet. */
-function silentOnes({ registry, membership, self, now }: Known, members: readonly Member[]): Found[] {
-  const silent = members.filter(({ peer, status, outOfService: out, failedAt }) => {
-    const heard = membership.view(peer);
-    if (peer === self || status !== "active" || out !== undefined || isThere(heard)) return false;
-    return heard.liveness !== "unknown" || failedAt !== null;
+function hostDownIssues(
+  { registry, membership, self, now }: IssueContext,
+  members: readonly Member[],
+): DetectedIssue[] {
+  const unresponsive = members.filter(({ peer, status, outOfService: out, failedAt }) => {
+    const hostView = membership.view(peer);
+    if (peer === self || status !== "active" || out !== undefined || isThere(hostView)) return false;
+    return hostView.liveness !== "unknown" || failedAt !== null;
   });
-  if (silent.length === 0) return [];
+  if (unresponsive.length === 0) return [];
   const loads = hostLoads(registry);
-  return silent.map(({ peer, name, uuid, uid, failedAt, engines = [] }) => {
+  return unresponsive.map(({ peer, name, uuid, uid, failedAt, engines = [] }) => {
     const { lastSeenMsAgo, liveness } = membership.view(peer);
     const instances = (loads.get(peer)?.instances ?? []).map((one) => one.name);
     const lacks = [
-      ...(engines.length === 0 ? [] : [`its copies of ${someOf(engines.map((one) => one.name))}`]),
+      ...(engines.length === 0 ? [] : [`its copies of ${formatNameList(engines.map((one) => one.name))}`]),
       ...(instances.length === 0
         ? []
-        : [`the ${instances.length === 1 ? "instance" : "instances"} ${someOf(instances)}`]),
+        : [`the ${instances.length === 1 ? "instance" : "instances"} ${formatNameList(instances)}`]),
     ];
     const times = [
       ...(lastSeenMsAgo === null ? [] : [now - lastSeenMsAgo]),
@@ -90,14 +96,14 @@ function silentOnes({ registry, membership, self, now }: Known, members: readonl
         lacks.length === 0
           ? "It has no databases and no instances."
           : `Nobody looks after ${lacks.join(", and ")}.`,
-      remedy: `If it is gone for good: muster join MEMBER --uid ${uid} on a new host takes its place, or muster remove ${typedName(name, uuid)}. Else see to its power and network, and start its agent; journalctl -u muster tells why that fails:`,
+      remedy: `If it is gone for good: muster join MEMBER --uid ${uid} on a new host takes its place, or muster remove ${cliNameOrId(name, uuid)}. Else see to its power and network, and start its agent; journalctl -u muster tells why that fails:`,
       command: START_AGENT,
       on: name,
     };
   });
 }
 
-function outOfService({ name, uuid, outOfService: state, changedAt }: Member): Found[] {
+function outOfService({ name, uuid, outOfService: state, changedAt }: Member): DetectedIssue[] {
   if (state === undefined) return [];
   return [
     {
@@ -113,17 +119,17 @@ function outOfService({ name, uuid, outOfService: state, changedAt }: Member): F
   ];
 }
 
-type Told = Pick<Found, "kind" | "summary" | "meaning" | "remedy" | "command"> & {
+type IssueText = Pick<DetectedIssue, "kind" | "summary" | "meaning" | "remedy" | "command"> & {
   readonly subject?: string;
 };
 
 /** Returns null for database and instance issues, and for kinds that only newer agents support. */
-function told(
-  { membership, consensus }: Known,
+function describeHostIssue(
+  { membership, consensus }: IssueContext,
   { name, peer }: Member,
-  { kind, of, why }: Trouble,
-): Told | null {
-  const largest = { command: `du -xah ${shellWord(of)} | sort -h | tail -n 20` };
+  { kind, of, why }: HostIssue,
+): IssueText | null {
+  const largest = { command: `du -xah ${shellQuote(of)} | sort -h | tail -n 20` };
   switch (kind) {
     case "halted":
       return {
@@ -154,7 +160,8 @@ function told(
     case "disk_filling": {
       const { storage = [] } = membership.view(peer).report?.facts.live ?? {};
       const { free = null, size = null } = storage.find((one) => (one.mount_point ?? one.path) === of) ?? {};
-      const left = free === null || size === null ? "" : `: ${inBytes(free)} of ${inBytes(size)} are free`;
+      const left =
+        free === null || size === null ? "" : `: ${formatBytes(free)} of ${formatBytes(size)} are free`;
       return {
         kind,
         subject: `${name}:${of}`,

@@ -3,7 +3,7 @@ import type { Issue } from "#shared/model/issues.ts";
 import { authorityIssues, constraintIssues } from "./authority.ts";
 import { clusterIssues } from "./cluster.ts";
 import { databaseIssues } from "./databases.ts";
-import { ISSUE_KINDS, type Known } from "./found.ts";
+import { ISSUE_KINDS, type IssueContext } from "./found.ts";
 import { hostIssues } from "./hosts.ts";
 import { workloadIssues } from "./workloads.ts";
 
@@ -15,17 +15,17 @@ const ORDER = Object.keys(ISSUE_KINDS);
  *
  * @param before The previous list. An issue without its own start time keeps the time it was first listed.
  */
-export function issuesOf(known: Known, before: readonly Issue[] = []): Issue[] {
-  if (known.registry.cluster === null) return [];
+export function issuesOf(context: IssueContext, before: readonly Issue[] = []): Issue[] {
+  if (context.registry.cluster === null) return [];
   const listed = new Map(before.map(({ kind, subject, since_ms }) => [`${kind}/${subject}`, since_ms]));
-  return RULES.flatMap((rule) => rule(known))
+  return RULES.flatMap((rule) => rule(context))
     .toSorted((a, b) => ORDER.indexOf(a.kind) - ORDER.indexOf(b.kind))
     .map(({ kind, subject, hosts, since, on = null, ...texts }) => ({
       kind,
       severity: ISSUE_KINDS[kind],
       subject,
       hosts: [...hosts],
-      since_ms: Math.round(Math.min(known.now, since ?? listed.get(`${kind}/${subject}`) ?? known.now)),
+      since_ms: Math.round(Math.min(context.now, since ?? listed.get(`${kind}/${subject}`) ?? context.now)),
       ...texts,
       run_on: on,
     }));

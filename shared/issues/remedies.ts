@@ -1,4 +1,4 @@
-import { shellWord, typedName } from "#shared/lib/wording.ts";
+import { shellQuote, cliNameOrId } from "#shared/lib/wording.ts";
 import type { RemedyAction, RemedyCall } from "#shared/model/issues.ts";
 
 // Remedies that the API can execute. Each defines a CLI command together with its equivalent API calls.
@@ -15,13 +15,13 @@ interface Named {
   readonly uuid: string;
 }
 
-type Words = Pick<RemedyAction, "label" | "done"> & Partial<Pick<RemedyAction, "role" | "warning">>;
+type ActionText = Pick<RemedyAction, "label" | "done"> & Partial<Pick<RemedyAction, "role" | "warning">>;
 
-function remedy(command: string, words: Words, ...calls: RemedyCall[]): Remedy {
-  return { command: `muster ${command}`, action: { role: "operator", warning: null, ...words, calls } };
+function remedy(command: string, text: ActionText, ...calls: RemedyCall[]): Remedy {
+  return { command: `muster ${command}`, action: { role: "operator", warning: null, ...text, calls } };
 }
 
-const typed = ({ name, uuid }: Named): string => typedName(name, uuid);
+const cliName = ({ name, uuid }: Named): string => cliNameOrId(name, uuid);
 const setPath = ({ uuid }: Named): string => `${NATIVE}/databases/sets/${encodeURIComponent(uuid)}`;
 const instancePath = ({ uuid }: Named): string => `/2/instances/${encodeURIComponent(uuid)}`;
 
@@ -41,7 +41,7 @@ export function yieldTo(other: string): Remedy {
 
 export function undrain(host: Named): Remedy {
   return remedy(
-    `undrain ${typed(host)}`,
+    `undrain ${cliName(host)}`,
     { label: "Put back in service", done: `${host.name} is back in service` },
     { method: "PUT", path: `/2/nodes/${encodeURIComponent(host.uuid)}/role?auto-promote=1`, body: "regular" },
   );
@@ -61,10 +61,10 @@ export function allowFailover(): Remedy {
   );
 }
 
-export function renewCopy(copy: Named & { readonly hostname: string }, database: string): Remedy {
+export function reinitializeReplica(copy: Named & { readonly hostname: string }, database: string): Remedy {
   const { hostname, name, uuid } = copy;
   return remedy(
-    `databases renew ${typedName(`${hostname}:${name}`, uuid)}`,
+    `databases renew ${cliNameOrId(`${hostname}:${name}`, uuid)}`,
     {
       label: "Make the copy anew",
       done: `The copy of ${database} on ${hostname} has the data of its master`,
@@ -78,17 +78,17 @@ export function renewCopy(copy: Named & { readonly hostname: string }, database:
   );
 }
 
-export function switchWriter(set: Named): Remedy {
+export function switchPrimary(set: Named): Remedy {
   return remedy(
-    `databases switch ${typed(set)}`,
+    `databases switch ${cliName(set)}`,
     { label: "Switch to another copy", done: `Another copy takes the writes of ${set.name}` },
     { method: "POST", path: `${setPath(set)}/switch`, body: {} },
   );
 }
 
-export function giveMemory(set: Named, mebibytes: number): Remedy {
+export function raiseMemoryLimit(set: Named, mebibytes: number): Remedy {
   return remedy(
-    `databases change ${typed(set)} --memory ${mebibytes}M`,
+    `databases change ${cliName(set)} --memory ${mebibytes}M`,
     { label: `Give it ${mebibytes} MiB`, done: `${set.name} may use ${mebibytes} MiB`, role: "admin" },
     { method: "PATCH", path: setPath(set), body: { memory_mb: mebibytes } },
   );
@@ -96,16 +96,16 @@ export function giveMemory(set: Named, mebibytes: number): Remedy {
 
 export function backUp(set: Named): Remedy {
   return remedy(
-    `databases backup ${typed(set)}`,
+    `databases backup ${cliName(set)}`,
     { label: "Back up now", done: `${set.name} is backed up` },
     { method: "POST", path: `${NATIVE}/databases/${encodeURIComponent(set.uuid)}/backup` },
   );
 }
 
-export function remakeDisks(instance: Named): Remedy {
+export function recreateDisks(instance: Named): Remedy {
   const path = instancePath(instance);
   return remedy(
-    `instances remake ${typed(instance)}`,
+    `instances remake ${cliName(instance)}`,
     {
       label: "Give it empty disks",
       done: `${instance.name} has new disks`,
@@ -120,7 +120,7 @@ export function remakeDisks(instance: Named): Remedy {
 
 export function moveToReplica(instance: Named): Remedy {
   return remedy(
-    `instances move ${typed(instance)}`,
+    `instances move ${cliName(instance)}`,
     { label: "Move to its replica", done: `${instance.name} is moved` },
     { method: "PUT", path: `${instancePath(instance)}/failover`, body: {} },
   );
@@ -128,7 +128,7 @@ export function moveToReplica(instance: Named): Remedy {
 
 export function restart(instance: Named): Remedy {
   return remedy(
-    `instances restart ${typed(instance)}`,
+    `instances restart ${cliName(instance)}`,
     { label: "Restart", done: `${instance.name} is restarted` },
     { method: "POST", path: `${instancePath(instance)}/reboot` },
   );
@@ -136,7 +136,7 @@ export function restart(instance: Named): Remedy {
 
 export function catchUp(instance: Named): Remedy {
   return remedy(
-    `instances replica ${typed(instance)}`,
+    `instances replica ${cliName(instance)}`,
     { label: "Let it catch up", done: `The replica of ${instance.name} is up to date` },
     { method: "POST", path: `${instancePath(instance)}/replace-disks`, body: { mode: "replace_auto" } },
   );
@@ -144,7 +144,7 @@ export function catchUp(instance: Named): Remedy {
 
 export function recoverNodes(cluster: Named): Remedy {
   return remedy(
-    `elastic recover ${typed(cluster)}`,
+    `elastic recover ${cliName(cluster)}`,
     {
       label: "Recover",
       done: `${cluster.name} is being recovered`,
@@ -163,9 +163,9 @@ export function enableServices(
   { name, id }: { readonly name: string; readonly id: number },
   binary: string | null,
 ): Remedy {
-  const which = binary === null ? "" : `--binary=${shellWord(binary)} `;
+  const which = binary === null ? "" : `--binary=${shellQuote(binary)} `;
   return remedy(
-    `services enable ${which}${name.startsWith("-") ? "-- " : ""}${shellWord(name)}`,
+    `services enable ${which}${name.startsWith("-") ? "-- " : ""}${shellQuote(name)}`,
     { label: "Put back in use", done: `${name} is back in use` },
     {
       method: "PATCH",

@@ -1,68 +1,73 @@
-import { typedName } from "#shared/lib/wording.ts";
+import { cliNameOrId } from "#shared/lib/wording.ts";
 import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
-import { isThere, troublesAt, type Found, type Known } from "./found.ts";
-import { catchUp, enableServices, moveToReplica, recoverNodes, remakeDisks, restart } from "./remedies.ts";
-import { runOf } from "./troubles.ts";
+import { isThere, hostIssuesAt, type DetectedIssue, type IssueContext } from "./found.ts";
+import { catchUp, enableServices, moveToReplica, recoverNodes, recreateDisks, restart } from "./remedies.ts";
+import { instanceRunId } from "./troubles.ts";
 
 /** Returns the issues of instances, elastic clusters and services. */
-export function workloadIssues(known: Known): Found[] {
-  const members = membersByUid(known.registry).filter(({ peer }) => isThere(known.membership.view(peer)));
+export function workloadIssues(context: IssueContext): DetectedIssue[] {
+  const members = membersByUid(context.registry).filter(({ peer }) => isThere(context.membership.view(peer)));
   return [
-    ...members.flatMap((member) => [...instancesOn(known, member), ...servicesOn(known, member)]),
-    ...unmirrored(known),
-    ...elasticClusters(known),
-    ...disabledServices(known),
+    ...members.flatMap((member) => [...instancesOn(context, member), ...servicesOn(context, member)]),
+    ...unmirrored(context),
+    ...elasticClusters(context),
+    ...disabledServices(context),
   ];
 }
 
-function instancesOn(known: Known, { peer, name: host }: Member): Found[] {
-  const { report } = known.membership.view(peer);
-  const failing = new Map(troublesAt(known, peer).map(({ of, since }) => [of, since]));
-  return (report?.instances?.instances ?? []).flatMap(({ uuid, state, why, end, lost = [] }): Found[] => {
-    const instance = known.registry.instances.get(uuid);
-    if (instance?.host !== peer || instance.wanted !== "up") return [];
-    const { name } = instance;
-    const typed = typedName(name, uuid);
-    const since = failing.get(runOf(instance)) ?? null;
-    const about = { subject: name, hosts: [host], since };
-    if (lost.length > 0)
+function instancesOn(context: IssueContext, { peer, name: host }: Member): DetectedIssue[] {
+  const { report } = context.membership.view(peer);
+  const failing = new Map(hostIssuesAt(context, peer).map(({ of, since }) => [of, since]));
+  return (report?.instances?.instances ?? []).flatMap(
+    ({ uuid, state, why, end, lost = [] }): DetectedIssue[] => {
+      const instance = context.registry.instances.get(uuid);
+      if (instance?.host !== peer || instance.wanted !== "up") return [];
+      const { name } = instance;
+      const cliName = cliNameOrId(name, uuid);
+      const since = failing.get(instanceRunId(instance)) ?? null;
+      const about = { subject: name, hosts: [host], since };
+      if (lost.length > 0)
+        return [
+          {
+            ...about,
+            kind: "instance_disks_lost",
+            summary: `disks of the instance ${name} are missing on ${host}`,
+            meaning: "It is not started without them.",
+            ...((instance.replica?.state ?? "behind") === "behind"
+              ? {
+                  remedy:
+                    "Mount or restore them, and it starts by itself. If they are lost for good, give it EMPTY ones:",
+                  ...recreateDisks(instance),
+                }
+              : {
+                  remedy: "Its replica has all of them. Let it run there:",
+                  ...moveToReplica(instance),
+                }),
+          },
+        ];
+      if (report?.troubles === undefined ? state !== "failed" : since === null) return [];
+      const reason = why || end?.why;
       return [
         {
           ...about,
-          kind: "instance_disks_lost",
-          summary: `disks of the instance ${name} are missing on ${host}`,
-          meaning: "It is not started without them.",
-          ...((instance.replica?.state ?? "behind") === "behind"
-            ? {
-                remedy:
-                  "Mount or restore them, and it starts by itself. If they are lost for good, give it EMPTY ones:",
-                ...remakeDisks(instance),
-              }
-            : {
-                remedy: "Its replica has all of them. Let it run there:",
-                ...moveToReplica(instance),
-              }),
+          kind: "instance_failing",
+          summary: `the instance ${name} on ${host} ${end === undefined ? "does not start" : "ends again and again"}${reason === undefined ? "" : `: ${reason}`}`,
+          meaning: "It does not serve. Its host tries again, ever later, up to once a minute.",
+          remedy: `muster logs ${cliName} shows what it printed. Mend that, then:`,
+          ...restart(instance),
         },
       ];
-    if (report?.troubles === undefined ? state !== "failed" : since === null) return [];
-    const reason = why || end?.why;
-    return [
-      {
-        ...about,
-        kind: "instance_failing",
-        summary: `the instance ${name} on ${host} ${end === undefined ? "does not start" : "ends again and again"}${reason === undefined ? "" : `: ${reason}`}`,
-        meaning: "It does not serve. Its host tries again, ever later, up to once a minute.",
-        remedy: `muster logs ${typed} shows what it printed. Mend that, then:`,
-        ...restart(instance),
-      },
-    ];
-  });
+    },
+  );
 }
 
 /** Reports failing services, except agents and databases, which have their own issue kinds. */
-function servicesOn({ membership }: Known, { peer, name: host, engines = [] }: Member): Found[] {
+function servicesOn(
+  { membership }: IssueContext,
+  { peer, name: host, engines = [] }: Member,
+): DetectedIssue[] {
   const { report, clockOffsetMs } = membership.view(peer);
   const isOwn = (name: string, binary: string): boolean =>
     binary === "muster-agent" || engines.some((one) => one.name === name && one.engine === binary);
@@ -83,26 +88,28 @@ function servicesOn({ membership }: Known, { peer, name: host, engines = [] }: M
     }));
 }
 
-function unmirrored({ registry }: Known): Found[] {
-  return [...registry.instances.values()].flatMap(({ uuid, name, made, wanted, replica }): Found[] => {
-    if (!made || wanted !== "up" || replica?.state !== "behind") return [];
-    const host = nameOf(registry, replica.host);
-    return [
-      {
-        kind: "instance_unmirrored",
-        subject: name,
-        hosts: [host],
-        since: null,
-        summary: `the replica of the disks of ${name} on ${host} is behind`,
-        meaning: "The instance cannot fail over, and its newest data is on one host only.",
-        remedy: `It catches up by itself while ${host} answers. If that is lost, add --elsewhere to this, which waits for it:`,
-        ...catchUp({ name, uuid }),
-      },
-    ];
-  });
+function unmirrored({ registry }: IssueContext): DetectedIssue[] {
+  return [...registry.instances.values()].flatMap(
+    ({ uuid, name, made, wanted: desired, replica }): DetectedIssue[] => {
+      if (!made || desired !== "up" || replica?.state !== "behind") return [];
+      const host = nameOf(registry, replica.host);
+      return [
+        {
+          kind: "instance_unmirrored",
+          subject: name,
+          hosts: [host],
+          since: null,
+          summary: `the replica of the disks of ${name} on ${host} is behind`,
+          meaning: "The instance cannot fail over, and its newest data is on one host only.",
+          remedy: `It catches up by itself while ${host} answers. If that is lost, add --elsewhere to this, which waits for it:`,
+          ...catchUp({ name, uuid }),
+        },
+      ];
+    },
+  );
 }
 
-function elasticClusters({ registry }: Known): Found[] {
+function elasticClusters({ registry }: IssueContext): DetectedIssue[] {
   return [...registry.elasticClusters.values()]
     .filter(({ status }) => status === "error" || status === "warning")
     .map(({ id, name, reason, updatedAt }) => ({
@@ -117,9 +124,9 @@ function elasticClusters({ registry }: Known): Found[] {
     }));
 }
 
-function disabledServices({ registry }: Known): Found[] {
+function disabledServices({ registry }: IssueContext): DetectedIssue[] {
   const all = [...registry.serviceClusters.values()];
-  const called = Map.groupBy(all, ({ name }) => name);
+  const byName = Map.groupBy(all, ({ name }) => name);
   return all
     .filter(({ disabled }) => disabled)
     .map(({ id, name, binary, disabledReason, changedAt }) => ({
@@ -130,6 +137,6 @@ function disabledServices({ registry }: Known): Found[] {
       summary: `the services ${name} are out of use${disabledReason === null ? "" : `: ${disabledReason}`}`,
       meaning: "Nothing new is placed on them.",
       remedy: "When the work on them is done:",
-      ...enableServices({ name, id }, called.get(name)?.length === 1 ? null : binary),
+      ...enableServices({ name, id }, byName.get(name)?.length === 1 ? null : binary),
     }));
 }

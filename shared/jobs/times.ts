@@ -1,6 +1,6 @@
 import { AppError } from "#shared/errors/app-error.ts";
 import type { Refusal } from "#shared/errors/kinds.ts";
-import { inSeconds } from "#shared/lib/duration.ts";
+import { formatSeconds } from "#shared/lib/duration.ts";
 import { epochMs, type EpochMs } from "#shared/lib/time.ts";
 import { JOBS_RUNNING_MAX } from "#shared/registry/limits.ts";
 import { awaitedStep } from "#shared/registry/queries/jobs.ts";
@@ -10,13 +10,13 @@ import type { RegistryState } from "#shared/registry/state.ts";
 
 type State = Pick<RegistryState, "elasticClusters" | "elasticNodes" | "instances" | "members">;
 /** Maximum number of pending hosts that are listed by name. */
-const NAMED_MAX = 3;
+const LISTED_HOSTS_MAX = 3;
 
 /** Sources of display names. `instanceName` is the operation's instance, as named by the caller. */
-type Names = Omit<State, "members"> & { readonly called: unknown };
+type Names = Omit<State, "members"> & { readonly instanceName: unknown };
 
 /** One human-readable entry in a job's timeline. Durations are in milliseconds. */
-export interface ShownTime {
+export interface TimelineEntry {
   readonly do: JobTime["do"];
   /** Index of the entry's operation within the job. */
   readonly op: number;
@@ -34,38 +34,38 @@ export interface ShownTime {
 }
 
 /** Returns a job's timeline in start order. Elastic cluster nodes follow the step that waited for them. */
-export function shownTimes(state: State, job: Job): readonly ShownTime[] {
-  const nodes: ShownTime[] = [];
-  const shown = (job.times ?? []).flatMap((time) => {
-    const one = shownTime(state, job, time);
+export function timelineOf(state: State, job: Job): readonly TimelineEntry[] {
+  const nodes: TimelineEntry[] = [];
+  const entries = (job.times ?? []).flatMap((time) => {
+    const one = timelineEntryOf(state, job, time);
     if (time.do !== "node") return [one, ...nodes.splice(0)];
     nodes.push(one);
     return [];
   });
   // Append the nodes whose waiting step is no longer recorded.
-  return [...shown, ...nodes];
+  return [...entries, ...nodes];
 }
 
 /** Formats a job's timeline as log lines, omitting entries that took no time. */
-export function timeLines(state: State, job: Job): readonly Job["log"][number][] {
+export function timingLogLines(state: State, job: Job): readonly Job["log"][number][] {
   return (job.times ?? []).flatMap((time) => {
     const { serial } = time;
     if (serial === undefined) return [];
-    const { op, text, endedAt, waited, ran, host, error } = shownTime(state, job, time);
+    const { op, text, endedAt, waited, ran, host, error } = timelineEntryOf(state, job, time);
     const on = host === null ? "" : ` on ${host}`;
-    const first = waited > 0 && ran > 0 ? `, after ${inSeconds(waited)}` : "";
+    const first = waited > 0 && ran > 0 ? `, after ${formatSeconds(waited)}` : "";
     const why = error === null ? "" : `: ${AppError.of(error).message}`;
-    const line = `${text}: ${inSeconds(ran > 0 ? ran : waited)}${on}${first}${why}`;
+    const line = `${text}: ${formatSeconds(ran > 0 ? ran : waited)}${on}${first}${why}`;
     return [{ serial, op, at: endedAt ?? job.receivedAt, text: line }];
   });
 }
 
-function shownTime(state: State, job: Job, time: JobTime): ShownTime {
+function timelineEntryOf(state: State, job: Job, time: JobTime): TimelineEntry {
   const { receivedAt, ops } = job;
   const { from = 0, ms = 0, open = false, op = 0, host = null, error = null } = time;
   const beganAt = epochMs(receivedAt + from);
   const { elasticClusters, elasticNodes, instances } = state;
-  const names = { elasticClusters, elasticNodes, instances, called: ops[op]?.params["instance_name"] };
+  const names = { elasticClusters, elasticNodes, instances, instanceName: ops[op]?.params["instance_name"] };
   const ran = Math.min(ms, ranFor(time));
   return {
     do: time.do,
@@ -75,19 +75,19 @@ function shownTime(state: State, job: Job, time: JobTime): ShownTime {
     endedAt: open ? null : epochMs(beganAt + ms),
     waited: ms - ran,
     ran,
-    host: open ? silentHosts(state, job) : host,
+    host: open ? pendingHosts(state, job) : host,
     error,
   };
 }
 
-function silentHosts({ members }: State, job: Job): string | null {
+function pendingHosts({ members }: State, job: Job): string | null {
   const step = awaitedStep(job);
   if (step?.do !== "hosts") return null;
   const names = step.tasks.flatMap(({ peer, outcome }) =>
     outcome === null ? nameOf({ members }, peer) : [],
   );
-  const more = names.length > NAMED_MAX ? ` and ${names.length - NAMED_MAX} more` : "";
-  return names.length === 0 ? null : names.slice(0, NAMED_MAX).join(", ") + more;
+  const more = names.length > LISTED_HOSTS_MAX ? ` and ${names.length - LISTED_HOSTS_MAX} more` : "";
+  return names.length === 0 ? null : names.slice(0, LISTED_HOSTS_MAX).join(", ") + more;
 }
 
 function ranFor({ do: what, ms = 0, ran, error }: JobTime): number {
@@ -119,7 +119,7 @@ function textOf(
     case "until":
       return `wait ${awaited(names, on, field)}`;
     case "hosts":
-      return `${WORKS[on] ?? on}${hosts === 1 || open === true ? "" : ` (the last of ${hosts} hosts)`}`;
+      return `${TASK_DESCRIPTIONS[on] ?? on}${hosts === 1 || open === true ? "" : ` (the last of ${hosts} hosts)`}`;
     case "node":
       return `node ${on}${former === undefined ? "" : `, moved from ${former}`}`;
   }
@@ -142,7 +142,7 @@ const CONDITIONS: Readonly<Record<string, string>> = {
 };
 
 /** Descriptions of host tasks, by task name. */
-export const WORKS: Readonly<Record<string, string>> = {
+export const TASK_DESCRIPTIONS: Readonly<Record<string, string>> = {
   "instances.settle": "make, start or stop the instance",
   "instances.migrate": "send the machine",
   "instances.catch-up": "bring its replica up to date",
@@ -173,11 +173,14 @@ export const WORKS: Readonly<Record<string, string>> = {
 };
 
 /** Converts a key such as `instances/UUID` to a display name, falling back to the id. */
-function subjectOf({ instances, elasticNodes, elasticClusters, called }: Names, object: string): string {
+function subjectOf(
+  { instances, elasticNodes, elasticClusters, instanceName }: Names,
+  object: string,
+): string {
   const [topic = "", id = ""] = object.split("/");
   switch (topic) {
     case "instances":
-      return `instance ${instances.get(id)?.name ?? (typeof called === "string" ? called : id)}`;
+      return `instance ${instances.get(id)?.name ?? (typeof instanceName === "string" ? instanceName : id)}`;
     case "elasticNodes":
       return `node ${elasticNodes.get(id)?.name ?? id}`;
     case "elasticClusters":

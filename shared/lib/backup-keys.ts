@@ -1,11 +1,11 @@
-import { NotText, textOf } from "./text-bytes.ts";
+import { TextEncodingError, decodeTextFile } from "./text-bytes.ts";
 
 const KEY = /^AGE-SECRET-KEY-(?:PQ-)?1[0-9A-Z]{58}$/;
 
 /** Parses an `age-keygen` file, or returns an error to print after its path. Errors never quote the file. */
-export function backupKeysIn(bytes: Uint8Array): readonly string[] | string {
+export function parseBackupKeys(bytes: Uint8Array): readonly string[] | string {
   try {
-    const keys = textOf(bytes)
+    const keys = decodeTextFile(bytes)
       .split(/[\r\n]/)
       .map((line) => line.trim().toUpperCase())
       .filter((line) => line !== "" && !line.startsWith("#"));
@@ -13,7 +13,7 @@ export function backupKeysIn(bytes: Uint8Array): readonly string[] | string {
       ? keys
       : "must hold keys from age-keygen (AGE-SECRET-KEY-1…), one per line, without a passphrase";
   } catch (error) {
-    if (error instanceof NotText) return error.message;
+    if (error instanceof TextEncodingError) return error.message;
     throw error;
   }
 }

@@ -1,7 +1,7 @@
-import { NotText, textOf } from "./text-bytes.ts";
+import { TextEncodingError, decodeTextFile } from "./text-bytes.ts";
 
 /** Credentials for signing object store requests. */
-export interface BucketKey {
+export interface S3Credentials {
   readonly accessKeyId: string;
   readonly secretAccessKey: string;
   /** Set only for temporary credentials. */
@@ -12,14 +12,14 @@ export interface BucketKey {
 const KEY_FILE = /^([^\s:]+):(\S+)(?:[^\S\r\n]*[\r\n]\s*([\w+/=.~-]+))?$/;
 
 /** Parses an `ACCESS_KEY:SECRET_KEY` file, or returns an error to print after its path. */
-export function bucketKeyIn(bytes: Uint8Array): BucketKey | string {
+export function parseS3Credentials(bytes: Uint8Array): S3Credentials | string {
   try {
-    const [, accessKeyId, secretAccessKey, sessionToken] = KEY_FILE.exec(textOf(bytes).trim()) ?? [];
+    const [, accessKeyId, secretAccessKey, sessionToken] = KEY_FILE.exec(decodeTextFile(bytes).trim()) ?? [];
     return accessKeyId === undefined || secretAccessKey === undefined
       ? "does not hold ACCESS_KEY:SECRET_KEY, with an optional session token on the next line"
       : { accessKeyId, secretAccessKey, ...(sessionToken !== undefined && { sessionToken }) };
   } catch (error) {
-    if (error instanceof NotText) return error.message;
+    if (error instanceof TextEncodingError) return error.message;
     throw error;
   }
 }

@@ -4,28 +4,28 @@ const VERSION = /^(\d{1,9})\.(\d{1,9})\.(\d{1,9})(?:-([0-9A-Za-z.-]{1,32}))?$/;
 /**
  * Matches Redis Enterprise versions such as `7.4.2-54` or `7.8`. Those in bootstrap requests range from 4.0 to 100.0.
  */
-const VENDORS_VERSION = /^([4-9]|[1-9]\d{1,3})(\.\d{1,9}){1,3}(-\d{1,9})?$/;
+const REDIS_ENTERPRISE_VERSION = /^([4-9]|[1-9]\d{1,3})(\.\d{1,9}){1,3}(-\d{1,9})?$/;
 
 /** Whether the string is a muster or Redis Enterprise version. */
 export function isVersion(text: string): boolean {
-  return VERSION.test(text) || isVendorsVersion(text);
+  return VERSION.test(text) || isRedisEnterpriseVersion(text);
 }
 
 /**
  * Whether a `required_version` refers to Redis Enterprise. Bootstrap templates for that product include one, and every
  * agent supports that version's requests.
  */
-export function isVendorsVersion(text: string): boolean {
-  return VENDORS_VERSION.test(text);
+export function isRedisEnterpriseVersion(text: string): boolean {
+  return REDIS_ENTERPRISE_VERSION.test(text);
 }
 
 /**
  * Whether `version` precedes `required`, by the three numbers and then a numeric build suffix (`7.4.2-54`). True if
  * either cannot be parsed. Both must be muster versions; Redis Enterprise uses a different scale.
  */
-export function isOlder(version: string, wanted: string): boolean {
+export function isOlder(version: string, required: string): boolean {
   const a = numbersOf(version);
-  const b = numbersOf(wanted);
+  const b = numbersOf(required);
   if (a === null || b === null) return true;
   for (const [i, number] of a.entries()) {
     const other = b[i] ?? 0;

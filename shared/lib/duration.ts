@@ -7,7 +7,7 @@ const UNITS_MS: Readonly<Record<string, number>> = {
 };
 
 /** Formats milliseconds like `3.20 s`. */
-export function inSeconds(ms: number): string {
+export function formatSeconds(ms: number): string {
   return `${(ms / 1000).toFixed(2)} s`;
 }
 

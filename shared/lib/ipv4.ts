@@ -29,7 +29,7 @@ export function subnetOf(text: string): Subnet | null {
 }
 
 /** Returns an address's offset within a subnet; null if it is outside. */
-export function placeIn({ first, size }: Subnet, address: string): number | null {
+export function offsetInSubnet({ first, size }: Subnet, address: string): number | null {
   const number = addressNumber(address);
   return number === null || number < first || number >= first + size ? null : number - first;
 }

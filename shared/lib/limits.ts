@@ -7,11 +7,11 @@ export const MESH_SEND_BUFFER_BYTES_MAX = 16 * 1024 * 1024;
 /** Maximum in-flight requests to one peer. */
 export const MESH_REQUESTS_MAX = 4096;
 /** Time limit for a non-member's whole join exchange. */
-export const JOIN_CONVERSATION_MS_MAX = 30_000;
+export const JOIN_EXCHANGE_MS_MAX = 30_000;
 /** Maximum concurrent mesh handshakes. One address may use half, enough for a site behind NAT. */
 export const MESH_HANDSHAKES_MAX = 1024;
 /** Maximum non-members using the join protocol at once. One address may use half. */
-export const JOIN_STRANGERS_MAX = 512;
+export const JOIN_CONNECTIONS_MAX = 512;
 /** Largest frame a non-member may send. */
 export const JOIN_FRAME_BYTES_MAX = 64 * 1024;
 
@@ -74,11 +74,11 @@ export const CONTACT_BYTES_MAX = 64 * 1024;
 /** Default limit on a joining host's clock offset from the cluster, in either direction. */
 export const JOIN_CLOCK_OFFSET_MS_MAX = 5000;
 /** Maximum addresses, users and peers whose failed login attempts are tracked. */
-export const GUESSERS_MAX = 4096;
+export const FAILED_LOGIN_SOURCES_MAX = 4096;
 /** Maximum tracked user and address pairs with a successful login. Failures elsewhere do not throttle them. */
-export const LOGIN_PLACES_MAX = 4096;
+export const KNOWN_LOGIN_SOURCES_MAX = 4096;
 /** Maximum login attempts waiting in the throttle's queue. */
-export const GUESSES_WAITING_MAX = 64;
+export const QUEUED_LOGINS_MAX = 64;
 /** Size of the cache of verified credentials, which skips hashing, and of the cache of rejected ones. */
 export const VERIFIED_CREDENTIALS_MAX = 1024;
 /** Largest users file of Ganeti's remote API. */
@@ -92,18 +92,18 @@ export const SENTINEL_UNREAD_BYTES_MAX = 256 * 1024;
 /** Maximum concurrent connections to the database health endpoint. One address may use half. */
 export const HEALTH_CONNECTIONS_MAX = 1024;
 /** Maximum proxied database connections per host. Each uses two file descriptors. */
-export const FORWARDED_CONNECTIONS_MAX = 18_432;
+export const PROXY_CONNECTIONS_MAX = 18_432;
 /**
  * All proxy clients may come through one load balancer, so an address may hold this many times the free slots: 16,384
  * if it is alone.
  */
-export const FORWARDED_SHARE_FACTOR = 8;
+export const PROXY_SHARE_FACTOR = 8;
 /** Maximum replica set ports that a host reports as unavailable. */
 export const CLOSED_PORTS_MAX = 64;
 /** Maximum ports that a host reports as used by other programs, so that databases avoid them. */
 export const TAKEN_PORTS_MAX = 64;
 /** Largest response that the CLI reads from an agent. */
-export const HTTP_ANSWER_BYTES_MAX = 64 * 1024 * 1024;
+export const HTTP_RESPONSE_BYTES_MAX = 64 * 1024 * 1024;
 /** Maximum queued consensus messages per agent. More are dropped; the protocol retransmits. */
 export const CONSENSUS_INBOX_MAX = 8192;
 /** Maximum pull requests waiting on one agent for newly committed log entries. */
@@ -115,7 +115,7 @@ export const SNAPSHOT_BYTES_MAX = 256 * 1024 * 1024;
 /** At this size the registry rejects potentially large writes, leaving space for in-flight and internal ones. */
 export const REGISTRY_FULL_BYTES = SNAPSHOT_BYTES_MAX - 32 * 1024 * 1024;
 /** Bytes of a compressed snapshot per response. */
-export const SNAPSHOT_PIECE_BYTES = 256 * 1024;
+export const SNAPSHOT_CHUNK_BYTES = 256 * 1024;
 /** Commands forwarded to the leader in one request. */
 export const FORWARDED_COMMANDS_MAX = 256;
 export const TOKEN_CHARS_MAX = 8192;
@@ -129,15 +129,15 @@ export const RECOVERY_INDEX_GAP = 1_048_576;
 /** A recovery advances ID counters by this much, so that IDs of lost records are not reused. */
 export const RECOVERY_ID_GAP = 1000;
 /** Automatic registry backups retained per cluster incarnation. */
-export const BACKUPS_KEPT = 5;
+export const BACKUPS_RETAINED = 5;
 /** Timeout for a query to a database. */
-export const ENGINE_ANSWER_MS_MAX = 3000;
+export const ENGINE_RESPONSE_MS_MAX = 3000;
 /** How long a primary may accept writes after its agent last started a quorum check. No failover happens earlier. */
 export const ENGINE_LEASE_MS = 2500;
 /** The part of the primary lease reserved for the engine to stop accepting writes. */
-export const ENGINE_SEAL_MS = 400;
+export const ENGINE_FENCE_MS = 400;
 /** How long a primary keeps accepting writes while its agent restarts. */
-export const ENGINE_AWAY_MS = 10_000;
+export const ENGINE_RESTART_GRACE_MS = 10_000;
 /**
  * How long an instance that can fail over may run after its agent last started a quorum check. No other host starts it
  * earlier. Longer than an agent restart.
@@ -146,20 +146,20 @@ export const INSTANCE_LEASE_MS = 20_000;
 /** The part of the instance lease reserved for killing the instance on an overloaded host. */
 export const INSTANCE_FENCE_MS = 1000;
 /** Maximum unauthenticated connections to a port that receives an instance from another cluster. */
-export const STRANGERS_MAX = 64;
+export const UNAUTHENTICATED_CONNECTIONS_MAX = 64;
 export const HANDSHAKE_MS_MAX = 10_000;
 /** Maximum data extents in an imported sparse disk file. */
 export const DISK_EXTENTS_MAX = 4_194_304;
 /** Maximum files and directories transferred with one instance. */
 export const INSTANCE_FILES_MAX = 2_097_152;
 /** Imports must leave this fraction of a host's disk space free, or `IMPORT_RESERVE_BYTES` if less. */
-export const ROOM_LEFT_SHARE = 0.05;
-export const ROOM_LEFT_BYTES = 1024 * 1024 * 1024;
+export const IMPORT_RESERVE_RATIO = 0.05;
+export const IMPORT_RESERVE_BYTES = 1024 * 1024 * 1024;
 /** Timeout for a database to acknowledge a renewal of its primary lease. */
-export const ENGINE_LEASE_ANSWER_MS_MAX = 1000;
+export const ENGINE_LEASE_RESPONSE_MS_MAX = 1000;
 /** Timeout for a database reconfiguration. A slower change continues and is checked again later. */
 export const ENGINE_CHANGE_MS_MAX = 60_000;
-export const ENGINE_ANSWER_BYTES_MAX = 1024 * 1024;
+export const ENGINE_RESPONSE_BYTES_MAX = 1024 * 1024;
 /** Maximum duration of a long poll for bootstrap state changes. */
 export const BOOTSTRAP_WAIT_MS_MAX = 600_000;
 /** Parts of one bootstrap attempt that are remembered; the oldest are dropped first. */
@@ -180,12 +180,12 @@ export const NODE_SERVERS_MAX = 65_535;
 /** Timeout for one driver call to a local database engine. */
 export const ENGINE_CALL_MS = 10_000;
 /** Maximum issues that one host reports. */
-export const TROUBLES_PER_HOST_MAX = 128;
-export const TROUBLE_CHARS_MAX = 500;
+export const ISSUES_PER_HOST_MAX = 128;
+export const HOST_ISSUE_CHARS_MAX = 500;
 /** Maximum issues per response, most severe first; the rest are only counted. */
-export const ISSUES_TOLD_MAX = 1000;
+export const ISSUES_PER_RESPONSE_MAX = 1000;
 /** Maximum hosts queried for log position or reachability on behalf of one request. */
-export const HOSTS_ASKED_MAX = 16;
+export const HOSTS_QUERIED_MAX = 16;
 /** Maximum log output per response. */
 export const LOG_BYTES_MAX = 256 * 1024;
 export const LOG_LINES_MAX = 10_000;
@@ -193,7 +193,7 @@ export const LOG_LINES_MAX = 10_000;
 /** Maximum sessions per user and agent; the oldest is evicted first. */
 export const SESSIONS_MAX = 32;
 /** Points in a host's time series: one per minute for a day. */
-export const CURVE_POINTS_MAX = 1440;
+export const TIME_SERIES_POINTS_MAX = 1440;
 /** Maximum hardware and software changes that an agent retains, across all hosts. */
 export const HOST_CHANGES_MAX = 1024;
 /** Maximum size changes that an agent retains per elastic cluster. */
@@ -203,4 +203,4 @@ export const ROUND_TRIP_HOSTS_MAX = 6;
 /** Maximum paths that one live stream watches, across all of a browser's open pages. */
 export const WATCHES_MAX = 64;
 /** Maximum watched responses that an agent refreshes across all live streams. One user at one address may use half. */
-export const WATCHED_ANSWERS_MAX = 256;
+export const WATCHED_RESPONSES_MAX = 256;

@@ -7,14 +7,14 @@ const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|([-\d][-+.\deE]{4,})/g;
  * Returns the first number in valid JSON that JavaScript cannot represent (beyond 2^53 or the range of doubles), or
  * null.
  */
-export function lostNumber(json: string): string | null {
+export function findLossyNumber(json: string): string | null {
   if (!MAY_LOSE.test(json)) return null;
   for (const [, number] of json.matchAll(STRING_OR_NUMBER))
-    if (number !== undefined && !isKept(number, Number(number))) return number;
+    if (number !== undefined && !isRepresentable(number, Number(number))) return number;
   return null;
 }
 
-function isKept(source: string, value: number): boolean {
+function isRepresentable(source: string, value: number): boolean {
   if (!Number.isFinite(value)) return false;
   if (/^-?\d+$/.test(source)) return BigInt(source) === BigInt(value);
   return value !== 0 || !/[1-9]/.test(source.replace(/e.*$/i, ""));

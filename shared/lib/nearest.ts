@@ -1,5 +1,5 @@
 /** Returns the most similar candidate if the difference could be a typo, for "did you mean" hints. */
-export function nearest(given: string, candidates: readonly string[]): string | null {
+export function closestMatch(given: string, candidates: readonly string[]): string | null {
   let best: string | null = null;
   let least = Math.max(2, Math.floor(given.length / 4)) + 1;
   for (const candidate of candidates) {

@@ -5,35 +5,35 @@
 
 const PATTERN_CHARS_MAX = 256;
 const REPEATS_MAX = 64;
-const STEPS_MAX = 4096;
+const INSTRUCTIONS_MAX = 4096;
 
 /** Cost of compiling and of running one instruction, in short-string comparisons. */
 const COMPILE_COST = 200;
 const RUN_COST = 8;
 
 /** Charges work, in short-string comparisons, against a budget. Throws to abort the work. */
-export type Spend = (comparisons: number) => void;
+export type ChargeCost = (comparisons: number) => void;
 
-type Has = (char: string) => boolean;
+type CharPredicate = (char: string) => boolean;
 
 /** One regex VM instruction; `to` holds instruction indexes. */
-type Step =
-  | { readonly do: "take"; readonly has: Has }
+type Instruction =
+  | { readonly do: "take"; readonly has: CharPredicate }
   | { readonly do: "fork"; to: readonly number[] }
   | { readonly do: "start" | "end" | "found" };
 
-type Part = (program: Step[]) => void;
+type Emitter = (program: Instruction[]) => void;
 
 /** Compiles a pattern into an unanchored search. Null if it is invalid or exceeds the size limits. */
-export function patternOf(
+export function compileRegex(
   source: string,
-  spend: Spend = () => undefined,
+  spend: ChargeCost = () => undefined,
 ): ((text: string) => boolean) | null {
   if (source.length > PATTERN_CHARS_MAX) return null;
   const parser = new Parser(source);
   const part = parser.parse();
   if (part === null) return null;
-  const program: Step[] = [];
+  const program: Instruction[] = [];
   try {
     part(program);
   } catch (error) {
@@ -47,55 +47,54 @@ export function patternOf(
   return (text) => isFoundIn(program, text, (steps) => spend(steps * stepCost));
 }
 
-function isFoundIn(program: readonly Step[], text: string, count: (steps: number) => void): boolean {
+function isFoundIn(program: readonly Instruction[], text: string, count: (steps: number) => void): boolean {
   const chars = Array.from(text);
   count(chars.length);
-  let places = new Set<number>();
+  let threads = new Set<number>();
   for (let at = 0; at <= chars.length; at += 1) {
     // A match may start at any position.
-    const isFound = follow(program, places, 0, { isStart: at === 0, isEnd: at === chars.length });
-    count(places.size);
+    const isFound = addThreads(program, threads, 0, { isStart: at === 0, isEnd: at === chars.length });
+    count(threads.size);
     if (isFound) return true;
     const char = chars[at];
     if (char === undefined) break;
     const next = new Set<number>();
-    const around = { isStart: false, isEnd: at + 1 === chars.length };
-    for (const place of places) {
-      const step = program[place];
+    const anchors = { isStart: false, isEnd: at + 1 === chars.length };
+    for (const pc of threads) {
+      const step = program[pc];
       if (step?.do !== "take" || !step.has(char)) continue;
-      if (!follow(program, next, place + 1, around)) continue;
+      if (!addThreads(program, next, pc + 1, anchors)) continue;
       count(next.size);
       return true;
     }
-    places = next;
+    threads = next;
   }
   return false;
 }
 
 /** Adds all instructions reachable without consuming a character. Returns true on reaching a match. */
-function follow(
-  program: readonly Step[],
-  places: Set<number>,
+function addThreads(
+  program: readonly Instruction[],
+  threads: Set<number>,
   from: number,
-  around: { readonly isStart: boolean; readonly isEnd: boolean },
+  anchors: { readonly isStart: boolean; readonly isEnd: boolean },
 ): boolean {
   const left = [from];
-  for (let place = left.pop(); place !== undefined; place = left.pop()) {
-    if (places.has(place)) continue;
-    places.add(place);
-    const step = program[place];
+  for (let pc = left.pop(); pc !== undefined; pc = left.pop()) {
+    if (threads.has(pc)) continue;
+    threads.add(pc);
+    const step = program[pc];
     if (step?.do === "found") return true;
     if (step?.do === "fork") left.push(...step.to);
-    if ((step?.do === "start" && around.isStart) || (step?.do === "end" && around.isEnd))
-      left.push(place + 1);
+    if ((step?.do === "start" && anchors.isStart) || (step?.do === "end" && anchors.isEnd)) left.push(pc + 1);
   }
   return false;
 }
 
 class TooLong extends Error {}
 
-function add(program: Step[], step: Step): void {
-  if (program.length >= STEPS_MAX) throw new TooLong();
+function add(program: Instruction[], step: Instruction): void {
+  if (program.length >= INSTRUCTIONS_MAX) throw new TooLong();
   program.push(step);
 }
 
@@ -119,7 +118,7 @@ class Parser {
     this.#chars = Array.from(source);
   }
 
-  parse(): Part | null {
+  parse(): Emitter | null {
     const part = this.#choice();
     return this.#at === this.#chars.length ? part : null;
   }
@@ -134,8 +133,8 @@ class Parser {
     return true;
   }
 
-  #choice(): Part | null {
-    const parts: Part[] = [];
+  #choice(): Emitter | null {
+    const parts: Emitter[] = [];
     do {
       const part = this.#sequence();
       if (part === null) return null;
@@ -144,10 +143,10 @@ class Parser {
     return parts.reduceRight((second, first) => either(first, second));
   }
 
-  #sequence(): Part | null {
-    const parts: Part[] = [];
+  #sequence(): Emitter | null {
+    const parts: Emitter[] = [];
     for (let char = this.#peek(); char !== undefined && char !== "|" && char !== ")"; char = this.#peek()) {
-      const one = this.#one();
+      const one = this.#atom();
       const repeated = one === null ? null : this.#repeated(one);
       if (repeated === null) return null;
       parts.push(repeated);
@@ -157,7 +156,7 @@ class Parser {
     };
   }
 
-  #one(): Part | null {
+  #atom(): Emitter | null {
     const char = this.#peek() ?? "";
     this.#at += 1;
     if (char === "^" || char === "$")
@@ -167,32 +166,32 @@ class Parser {
       const part = this.#choice();
       return this.#skip(")") ? part : null;
     }
-    const has = char === "[" ? this.#set() : char === "\\" ? this.#escaped() : plain(char);
+    const has = char === "[" ? this.#charClass() : char === "\\" ? this.#escaped() : literalOrDot(char);
     return has === null ? null : (program) => add(program, { do: "take", has });
   }
 
-  #repeated(one: Part): Part | null {
-    const counts = this.#counts();
+  #repeated(one: Emitter): Emitter | null {
+    const counts = this.#quantifier();
     if (counts === null) return null;
-    const [least, most] = counts;
-    if (least === 1 && most === 1) return one;
+    const [min, max] = counts;
+    if (min === 1 && max === 1) return one;
     // A lazy quantifier does not affect whether there is a match.
     this.#skip("?");
     const again = this.#peek();
     if (again === "*" || again === "+" || again === "?") return null;
     return (program) => {
       const start = program.length;
-      for (let i = 0; i < least; i += 1) {
+      for (let i = 0; i < min; i += 1) {
         one(program);
         // An empty group emits no instructions, so `INSTRUCTIONS_MAX` would never stop its nested repeats.
         if (program.length === start) break;
       }
-      if (most === Infinity) loop(program, one);
-      else for (let i = least; i < most; i += 1) optional(program, one);
+      if (max === Infinity) loop(program, one);
+      else for (let i = min; i < max; i += 1) optional(program, one);
     };
   }
 
-  #counts(): readonly [least: number, most: number] | null {
+  #quantifier(): readonly [min: number, max: number] | null {
     if (this.#skip("*")) return [0, Infinity];
     if (this.#skip("+")) return [1, Infinity];
     if (this.#skip("?")) return [0, 1];
@@ -200,14 +199,12 @@ class Parser {
       /^\{(\d{1,3})(,?)(\d{0,3})\}/.exec(this.#chars.slice(this.#at).join("")) ?? [];
     if (text === undefined) return [1, 1];
     this.#at += text.length;
-    const least = Number(from);
-    const most = comma === "" ? least : to === "" ? Infinity : Number(to);
-    return least <= REPEATS_MAX && least <= most && (most <= REPEATS_MAX || most === Infinity)
-      ? [least, most]
-      : null;
+    const min = Number(from);
+    const max = comma === "" ? min : to === "" ? Infinity : Number(to);
+    return min <= REPEATS_MAX && min <= max && (max <= REPEATS_MAX || max === Infinity) ? [min, max] : null;
   }
 
-  #escaped(): Has | null {
+  #escaped(): CharPredicate | null {
     const char = this.#peek();
     if (char === undefined) return null;
     this.#at += 1;
@@ -219,9 +216,9 @@ class Parser {
     return /\w/.test(char) ? null : (one) => one === char;
   }
 
-  #set(): Has | null {
+  #charClass(): CharPredicate | null {
     const isNot = this.#skip("^");
-    const parts: Has[] = [];
+    const parts: CharPredicate[] = [];
     for (let first = true; first || this.#peek() !== "]"; first = false) {
       const from = this.#peek();
       if (from === undefined) return null;
@@ -244,29 +241,29 @@ class Parser {
 }
 
 /** Returns the matcher for a literal or `.`; null for a misplaced metacharacter. */
-function plain(char: string): Has | null {
+function literalOrDot(char: string): CharPredicate | null {
   if (char === ".") return (one) => one !== "\n";
   return "*+?)".includes(char) ? null : (one) => one === char;
 }
 
-function either(first: Part, second: Part): Part {
+function either(first: Emitter, second: Emitter): Emitter {
   return (program) => {
     const fork = forkAt(program);
     first(program);
-    const over = forkAt(program);
+    const jump = forkAt(program);
     fork.to = [...fork.to, program.length];
     second(program);
-    over.to = [program.length];
+    jump.to = [program.length];
   };
 }
 
-function optional(program: Step[], one: Part): void {
+function optional(program: Instruction[], one: Emitter): void {
   const fork = forkAt(program);
   one(program);
   fork.to = [...fork.to, program.length];
 }
 
-function loop(program: Step[], one: Part): void {
+function loop(program: Instruction[], one: Emitter): void {
   const start = program.length;
   const fork = forkAt(program);
   one(program);
@@ -275,7 +272,7 @@ function loop(program: Step[], one: Part): void {
 }
 
 /** Emits a fork whose first branch is the next instruction. */
-function forkAt(program: Step[]): { to: readonly number[] } {
+function forkAt(program: Instruction[]): { to: readonly number[] } {
   const fork = { do: "fork" as const, to: [program.length + 1] as readonly number[] };
   add(program, fork);
   return fork;

@@ -1,34 +1,34 @@
-import { patternOf, type Spend } from "./pattern.ts";
+import { compileRegex, type ChargeCost } from "./pattern.ts";
 
 /** Tests a record against a filter; `valueOf` returns the record's fields. */
-type Matches = (valueOf: (field: string) => unknown) => boolean;
+type Matcher = (valueOf: (field: string) => unknown) => boolean;
 
 const NESTING_MAX = 16;
 
 /** Thrown for an invalid filter. */
-export class FilterFault extends Error {}
+export class FilterError extends Error {}
 
 /** Creates a work budget for compiling and running a filter. Throws `FilterError` when exhausted. */
-export function filterBudget(comparisonsMax: number): Spend {
+export function filterBudget(comparisonsMax: number): ChargeCost {
   let left = comparisonsMax;
   return (comparisons) => {
     left -= comparisons;
     if (left < 0)
-      throw new FilterFault(
+      throw new FilterError(
         `it needs more than ${comparisonsMax} comparisons; simplify its patterns, or split the query`,
       );
   };
 }
 
-const COMPARED: Readonly<Record<string, (value: unknown, wanted: unknown) => boolean>> = {
+const COMPARATORS: Readonly<Record<string, (value: unknown, operand: unknown) => boolean>> = {
   "=": equal,
   "==": equal,
-  "!=": (value, wanted) => !equal(value, wanted),
-  "<": (value, wanted) => isBefore(value, wanted),
-  ">": (value, wanted) => isBefore(wanted, value),
-  "<=": (value, wanted) => isBefore(value, wanted) || value === wanted,
-  ">=": (value, wanted) => isBefore(wanted, value) || value === wanted,
-  "=[]": (value, wanted) => Array.isArray(value) && value.some((item) => equal(item, wanted)),
+  "!=": (value, operand) => !equal(value, operand),
+  "<": (value, operand) => isBefore(value, operand),
+  ">": (value, operand) => isBefore(operand, value),
+  "<=": (value, operand) => isBefore(value, operand) || value === operand,
+  ">=": (value, operand) => isBefore(operand, value) || value === operand,
+  "=[]": (value, operand) => Array.isArray(value) && value.some((item) => equal(item, operand)),
 };
 
 /**
@@ -38,15 +38,15 @@ const COMPARED: Readonly<Record<string, (value: unknown, wanted: unknown) => boo
 export function matcherOf(
   filter: unknown,
   fields: ReadonlySet<string> | null,
-  spend: Spend = () => undefined,
+  spend: ChargeCost = () => undefined,
   depth = 0,
-): Matches {
+): Matcher {
   if (filter === null || filter === undefined) return () => true;
   if (!Array.isArray(filter) || filter.length === 0)
-    throw new FilterFault("a filter is a list that begins with an operator");
-  if (depth > NESTING_MAX) throw new FilterFault(`filters nest at most ${NESTING_MAX} deep`);
+    throw new FilterError("a filter is a list that begins with an operator");
+  if (depth > NESTING_MAX) throw new FilterError(`filters nest at most ${NESTING_MAX} deep`);
   const [operator, ...rest] = filter as readonly unknown[];
-  const inner = (one: unknown): Matches => matcherOf(one ?? [], fields, spend, depth + 1);
+  const inner = (one: unknown): Matcher => matcherOf(one ?? [], fields, spend, depth + 1);
   if (operator === "|" || operator === "&") {
     const parts = rest.map(inner);
     return (valueOf) => {
@@ -61,7 +61,7 @@ export function matcherOf(
       return !part(valueOf);
     };
   }
-  return compared(String(operator), rest, fields, spend);
+  return compileComparison(String(operator), rest, fields, spend);
 }
 
 /**
@@ -77,44 +77,44 @@ export function isMalformed(filter: unknown, depth = 0): boolean {
   return operator === "=~" && typeof rest[1] === "object" && rest[1] !== null;
 }
 
-function compared(
+function compileComparison(
   operator: string,
   rest: readonly unknown[],
   fields: ReadonlySet<string> | null,
-  spend: Spend,
-): Matches {
-  const compare = COMPARED[operator];
+  spend: ChargeCost,
+): Matcher {
+  const compare = COMPARATORS[operator];
   const isKnown = compare !== undefined || operator === "?" || operator === "=~";
-  if (!isKnown) throw new FilterFault(`Unknown filter operand '${operator}'`);
-  const [field, wanted] = rest;
+  if (!isKnown) throw new FilterError(`Unknown filter operand '${operator}'`);
+  const [field, operand] = rest;
   if (typeof field !== "string" || rest.length !== (operator === "?" ? 1 : 2))
-    throw new FilterFault(`'${operator}' wants a field${operator === "?" ? "" : " and a value"}`);
-  if (fields?.has(field) === false) throw new FilterFault(`Unknown field '${field}'`);
+    throw new FilterError(`'${operator}' wants a field${operator === "?" ? "" : " and a value"}`);
+  if (fields?.has(field) === false) throw new FilterError(`Unknown field '${field}'`);
   const read = (valueOf: (field: string) => unknown): unknown => {
     const value = valueOf(field);
     spend(Array.isArray(value) ? 1 + value.length : 1);
     return value;
   };
-  if (compare !== undefined) return (valueOf) => compare(read(valueOf), wanted);
-  if (operator === "?") return (valueOf) => isTrue(read(valueOf));
-  const finds = patternOf(String(wanted), spend);
-  if (finds === null)
-    throw new FilterFault(`'${String(wanted)}' is not a regular expression that is understood here`);
+  if (compare !== undefined) return (valueOf) => compare(read(valueOf), operand);
+  if (operator === "?") return (valueOf) => isTruthy(read(valueOf));
+  const matches = compileRegex(String(operand), spend);
+  if (matches === null)
+    throw new FilterError(`'${String(operand)}' is not a regular expression that is understood here`);
   return (valueOf) => {
     const value = read(valueOf);
-    return typeof value === "string" && finds(value);
+    return typeof value === "string" && matches(value);
   };
 }
 
 /** Compares values. As throughout Ganeti's API, a dotted name also equals its leading labels. */
-function equal(value: unknown, wanted: unknown): boolean {
-  if (value === wanted) return true;
+function equal(value: unknown, operand: unknown): boolean {
+  if (value === operand) return true;
   return (
     typeof value === "string" &&
-    typeof wanted === "string" &&
-    value.length > wanted.length &&
-    value[wanted.length] === "." &&
-    value.startsWith(wanted)
+    typeof operand === "string" &&
+    value.length > operand.length &&
+    value[operand.length] === "." &&
+    value.startsWith(operand)
   );
 }
 
@@ -124,6 +124,6 @@ function isBefore(one: unknown, other: unknown): boolean {
 }
 
 /** Python truthiness: empty lists and strings are false. */
-function isTrue(value: unknown): boolean {
+function isTruthy(value: unknown): boolean {
   return Array.isArray(value) ? value.length > 0 : Boolean(value);
 }

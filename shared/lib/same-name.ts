@@ -1,21 +1,21 @@
 /** Compares names ignoring case, a trailing DNS dot, surrounding spaces and Unicode normalization form. */
-export function looksLike(a: string, b: string): boolean {
-  return a === b || plain(a) === plain(b);
+export function areEquivalentNames(a: string, b: string): boolean {
+  return a === b || normalizeName(a) === normalizeName(b);
 }
 
 /** Returns a predicate for records with an equivalent name. Caches each record's normalized name. */
-export function isCalledLike(name: string): (record: { readonly name: string }) => boolean {
-  const wanted = plain(name);
+export function hasEquivalentName(name: string): (record: { readonly name: string }) => boolean {
+  const target = normalizeName(name);
   return (record) => {
-    const known = PLAIN.get(record);
-    if (known !== undefined) return known === wanted;
-    PLAIN.set(record, plain(record.name));
-    return PLAIN.get(record) === wanted;
+    const cached = NORMALIZED_NAMES.get(record);
+    if (cached !== undefined) return cached === target;
+    NORMALIZED_NAMES.set(record, normalizeName(record.name));
+    return NORMALIZED_NAMES.get(record) === target;
   };
 }
 
-const PLAIN = new WeakMap<object, string>();
+const NORMALIZED_NAMES = new WeakMap<object, string>();
 
-function plain(name: string): string {
+function normalizeName(name: string): string {
   return name.normalize("NFKC").trim().toLowerCase().replace(/\.$/, "");
 }

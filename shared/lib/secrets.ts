@@ -41,11 +41,12 @@ export function withoutSecrets(values: Values, isSecretName = isSecret): Values 
 }
 
 /** Lets a client write back masked data: a value equal to the masked stored value keeps the stored one. */
-export function withSecretsKept<T extends Values>(given: T, stored: Values): T {
-  const shown = withoutSecrets(stored);
+export function restoreMaskedSecrets<T extends Values>(given: T, stored: Values): T {
+  const maskedStored = withoutSecrets(stored);
   return Object.fromEntries(
     Object.entries(given).map(([name, value]) => {
-      const isUnchanged = Object.hasOwn(stored, name) && canonicalJson(value) === canonicalJson(shown[name]);
+      const isUnchanged =
+        Object.hasOwn(stored, name) && canonicalJson(value) === canonicalJson(maskedStored[name]);
       return [name, isUnchanged ? stored[name] : value];
     }),
   ) as T;

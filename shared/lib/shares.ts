@@ -3,7 +3,7 @@
  * a third each, and a new caller still gets one (Choudhury and Hahne, Dynamic queue length thresholds for shared-memory
  * packet switches, 1998).
  */
-export class Shares {
+export class FairShareLimiter {
   readonly #max: number;
   readonly #factor: number;
   /** Number of slots held by each caller. */
@@ -21,13 +21,13 @@ export class Shares {
   }
 
   /** Whether this caller may take another slot now. */
-  hasRoom(caller: string): boolean {
+  hasCapacity(caller: string): boolean {
     return (this.#held.get(caller) ?? 0) < this.#factor * (this.#max - this.#taken);
   }
 
   /** Takes a slot and returns an idempotent release function; null if the caller is at its limit. */
   take(caller: string): (() => void) | null {
-    if (!this.hasRoom(caller)) return null;
+    if (!this.hasCapacity(caller)) return null;
     this.#add(caller, 1);
     let isHeld = true;
     return () => {

@@ -2,7 +2,7 @@
  * Returns the key for per-address limits: the IPv4 address, or the /64 of an IPv6 address (a subscriber's minimum, RFC
  * 6177). IPv4-mapped addresses in any notation count as IPv4.
  */
-export function sourceOfAddress(address: string): string {
+export function rateLimitKeyOf(address: string): string {
   if (!address.includes(":")) return address;
   const groups = groupsOf(address);
   const [high = 0, low = 0] = groups.slice(6);

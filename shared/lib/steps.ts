@@ -2,7 +2,7 @@
 export type Steps<T> = Generator<undefined, T, undefined>;
 
 /** Runs all steps synchronously. */
-export function finish<T>(steps: Steps<T>): T {
+export function runToCompletion<T>(steps: Steps<T>): T {
   for (;;) {
     const step = steps.next();
     if (step.done === true) return step.value;
@@ -41,27 +41,27 @@ function* merge<T>(a: readonly T[], b: readonly T[], compare: (a: T, b: T) => nu
 }
 
 /** Bytes copied or hashed per step. */
-const BYTES_AT_ONCE = 256 * 1024;
+const CHUNK_BYTES = 256 * 1024;
 
 /** Splits a buffer into chunks small enough for one step each. */
-export function* piecesOf(bytes: Uint8Array): Generator<Uint8Array> {
-  for (let at = 0; at < bytes.length; at += BYTES_AT_ONCE) yield bytes.subarray(at, at + BYTES_AT_ONCE);
+export function* byteChunks(bytes: Uint8Array): Generator<Uint8Array> {
+  for (let at = 0; at < bytes.length; at += CHUNK_BYTES) yield bytes.subarray(at, at + CHUNK_BYTES);
 }
 
 /** Updates a hash incrementally; tens of megabytes at once would block for about 100 ms. */
-export function* updatedInSteps<H extends { update(piece: Uint8Array): unknown }>(
+export function* hashInSteps<H extends { update(chunk: Uint8Array): unknown }>(
   hash: H,
   bytes: Uint8Array,
 ): Steps<H> {
-  for (const piece of piecesOf(bytes)) {
-    hash.update(piece);
+  for (const chunk of byteChunks(bytes)) {
+    hash.update(chunk);
     yield;
   }
   return hash;
 }
 
 /** The subset of `Clock` that time slicing needs. */
-export interface Pauses {
+export interface SliceClock {
   monotonicMs(): number;
   sleep(ms: number): Promise<void>;
 }
@@ -70,13 +70,13 @@ export interface Pauses {
 const SLICE_MS = 3;
 
 /** Runs the steps in time slices, yielding to the event loop between slices. */
-export async function spread<T>(steps: Steps<T>, clock: Pauses): Promise<T> {
-  let begunMs = clock.monotonicMs();
+export async function runTimeSliced<T>(steps: Steps<T>, clock: SliceClock): Promise<T> {
+  let sliceStartMs = clock.monotonicMs();
   for (;;) {
     const step = steps.next();
     if (step.done === true) return step.value;
-    if (clock.monotonicMs() - begunMs < SLICE_MS) continue;
+    if (clock.monotonicMs() - sliceStartMs < SLICE_MS) continue;
     await clock.sleep(0);
-    begunMs = clock.monotonicMs();
+    sliceStartMs = clock.monotonicMs();
   }
 }

@@ -1,13 +1,13 @@
 /** Thrown if a file is neither UTF-8 nor UTF-16. The message is meant to follow the file name. */
-export class NotText extends Error {
-  override readonly name = "NotText";
+export class TextEncodingError extends Error {
+  override readonly name = "TextEncodingError";
 }
 
 /**
  * Decodes a UTF-8 or UTF-16 file, with or without a byte order mark. Normalizes line endings to LF, since OpenSSL
  * rejects certificates with bare CRs. Throws `TextEncodingError` for legacy code pages, which are ambiguous.
  */
-export function textOf(bytes: Uint8Array): string {
+export function decodeTextFile(bytes: Uint8Array): string {
   const encoding = encodingOf(bytes);
   try {
     const text = new TextDecoder(encoding, { fatal: true }).decode(bytes);
@@ -15,7 +15,7 @@ export function textOf(bytes: Uint8Array): string {
   } catch {
     const before = new TextDecoder(encoding).decode(bytes).split("\uFFFD", 1)[0] ?? "";
     const line = before.split(/\r\n|\r|\n/).length;
-    throw new NotText(`is neither UTF-8 nor UTF-16 (line ${line}); save it as UTF-8`);
+    throw new TextEncodingError(`is neither UTF-8 nor UTF-16 (line ${line}); save it as UTF-8`);
   }
 }
 

@@ -9,12 +9,12 @@ const RETURN_PERIOD_MS = 1000;
  * Decides when to sync a gossiped table with a peer. Every probe compares table hashes, and nothing more is sent while
  * they match.
  */
-export class Disagreement {
+export class AntiEntropyTrigger {
   #sinceMs: number | null = null;
   #exchangedMs = Number.NEGATIVE_INFINITY;
 
   /** Records whether a peer's table hash matched. Returns true if a full comparison should start. */
-  seen(same: boolean, nowMs: number): boolean {
+  onComparison(same: boolean, nowMs: number): boolean {
     if (same) {
       this.#sinceMs = null;
       return false;
@@ -25,7 +25,7 @@ export class Disagreement {
   }
 
   /** Returns whether to start a full comparison with a peer that has reconnected and probably has updates. */
-  returned(nowMs: number): boolean {
+  onPeerReturned(nowMs: number): boolean {
     return this.#begin(nowMs, RETURN_PERIOD_MS);
   }
 

@@ -1,24 +1,24 @@
 import type { MemberId } from "#shared/lib/ids.ts";
 
 /** Returns up to `count` distinct random items from a short, temporary list. `random` returns numbers in [0, 1). */
-export function drawSome(
+export function randomSample(
   count: number,
   from: readonly MemberId[],
   random: () => number,
 ): readonly MemberId[] {
   const left = [...from];
-  const drawn: MemberId[] = [];
-  while (drawn.length < count && left.length > 0) {
-    drawn.push(...left.splice(Math.floor(random() * left.length), 1));
+  const sampled: MemberId[] = [];
+  while (sampled.length < count && left.length > 0) {
+    sampled.push(...left.splice(Math.floor(random() * left.length), 1));
   }
-  return drawn;
+  return sampled;
 }
 
 /** A set of members that supports random sampling at a cost independent of its size. */
-export class DrawSet {
+export class SampleSet {
   readonly #random: () => number;
   readonly #items: MemberId[] = [];
-  readonly #places = new Map<MemberId, number>();
+  readonly #positions = new Map<MemberId, number>();
 
   /** `random` gives numbers in [0, 1). */
   constructor(random: () => number) {
@@ -35,39 +35,39 @@ export class DrawSet {
   }
 
   has(peer: MemberId): boolean {
-    return this.#places.has(peer);
+    return this.#positions.has(peer);
   }
 
   /** Adds or removes a peer. Returns whether the set changed. */
   mark(peer: MemberId, isIn: boolean): boolean {
-    const place = this.#places.get(peer);
-    if ((place !== undefined) === isIn) return false;
-    if (place === undefined) {
-      this.#places.set(peer, this.#items.push(peer) - 1);
+    const position = this.#positions.get(peer);
+    if ((position !== undefined) === isIn) return false;
+    if (position === undefined) {
+      this.#positions.set(peer, this.#items.push(peer) - 1);
       return true;
     }
-    this.#swap(place, this.#items.length - 1);
+    this.#swap(position, this.#items.length - 1);
     this.#items.pop();
-    this.#places.delete(peer);
+    this.#positions.delete(peer);
     return true;
   }
 
   /** Returns up to `count` distinct random members, excluding `except`. */
-  draw(count: number, except: MemberId | null): readonly MemberId[] {
-    const drawn: MemberId[] = [];
-    for (let i = 0; i < this.#items.length && drawn.length < count; i += 1) {
+  sample(count: number, except: MemberId | null): readonly MemberId[] {
+    const sampled: MemberId[] = [];
+    for (let i = 0; i < this.#items.length && sampled.length < count; i += 1) {
       this.#swap(i, i + Math.floor(this.#random() * (this.#items.length - i)));
       const peer = this.#items[i] as MemberId;
-      if (peer !== except) drawn.push(peer);
+      if (peer !== except) sampled.push(peer);
     }
-    return drawn;
+    return sampled;
   }
 
   #swap(i: number, j: number): void {
     const [a, b] = [this.#items[i] as MemberId, this.#items[j] as MemberId];
     this.#items[i] = b;
     this.#items[j] = a;
-    this.#places.set(b, i);
-    this.#places.set(a, j);
+    this.#positions.set(b, i);
+    this.#positions.set(a, j);
   }
 }

@@ -1,18 +1,18 @@
 import type { MemberId } from "#shared/lib/ids.ts";
 
 import { bucketOf } from "./bucket-hashes.ts";
-import { Disagreement } from "./disagreement.ts";
+import { AntiEntropyTrigger } from "./disagreement.ts";
 import { outranks } from "./merge.ts";
-import type { Rumour, SwimBody } from "./messages.ts";
+import type { GossipUpdate, SwimBody } from "./messages.ts";
 import type { MemberTable } from "./table.ts";
 
 interface ExchangeHost {
   readonly self: MemberId;
   send(to: MemberId, body: SwimBody): void;
   /** Returns this agent's own status as a gossip update. */
-  own(): Rumour;
+  own(): GossipUpdate;
   /** Merges an entry from a peer's member table. */
-  apply(rumour: Rumour): void;
+  apply(update: GossipUpdate): void;
 }
 
 /**
@@ -23,7 +23,7 @@ interface ExchangeHost {
 export class TableExchange {
   readonly #host: ExchangeHost;
   readonly #table: MemberTable;
-  readonly #disagreement = new Disagreement();
+  readonly #trigger = new AntiEntropyTrigger();
 
   constructor(host: ExchangeHost, table: MemberTable) {
     this.#host = host;
@@ -31,30 +31,31 @@ export class TableExchange {
   }
 
   /** Checks the member table hash carried by a peer's probe. */
-  seen(from: MemberId, fingerprint: number, nowMs: number): void {
+  onFingerprint(from: MemberId, fingerprint: number, nowMs: number): void {
     const same = fingerprint === this.#table.hashes.whole;
-    if (this.#disagreement.seen(same, nowMs)) this.#compare(from);
+    if (this.#trigger.onComparison(same, nowMs)) this.#compare(from);
   }
 
   /** Considers a sync with a reconnected member, which may have many updates. */
-  returned(peer: MemberId, nowMs: number): void {
-    if (this.#disagreement.returned(nowMs)) this.#compare(peer);
+  onPeerReturned(peer: MemberId, nowMs: number): void {
+    if (this.#trigger.onPeerReturned(nowMs)) this.#compare(peer);
   }
 
   /** Responds to a peer's bucket hashes with the local entries of the buckets that differ. */
-  compared(from: MemberId, theirs: readonly number[]): void {
+  onCompare(from: MemberId, theirs: readonly number[]): void {
     const buckets = this.#table.hashes.differing(theirs);
-    if (buckets.length > 0) this.#host.send(from, { type: "sync", buckets, members: this.#heldIn(buckets) });
+    if (buckets.length > 0)
+      this.#host.send(from, { type: "sync", buckets, members: this.#entriesIn(buckets) });
   }
 
   /** Merges a peer's entries and replies with newer local ones. Empty `buckets` marks a reply, which ends the sync. */
-  told(from: MemberId, buckets: readonly number[], theirs: readonly Rumour[]): void {
-    for (const rumour of theirs) this.#host.apply(rumour);
+  onSync(from: MemberId, buckets: readonly number[], theirs: readonly GossipUpdate[]): void {
+    for (const update of theirs) this.#host.apply(update);
     if (buckets.length === 0) return;
-    const told = new Map(theirs.map((rumour) => [rumour.peer, rumour]));
-    const members = this.#heldIn(buckets).filter((held) => {
-      const other = told.get(held.peer);
-      return other === undefined || outranks(held, other);
+    const received = new Map(theirs.map((update) => [update.peer, update]));
+    const members = this.#entriesIn(buckets).filter((entry) => {
+      const other = received.get(entry.peer);
+      return other === undefined || outranks(entry, other);
     });
     if (members.length > 0) this.#host.send(from, { type: "sync", buckets: [], members });
   }
@@ -63,8 +64,8 @@ export class TableExchange {
     this.#host.send(peer, { type: "compare", table: this.#table.hashes.buckets });
   }
 
-  #heldIn(buckets: readonly number[]): Rumour[] {
-    const members = this.#table.rumoursIn(buckets);
+  #entriesIn(buckets: readonly number[]): GossipUpdate[] {
+    const members = this.#table.updatesIn(buckets);
     if (buckets.includes(bucketOf(this.#host.self))) members.push(this.#host.own());
     return members;
   }

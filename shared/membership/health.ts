@@ -12,15 +12,15 @@ export class LocalHealth {
   }
 
   /** What every timeout and the probe period are multiplied by. */
-  get stretch(): number {
+  get multiplier(): number {
     return this.#score + 1;
   }
 
-  worse(by = 1): void {
+  degrade(by = 1): void {
     this.#score = Math.min(SCORE_MAX, this.#score + by);
   }
 
-  better(): void {
+  improve(): void {
     this.#score = Math.max(0, this.#score - 1);
   }
 }

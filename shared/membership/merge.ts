@@ -4,7 +4,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 export type Status = "alive" | "suspect" | "dead" | "left";
 
 /** A member's status at a given incarnation number. */
-export interface News {
+export interface StatusUpdate {
   readonly peer: MemberId;
   readonly status: Status;
   /** SWIM incarnation number. Only the member itself raises it, to refute a suspicion and on each agent start. */
@@ -20,7 +20,7 @@ const RANK: Readonly<Record<Status, number>> = { alive: 0, suspect: 1, dead: 2, 
  * Source: SWIM (Das, Gupta, Motivala, DSN 2002), section 4.2. As in memberlist, `dead` is also tied to an incarnation,
  * so a restarted or falsely dead member can return.
  */
-export function outranks(news: Omit<News, "peer">, held: Omit<News, "peer">): boolean {
-  if (news.incarnation !== held.incarnation) return news.incarnation > held.incarnation;
-  return RANK[news.status] > RANK[held.status];
+export function outranks(update: Omit<StatusUpdate, "peer">, current: Omit<StatusUpdate, "peer">): boolean {
+  if (update.incarnation !== current.incarnation) return update.incarnation > current.incarnation;
+  return RANK[update.status] > RANK[current.status];
 }

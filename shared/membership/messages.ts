@@ -5,7 +5,7 @@ import { MEMBERS_MAX } from "#shared/lib/limits.ts";
 import { BUCKETS } from "./bucket-hashes.ts";
 
 /** Maximum gossip updates piggybacked on one message; about 2 KiB. */
-export const RUMOURS_PER_MESSAGE = 16;
+export const UPDATES_PER_MESSAGE = 16;
 
 const Peer = Type.String({ minLength: 1, maxLength: 128 });
 /** Capped well below the point where incrementing a number loses precision. */
@@ -21,17 +21,17 @@ export const BucketNumbers = Type.Array(Type.Integer({ minimum: 0, maximum: BUCK
   maxItems: BUCKETS,
 });
 
-const Rumour = Type.Union([
+const GossipUpdate = Type.Union([
   Type.Object({ peer: Peer, status: Type.Enum(["alive", "dead", "left"]), incarnation: Incarnation }),
   /** `by` is the suspecting member. Independent suspicions are counted, so each is gossiped. */
   Type.Object({ peer: Peer, status: Type.Literal("suspect"), incarnation: Incarnation, by: Peer }),
 ]);
-export type Rumour = Static<typeof Rumour>;
+export type GossipUpdate = Static<typeof GossipUpdate>;
 
 /** Fields of every SWIM message: the sender's incarnation and any piggybacked gossip updates. */
 const common = {
   incarnation: Incarnation,
-  rumours: Type.Optional(Type.Array(Rumour, { maxItems: RUMOURS_PER_MESSAGE + 1 })),
+  rumours: Type.Optional(Type.Array(GossipUpdate, { maxItems: UPDATES_PER_MESSAGE + 1 })),
 };
 
 export const SwimMessage = Type.Union([
@@ -52,7 +52,7 @@ export const SwimMessage = Type.Union([
   Type.Object({
     type: Type.Literal("sync"),
     buckets: BucketNumbers,
-    members: Type.Array(Rumour, { maxItems: MEMBERS_MAX }),
+    members: Type.Array(GossipUpdate, { maxItems: MEMBERS_MAX }),
     ...common,
   }),
 ]);

@@ -4,10 +4,10 @@ import { byText } from "#shared/lib/order.ts";
 import type { Rings } from "./rings.ts";
 
 /** Clusters up to this size use a full mesh, which needs barely more links than neighbors plus voters. */
-export const ALL_MAX = 16;
+export const FULL_MESH_MEMBERS_MAX = 16;
 
 /** The locally known cluster members, including this agent. */
-export interface Cast {
+export interface ClusterMembers {
   readonly members: readonly MemberId[];
   /** Members that are alive or suspect. */
   readonly live: readonly MemberId[];
@@ -20,35 +20,37 @@ export interface Cast {
  */
 export class Neighbourhood {
   readonly #self: MemberId;
-  readonly #cast: Cast;
+  readonly #cluster: ClusterMembers;
   readonly #rings: Rings;
   readonly #isSmall: boolean;
-  readonly #round: readonly MemberId[];
+  readonly #probeOrder: readonly MemberId[];
   /** Other voters, which a voter probes to measure their clocks. Empty on non-voters. */
-  readonly #colleagues: readonly MemberId[];
+  readonly #otherVoters: readonly MemberId[];
   /** Peers that this agent probes and gossips with; null means all. */
   readonly near: ReadonlySet<MemberId> | null;
   /** Peers to which this agent keeps a link; null means all. */
   readonly links: ReadonlySet<MemberId> | null;
 
-  constructor(self: MemberId, cast: Cast, rings: Rings) {
+  constructor(self: MemberId, cluster: ClusterMembers, rings: Rings) {
     this.#self = self;
-    this.#cast = cast;
+    this.#cluster = cluster;
     this.#rings = rings;
-    this.#isSmall = cast.members.length <= ALL_MAX;
-    const votes = cast.voters.has(self);
+    this.#isSmall = cluster.members.length <= FULL_MESH_MEMBERS_MAX;
+    const votes = cluster.voters.has(self);
     if (this.#isSmall) {
-      this.#round = roundOf(self, cast.live);
-      this.#colleagues = [];
+      this.#probeOrder = probeOrderOf(self, cluster.live);
+      this.#otherVoters = [];
       this.near = null;
       this.links = null;
       return;
     }
-    this.#round = rings.around(self, cast.live);
-    this.#colleagues = votes ? cast.live.filter((peer) => peer !== self && cast.voters.has(peer)) : [];
-    this.near = new Set(this.#round);
+    this.#probeOrder = rings.neighborsOf(self, cluster.live);
+    this.#otherVoters = votes ? cluster.live.filter((peer) => peer !== self && cluster.voters.has(peer)) : [];
+    this.near = new Set(this.#probeOrder);
     // Also keep dialing the peers that would be neighbors if all members were alive.
-    this.links = votes ? null : new Set([...this.near, ...rings.around(self, cast.members), ...cast.voters]);
+    this.links = votes
+      ? null
+      : new Set([...this.near, ...rings.neighborsOf(self, cluster.members), ...cluster.voters]);
   }
 
   /**
@@ -57,13 +59,13 @@ export class Neighbourhood {
    * random.
    */
   targetIn(turn: number): MemberId | null {
-    const { length } = this.#round;
+    const { length } = this.#probeOrder;
     if (length === 0) return null;
-    if (this.#isSmall) return this.#round[turn % length] ?? null;
+    if (this.#isSmall) return this.#probeOrder[turn % length] ?? null;
     const slot = turn % (length + 1);
-    const colleagues = this.#colleagues;
-    if (slot < length) return this.#round[slot] ?? null;
-    return colleagues[Math.floor(turn / (length + 1)) % colleagues.length] ?? this.#round[0] ?? null;
+    const otherVoters = this.#otherVoters;
+    if (slot < length) return this.#probeOrder[slot] ?? null;
+    return otherVoters[Math.floor(turn / (length + 1)) % otherVoters.length] ?? this.#probeOrder[0] ?? null;
   }
 
   /**
@@ -73,8 +75,8 @@ export class Neighbourhood {
   helpersFor(target: MemberId): readonly MemberId[] | null {
     const { near } = this;
     if (near === null) return null;
-    const { live, voters } = this.#cast;
-    const itsNeighbours = this.#rings.around(target, live);
+    const { live, voters } = this.#cluster;
+    const itsNeighbours = this.#rings.neighborsOf(target, live);
     const both = itsNeighbours.filter((peer) => voters.has(this.#self) || near.has(peer));
     return [...new Set([...both, ...voters])].filter((peer) => peer !== target && peer !== this.#self);
   }
@@ -84,8 +86,8 @@ export class Neighbourhood {
  * Returns the other members in a globally agreed order, starting after this agent (round-robin probing, SWIM section
  * 4.3).
  */
-function roundOf(self: MemberId, live: readonly MemberId[]): readonly MemberId[] {
+function probeOrderOf(self: MemberId, live: readonly MemberId[]): readonly MemberId[] {
   const ring = live.toSorted(byText);
-  const place = ring.indexOf(self);
-  return [...ring.slice(place + 1), ...ring.slice(0, place)];
+  const position = ring.indexOf(self);
+  return [...ring.slice(position + 1), ...ring.slice(0, position)];
 }

@@ -11,9 +11,9 @@ const DIRECT_TIMEOUT_MS = 500;
  * one ping fails 19% of the time, but three pings plus three helpers pinging twice fail 0.01%. Each false suspicion is
  * gossiped to all members.
  */
-const AGAIN_MS = 250;
+const RESEND_MS = 250;
 /** Delay before an indirect probe's ping is resent; early enough for the ack to arrive in time. */
-const HELPER_AGAIN_MS = 200;
+const RELAY_RESEND_MS = 200;
 /** Members used for each indirect probe. Source: SWIM, section 4.1; memberlist `IndirectChecks`. */
 const HELPERS = 3;
 /**
@@ -29,14 +29,14 @@ export interface ProberHost {
   /** Returns whether the connection to the peer is known to be down. */
   isLost(peer: MemberId): boolean;
   /** Called when neither direct nor indirect probes of the peer were acknowledged in time. */
-  onSilent(peer: MemberId): void;
+  onProbeFailed(peer: MemberId): void;
 }
 
 interface Probe {
   readonly target: MemberId;
   endMs: number;
   /** When to resend the ping; null once resent. */
-  againMs: number | null;
+  resendAtMs: number | null;
   /** When to start indirect probes; null once started. */
   directUntilMs: number | null;
   helpers: readonly MemberId[];
@@ -44,12 +44,12 @@ interface Probe {
 }
 
 /** An indirect probe run on behalf of another member. */
-interface Errand {
+interface RelayedProbe {
   readonly target: MemberId;
   readonly origin: MemberId;
   readonly originSeq: number;
   /** When to resend the ping; null once resent. */
-  againMs: number | null;
+  resendAtMs: number | null;
   nackAtMs: number | null;
   endMs: number;
 }
@@ -62,7 +62,7 @@ export class Prober {
   readonly #host: ProberHost;
   readonly health = new LocalHealth();
   readonly #probes = new Map<number, Probe>();
-  readonly #errands = new Map<number, Errand>();
+  readonly #relayed = new Map<number, RelayedProbe>();
   #seq = 0;
 
   constructor(host: ProberHost) {
@@ -71,52 +71,52 @@ export class Prober {
 
   /** Whether any probe is awaiting an ack. */
   get busy(): boolean {
-    return this.#probes.size > 0 || this.#errands.size > 0;
+    return this.#probes.size > 0 || this.#relayed.size > 0;
   }
 
   /** Starts a probe unless one is already running for this member. Without a connection, probes indirectly at once. */
   start(target: MemberId, nowMs: number): void {
     for (const probe of this.#probes.values()) if (probe.target === target) return;
-    const { stretch } = this.health;
+    const { multiplier } = this.health;
     const probe: Probe = {
       target,
-      endMs: nowMs + PROBE_PERIOD_MS * stretch,
-      againMs: nowMs + AGAIN_MS * stretch,
-      directUntilMs: nowMs + DIRECT_TIMEOUT_MS * stretch,
+      endMs: nowMs + PROBE_PERIOD_MS * multiplier,
+      resendAtMs: nowMs + RESEND_MS * multiplier,
+      directUntilMs: nowMs + DIRECT_TIMEOUT_MS * multiplier,
       helpers: [],
       nacks: new Set(),
     };
     const seq = this.#nextSeq();
     this.#probes.set(seq, probe);
     this.#host.ping(target, seq);
-    if (this.#host.isLost(target)) this.#askHelpers(seq, probe);
+    if (this.#host.isLost(target)) this.#probeIndirectly(seq, probe);
   }
 
   /** Pings a member on behalf of another agent (`ping_req`). */
-  runErrand(origin: MemberId, originSeq: number, target: MemberId, nowMs: number): void {
+  relayProbe(origin: MemberId, originSeq: number, target: MemberId, nowMs: number): void {
     if (this.#host.isLost(target)) {
       this.#host.send(origin, { type: "nack", seq: originSeq });
       return;
     }
     const seq = this.#nextSeq();
     const endMs = nowMs + 2 * DIRECT_TIMEOUT_MS;
-    const againMs = nowMs + HELPER_AGAIN_MS;
-    this.#errands.set(seq, { target, origin, originSeq, againMs, nackAtMs: nowMs + NACK_AFTER_MS, endMs });
+    const resendAtMs = nowMs + RELAY_RESEND_MS;
+    this.#relayed.set(seq, { target, origin, originSeq, resendAtMs, nackAtMs: nowMs + NACK_AFTER_MS, endMs });
     this.#host.ping(target, seq);
   }
 
   /** Handles an ack. Returns the member that it proves alive, or null if it matches no pending probe. */
   acked(from: MemberId, seq: number): MemberId | null {
-    const errand = this.#errands.get(seq);
-    if (errand !== undefined && errand.target === from) {
-      this.#errands.delete(seq);
-      this.#host.send(errand.origin, { type: "ack", seq: errand.originSeq });
+    const relayed = this.#relayed.get(seq);
+    if (relayed !== undefined && relayed.target === from) {
+      this.#relayed.delete(seq);
+      this.#host.send(relayed.origin, { type: "ack", seq: relayed.originSeq });
       return from;
     }
     const probe = this.#probes.get(seq);
     if (probe === undefined || (from !== probe.target && !probe.helpers.includes(from))) return null;
     this.#probes.delete(seq);
-    this.health.better();
+    this.health.improve();
     return probe.target;
   }
 
@@ -131,29 +131,30 @@ export class Prober {
   tick(nowMs: number): void {
     for (const [seq, probe] of this.#probes) {
       if (nowMs >= probe.endMs) this.#fail(seq, probe);
-      else if (probe.directUntilMs !== null && nowMs >= probe.directUntilMs) this.#askHelpers(seq, probe);
-      else if (probe.againMs !== null && nowMs >= probe.againMs) {
-        probe.againMs = null;
+      else if (probe.directUntilMs !== null && nowMs >= probe.directUntilMs)
+        this.#probeIndirectly(seq, probe);
+      else if (probe.resendAtMs !== null && nowMs >= probe.resendAtMs) {
+        probe.resendAtMs = null;
         this.#host.ping(probe.target, seq);
       }
     }
-    for (const [seq, errand] of this.#errands) {
-      if (errand.againMs !== null && nowMs >= errand.againMs) {
-        errand.againMs = null;
-        this.#host.ping(errand.target, seq);
+    for (const [seq, relayed] of this.#relayed) {
+      if (relayed.resendAtMs !== null && nowMs >= relayed.resendAtMs) {
+        relayed.resendAtMs = null;
+        this.#host.ping(relayed.target, seq);
       }
-      if (errand.nackAtMs !== null && nowMs >= errand.nackAtMs) this.#nack(errand);
-      if (nowMs >= errand.endMs) this.#errands.delete(seq);
+      if (relayed.nackAtMs !== null && nowMs >= relayed.nackAtMs) this.#nack(relayed);
+      if (nowMs >= relayed.endMs) this.#relayed.delete(seq);
     }
   }
 
   /** Handles a lost connection by starting indirect probes and sending nacks without waiting for timeouts. */
   lost(peer: MemberId): void {
     for (const [seq, probe] of this.#probes) {
-      if (probe.target === peer && probe.directUntilMs !== null) this.#askHelpers(seq, probe);
+      if (probe.target === peer && probe.directUntilMs !== null) this.#probeIndirectly(seq, probe);
     }
-    for (const errand of this.#errands.values()) {
-      if (errand.target === peer && errand.nackAtMs !== null) this.#nack(errand);
+    for (const relayed of this.#relayed.values()) {
+      if (relayed.target === peer && relayed.nackAtMs !== null) this.#nack(relayed);
     }
   }
 
@@ -161,33 +162,33 @@ export class Prober {
   postpone(byMs: number): void {
     for (const probe of this.#probes.values()) {
       probe.endMs += byMs;
-      if (probe.againMs !== null) probe.againMs += byMs;
+      if (probe.resendAtMs !== null) probe.resendAtMs += byMs;
       if (probe.directUntilMs !== null) probe.directUntilMs += byMs;
     }
-    for (const errand of this.#errands.values()) errand.endMs += byMs;
+    for (const relayed of this.#relayed.values()) relayed.endMs += byMs;
   }
 
   /** Cancels probes of a member that announced a new incarnation, which makes them obsolete. */
-  acquit(peer: MemberId): void {
+  cancelProbes(peer: MemberId): void {
     for (const [seq, { target }] of this.#probes) if (target === peer) this.#probes.delete(seq);
   }
 
   /** Drops all probes involving this member without recording a failure. */
   forget(peer: MemberId): void {
-    this.acquit(peer);
-    for (const [seq, { target, origin }] of this.#errands) {
-      if (target === peer || origin === peer) this.#errands.delete(seq);
+    this.cancelProbes(peer);
+    for (const [seq, { target, origin }] of this.#relayed) {
+      if (target === peer || origin === peer) this.#relayed.delete(seq);
     }
   }
 
-  #nack(errand: Errand): void {
-    errand.againMs = null;
-    errand.nackAtMs = null;
-    this.#host.send(errand.origin, { type: "nack", seq: errand.originSeq });
+  #nack(relayed: RelayedProbe): void {
+    relayed.resendAtMs = null;
+    relayed.nackAtMs = null;
+    this.#host.send(relayed.origin, { type: "nack", seq: relayed.originSeq });
   }
 
-  #askHelpers(seq: number, probe: Probe): void {
-    probe.againMs = null;
+  #probeIndirectly(seq: number, probe: Probe): void {
+    probe.resendAtMs = null;
     probe.directUntilMs = null;
     probe.helpers = this.#host.helpers(HELPERS, probe.target);
     if (!this.#host.isLost(probe.target)) this.#host.ping(probe.target, seq);
@@ -201,9 +202,9 @@ export class Prober {
    */
   #fail(seq: number, probe: Probe): void {
     this.#probes.delete(seq);
-    const mute = probe.helpers.length - probe.nacks.size;
-    this.health.worse(probe.helpers.length === 0 ? 1 : mute);
-    this.#host.onSilent(probe.target);
+    const missedNacks = probe.helpers.length - probe.nacks.size;
+    this.health.degrade(probe.helpers.length === 0 ? 1 : missedNacks);
+    this.#host.onProbeFailed(probe.target);
   }
 
   #nextSeq(): number {

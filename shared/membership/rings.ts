@@ -16,14 +16,14 @@ export const RINGS = 5;
 
 /** Positions of members on the hash rings. */
 export class Rings {
-  readonly #places = new Map<MemberId, readonly number[]>();
+  readonly #positions = new Map<MemberId, readonly number[]>();
 
   /**
    * Returns the peer's successor on each ring, then its predecessor on each. May contain duplicates; empty if it is
    * alone.
    */
-  around(peer: MemberId, among: Iterable<MemberId>): readonly MemberId[] {
-    const own = this.#placesOf(peer);
+  neighborsOf(peer: MemberId, among: Iterable<MemberId>): readonly MemberId[] {
+    const own = this.#positionsOf(peer);
     const nearest: MemberId[] = [];
     const distances = Array.from({ length: 2 * RINGS }, () => Infinity);
     const consider = (other: MemberId, at: number, distance: number): void => {
@@ -33,9 +33,9 @@ export class Rings {
     };
     for (const other of among) {
       if (other === peer) continue;
-      const places = this.#placesOf(other);
+      const positions = this.#positionsOf(other);
       for (let ring = 0; ring < RINGS; ring += 1) {
-        const ahead = ((places[ring] ?? 0) - (own[ring] ?? 0)) >>> 0;
+        const ahead = ((positions[ring] ?? 0) - (own[ring] ?? 0)) >>> 0;
         consider(other, ring, ahead);
         consider(other, RINGS + ring, -ahead >>> 0);
       }
@@ -44,16 +44,16 @@ export class Rings {
   }
 
   forget(peer: MemberId): void {
-    this.#places.delete(peer);
+    this.#positions.delete(peer);
   }
 
-  #placesOf(peer: MemberId): readonly number[] {
-    let places = this.#places.get(peer);
-    if (places === undefined) {
+  #positionsOf(peer: MemberId): readonly number[] {
+    let positions = this.#positions.get(peer);
+    if (positions === undefined) {
       const hash = hash32(peer);
-      places = Array.from({ length: RINGS }, (_, ring) => mix32(hash ^ Math.imul(ring + 1, 0x9e3779b9)));
-      this.#places.set(peer, places);
+      positions = Array.from({ length: RINGS }, (_, ring) => mix32(hash ^ Math.imul(ring + 1, 0x9e3779b9)));
+      this.#positions.set(peer, positions);
     }
-    return places;
+    return positions;
   }
 }

@@ -1,6 +1,6 @@
 import type { MemberId } from "#shared/lib/ids.ts";
 
-import type { Rumour } from "./messages.ts";
+import type { GossipUpdate } from "./messages.ts";
 
 /**
  * Retransmissions of a gossip update per factor of ten in cluster size. Source: memberlist `RetransmitMult` on a LAN.
@@ -12,80 +12,80 @@ export function repeatsMax(members: number): number {
   return REPEATS_FACTOR * Math.ceil(Math.log10(members + 1));
 }
 
-interface Waiting {
+interface QueuedUpdate {
   readonly key: string;
-  readonly rumour: Rumour;
-  told: number;
+  readonly update: GossipUpdate;
+  transmits: number;
 }
 
 /**
  * Queue of gossip updates, least transmitted first. A newer update about a member replaces older ones, except that
  * suspicions from different members coexist because each counts.
  */
-export class Rumours {
+export class GossipQueue {
   /** Updates grouped by transmit count, so the cost of taking some does not depend on the queue length. */
-  readonly #levels: Map<string, Waiting>[] = [];
-  readonly #about = new Map<MemberId, Waiting[]>();
+  readonly #levels: Map<string, QueuedUpdate>[] = [];
+  readonly #byPeer = new Map<MemberId, QueuedUpdate[]>();
 
   /** Whether any updates are queued. */
   get waiting(): boolean {
-    return this.#about.size > 0;
+    return this.#byPeer.size > 0;
   }
 
-  add(rumour: Rumour): void {
-    const key = keyOf(rumour);
-    const others = this.#about.get(rumour.peer) ?? [];
-    const kept = others.filter((other) => other.key !== key && standBeside(rumour, other.rumour));
-    for (const other of others) if (!kept.includes(other)) this.#levels[other.told]?.delete(other.key);
-    const waiting = { key, rumour, told: 0 };
-    this.#about.set(rumour.peer, [...kept, waiting]);
-    this.#level(0).set(key, waiting);
+  add(update: GossipUpdate): void {
+    const key = keyOf(update);
+    const others = this.#byPeer.get(update.peer) ?? [];
+    const kept = others.filter((other) => other.key !== key && canCoexist(update, other.update));
+    for (const other of others) if (!kept.includes(other)) this.#levels[other.transmits]?.delete(other.key);
+    const queued = { key, update, transmits: 0 };
+    this.#byPeer.set(update.peer, [...kept, queued]);
+    this.#level(0).set(key, queued);
   }
 
   /** Drops all queued updates about this member. */
   forget(peer: MemberId): void {
-    for (const { key, told } of this.#about.get(peer) ?? []) this.#levels[told]?.delete(key);
-    this.#about.delete(peer);
+    for (const { key, transmits } of this.#byPeer.get(peer) ?? []) this.#levels[transmits]?.delete(key);
+    this.#byPeer.delete(peer);
   }
 
   /** Returns up to `count` updates for one message, dropping those that reach the retransmit limit. */
-  take(count: number, members: number): readonly Rumour[] {
-    const chosen: Waiting[] = [];
+  take(count: number, members: number): readonly GossipUpdate[] {
+    const chosen: QueuedUpdate[] = [];
     for (const level of this.#levels) {
-      for (const waiting of level.values()) {
+      for (const queued of level.values()) {
         if (chosen.length >= count) break;
-        chosen.push(waiting);
+        chosen.push(queued);
       }
     }
     const limit = repeatsMax(members);
-    for (const waiting of chosen) {
-      this.#levels[waiting.told]?.delete(waiting.key);
-      waiting.told += 1;
-      if (waiting.told < limit) this.#level(waiting.told).set(waiting.key, waiting);
-      else this.#drop(waiting);
+    for (const queued of chosen) {
+      this.#levels[queued.transmits]?.delete(queued.key);
+      queued.transmits += 1;
+      if (queued.transmits < limit) this.#level(queued.transmits).set(queued.key, queued);
+      else this.#drop(queued);
     }
-    return chosen.map(({ rumour }) => rumour);
+    return chosen.map(({ update }) => update);
   }
 
-  #drop(waiting: Waiting): void {
-    const { peer } = waiting.rumour;
-    const rest = (this.#about.get(peer) ?? []).filter((other) => other !== waiting);
-    if (rest.length > 0) this.#about.set(peer, rest);
-    else this.#about.delete(peer);
+  #drop(queued: QueuedUpdate): void {
+    const { peer } = queued.update;
+    const rest = (this.#byPeer.get(peer) ?? []).filter((other) => other !== queued);
+    if (rest.length > 0) this.#byPeer.set(peer, rest);
+    else this.#byPeer.delete(peer);
   }
 
-  #level(told: number): Map<string, Waiting> {
-    return (this.#levels[told] ??= new Map<string, Waiting>());
+  #level(transmits: number): Map<string, QueuedUpdate> {
+    return (this.#levels[transmits] ??= new Map<string, QueuedUpdate>());
   }
 }
 
 /** Two updates about a member coexist only if both are suspicions of the same incarnation. */
-function standBeside(rumour: Rumour, other: Rumour): boolean {
+function canCoexist(update: GossipUpdate, other: GossipUpdate): boolean {
   return (
-    rumour.status === "suspect" && other.status === "suspect" && other.incarnation === rumour.incarnation
+    update.status === "suspect" && other.status === "suspect" && other.incarnation === update.incarnation
   );
 }
 
-function keyOf(rumour: Rumour): string {
-  return rumour.status === "suspect" ? `${rumour.peer} ${rumour.by}` : rumour.peer;
+function keyOf(update: GossipUpdate): string {
+  return update.status === "suspect" ? `${update.peer} ${update.by}` : update.peer;
 }

@@ -13,7 +13,7 @@ const PAUSE_MS = 3000;
  * members every 200 ms spreads up to fourfold per round, so 0.35 s each way; the rest allows for loss. memberlist uses
  * four probe periods per factor of ten in total: 8 s for 100 members, versus 5 s here.
  */
-const NEWS_MS_PER_DECADE = 1000;
+const GOSSIP_MS_PER_DECADE = 1000;
 /**
  * Ratio of maximum to minimum suspicion timeout: β in Lifeguard (Dadgar, Phillips, Currey, DSN-W 2018), section IV-B.
  */
@@ -24,7 +24,7 @@ const CEILING_FACTOR = 6;
 const CONFIRMATIONS = 2;
 
 /** Returns how many confirmations of a suspicion to expect; 0 if the cluster is too small to provide them. */
-export function confirmationsWanted(members: number): number {
+export function expectedConfirmations(members: number): number {
   return members - 2 < CONFIRMATIONS ? 0 : CONFIRMATIONS;
 }
 
@@ -41,10 +41,10 @@ export function suspicionMs(given: {
   readonly confirmations: number;
   readonly connectionLost: boolean;
 }): number {
-  const floor = PAUSE_MS + NEWS_MS_PER_DECADE * Math.log10(given.members);
+  const floor = PAUSE_MS + GOSSIP_MS_PER_DECADE * Math.log10(given.members);
   const ceiling = floor * CEILING_FACTOR;
-  const wanted = confirmationsWanted(given.members);
-  const shrunk = wanted === 0 ? 1 : Math.log(given.confirmations + 1) / Math.log(wanted + 1);
+  const expected = expectedConfirmations(given.members);
+  const shrunk = expected === 0 ? 1 : Math.log(given.confirmations + 1) / Math.log(expected + 1);
   const wait = Math.max(floor, ceiling - (ceiling - floor) * shrunk);
   return Math.ceil(given.connectionLost ? wait / 2 : wait);
 }
@@ -63,7 +63,7 @@ export class Suspicion {
 
   /** Records a confirmation. Returns true if it is new and shortens the timeout, and so should be gossiped. */
   confirm(accuser: MemberId, members: number): boolean {
-    if (this.#accusers.has(accuser) || this.confirmations >= confirmationsWanted(members)) return false;
+    if (this.#accusers.has(accuser) || this.confirmations >= expectedConfirmations(members)) return false;
     this.#accusers.add(accuser);
     return true;
   }

@@ -1,13 +1,13 @@
 import type { MemberId } from "#shared/lib/ids.ts";
 
 import { TableExchange } from "./exchange.ts";
-import { outranks, type News, type Status } from "./merge.ts";
-import { RUMOURS_PER_MESSAGE, type Rumour, type SwimBody, type SwimMessage } from "./messages.ts";
+import { outranks, type StatusUpdate, type Status } from "./merge.ts";
+import { UPDATES_PER_MESSAGE, type GossipUpdate, type SwimBody, type SwimMessage } from "./messages.ts";
 import type { Neighbourhood } from "./neighbourhood.ts";
 import { Prober } from "./prober.ts";
-import { Rumours } from "./rumours.ts";
+import { GossipQueue } from "./rumours.ts";
 import { PROBE_PERIOD_MS } from "./suspicion.ts";
-import { isLive, MemberTable, rumourOf } from "./table.ts";
+import { isLive, MemberTable, toGossipUpdate } from "./table.ts";
 
 /** Interval between SWIM ticks, except while idle. */
 export const TICK_MS = 100;
@@ -17,9 +17,9 @@ const GOSSIP_PERIOD_MS = 200;
 /** Members contacted per gossip round. Source: memberlist `GossipNodes`. */
 const GOSSIP_FANOUT = 3;
 /** Interval between pings of a random dead member, so that it can be rediscovered. */
-const REVIVE_PERIOD_MS = 5000;
+const DEAD_PING_PERIOD_MS = 5000;
 /** A member that sent any traffic this recently needs no probe. Covers one Raft heartbeat interval plus latency. */
-const JUST_HEARD_MS = 1100;
+const RECENT_CONTACT_MS = 1100;
 /**
  * Longest time for which a member's probes may be skipped; they also compare tables, carry gossip and measure clocks.
  */
@@ -83,7 +83,7 @@ export class Swim {
   readonly #members: MemberTable;
   readonly #heardMsAgo: (peer: MemberId) => number;
   readonly #mayAccuse: (peer: MemberId) => boolean;
-  readonly #rumours = new Rumours();
+  readonly #gossip = new GossipQueue();
   readonly #prober: Prober;
   readonly #exchange: TableExchange;
   #incarnation: number;
@@ -91,7 +91,7 @@ export class Swim {
   #nowMs = 0;
   #nextProbeMs = 0;
   #nextGossipMs = 0;
-  #nextReviveMs = REVIVE_PERIOD_MS;
+  #nextDeadPingMs = DEAD_PING_PERIOD_MS;
   #effects: SwimEffect[] = [];
 
   /**
@@ -118,14 +118,14 @@ export class Swim {
       ping: (to, seq) => this.#ping(to, seq),
       helpers: (count, target) => this.#members.helpers(count, target),
       isLost: (peer) => this.#members.get(peer)?.lost ?? true,
-      onSilent: (peer) => this.#suspect(peer),
+      onProbeFailed: (peer) => this.#suspect(peer),
     });
     this.#exchange = new TableExchange(
       {
         self: options.self,
         send: (to, body) => this.#send(to, body),
         own: () => this.#own(),
-        apply: (rumour) => this.#apply(rumour, this.#isOld(rumour)),
+        apply: (update) => this.#apply(update, this.#isOld(update)),
       },
       this.#members,
     );
@@ -141,9 +141,9 @@ export class Swim {
   }
 
   /** How long ticks can be skipped unless another event arrives; 0 while probes, suspicions or gossip are pending. */
-  get restMs(): number {
-    if (this.#prober.busy || this.#members.suspects().size > 0 || this.#rumours.waiting) return 0;
-    return Math.max(0, Math.min(this.#nextProbeMs - EARLY_MS, this.#nextReviveMs) - this.#nowMs);
+  get idleMs(): number {
+    if (this.#prober.busy || this.#members.suspects().size > 0 || this.#gossip.waiting) return 0;
+    return Math.max(0, Math.min(this.#nextProbeMs - EARLY_MS, this.#nextDeadPingMs) - this.#nowMs);
   }
 
   /** The peers that this agent probes and links to. Returns the same object until they may have changed. */
@@ -177,13 +177,13 @@ export class Swim {
         break;
       case "leave":
         this.#left = true;
-        this.#tellOwn();
+        this.#gossipOwnStatus();
         break;
       case "stay":
         if (!this.#left) break;
         this.#left = false;
         this.#incarnation += 1;
-        this.#tellOwn();
+        this.#gossipOwnStatus();
         break;
     }
     const effects = this.#effects;
@@ -192,21 +192,21 @@ export class Swim {
   }
 
   #tick(wallMs: number, lateMs: number): void {
-    this.#forgiveStall(lateMs);
+    this.#compensateStall(lateMs);
     this.#prober.tick(this.#nowMs);
     if (this.#nowMs >= this.#nextProbeMs - EARLY_MS) {
-      this.#nextProbeMs = this.#nowMs + PROBE_PERIOD_MS * this.#prober.health.stretch;
+      this.#nextProbeMs = this.#nowMs + PROBE_PERIOD_MS * this.#prober.health.multiplier;
       const target = this.#members.neighbourhood.targetIn(Math.floor(wallMs / PROBE_PERIOD_MS));
       if (target !== null && !this.#needsNoProbe(target)) this.#prober.start(target, this.#nowMs);
     }
-    this.#buryExpired();
-    if (this.#nowMs >= this.#nextGossipMs && this.#rumours.waiting) {
+    this.#expireSuspicions();
+    if (this.#nowMs >= this.#nextGossipMs && this.#gossip.waiting) {
       this.#nextGossipMs = this.#nowMs + GOSSIP_PERIOD_MS;
-      for (const peer of this.#members.listeners(GOSSIP_FANOUT)) this.#send(peer, { type: "gossip" });
+      for (const peer of this.#members.gossipTargets(GOSSIP_FANOUT)) this.#send(peer, { type: "gossip" });
     }
-    if (this.#nowMs >= this.#nextReviveMs) {
-      this.#nextReviveMs = this.#nowMs + REVIVE_PERIOD_MS;
-      const one = this.#members.oneDead();
+    if (this.#nowMs >= this.#nextDeadPingMs) {
+      this.#nextDeadPingMs = this.#nowMs + DEAD_PING_PERIOD_MS;
+      const one = this.#members.randomDead();
       // Use sequence 0, which matches no probe: a missing ack from a dead member proves nothing new.
       if (one !== null) this.#ping(one, 0);
     }
@@ -214,27 +214,28 @@ export class Swim {
 
   /** Returns whether recent traffic, such as Raft heartbeats, makes probing this peer unnecessary. */
   #needsNoProbe(peer: MemberId): boolean {
-    const held = this.#members.get(peer);
-    if (held?.status !== "alive" || held.probedMs === null) return false;
+    const entry = this.#members.get(peer);
+    if (entry?.status !== "alive" || entry.probedMs === null) return false;
     if (this.#prober.health.score > 0) return false;
-    if (this.#nowMs - held.probedMs > UNPROBED_MS_MAX || this.#heardMsAgo(peer) > JUST_HEARD_MS) return false;
-    this.#members.heard(peer, this.#nowMs);
+    if (this.#nowMs - entry.probedMs > UNPROBED_MS_MAX || this.#heardMsAgo(peer) > RECENT_CONTACT_MS)
+      return false;
+    this.#members.recordContact(peer, this.#nowMs);
     return true;
   }
 
-  #buryExpired(): void {
+  #expireSuspicions(): void {
     const live = this.#members.liveCount();
     for (const [peer, suspicion] of this.#members.suspects()) {
-      const held = this.#members.get(peer);
-      if (held === undefined || !suspicion.expired(this.#nowMs, live, held.lost)) continue;
-      this.#apply({ peer, status: "dead", incarnation: held.incarnation });
+      const entry = this.#members.get(peer);
+      if (entry === undefined || !suspicion.expired(this.#nowMs, live, entry.lost)) continue;
+      this.#apply({ peer, status: "dead", incarnation: entry.incarnation });
     }
   }
 
   /** Extends timeouts after a local stall (busy event loop, SIGSTOP), so that healthy peers are not suspected. */
-  #forgiveStall(lateMs: number): void {
+  #compensateStall(lateMs: number): void {
     if (lateMs < LATE_MS) return;
-    if (lateMs >= STALL_MS) this.#prober.health.worse();
+    if (lateMs >= STALL_MS) this.#prober.health.degrade();
     this.#prober.postpone(lateMs);
     for (const suspicion of this.#members.suspects().values()) suspicion.postpone(lateMs);
   }
@@ -243,21 +244,21 @@ export class Swim {
     const sender = this.#members.get(from);
     if (sender === undefined) return; // Ignore messages from non-members and from this agent itself.
     this.#members.setLost(from, false);
-    this.#members.heard(from, this.#nowMs);
+    this.#members.recordContact(from, this.#nowMs);
     if (message.type === "ack") this.#acked(from, message.seq);
     // A higher incarnation in the sender's own message implies `alive`; a leave arrives as a gossip update.
     if (message.incarnation > sender.incarnation) {
       this.#apply({ peer: from, status: "alive", incarnation: message.incarnation });
     }
-    for (const rumour of message.rumours ?? []) this.#apply(rumour);
+    for (const update of message.rumours ?? []) this.#apply(update);
     switch (message.type) {
       case "ping":
         this.#send(from, { type: "ack", seq: message.seq });
-        this.#exchange.seen(from, message.table, this.#nowMs);
+        this.#exchange.onFingerprint(from, message.table, this.#nowMs);
         break;
       case "ping_req":
         if (this.#members.get(message.target) !== undefined) {
-          this.#prober.runErrand(from, message.seq, message.target, this.#nowMs);
+          this.#prober.relayProbe(from, message.seq, message.target, this.#nowMs);
         }
         break;
       case "nack":
@@ -267,28 +268,28 @@ export class Swim {
       case "gossip":
         break;
       case "compare":
-        this.#exchange.compared(from, message.table);
+        this.#exchange.onCompare(from, message.table);
         break;
       case "sync":
-        this.#exchange.told(from, message.buckets, message.members);
+        this.#exchange.onSync(from, message.buckets, message.members);
         break;
     }
   }
 
   #acked(from: MemberId, seq: number): void {
-    this.#members.probed(from, this.#nowMs);
+    this.#members.recordAck(from, this.#nowMs);
     const proven = this.#prober.acked(from, seq);
-    if (proven !== null) this.#members.heard(proven, this.#nowMs);
+    if (proven !== null) this.#members.recordContact(proven, this.#nowMs);
   }
 
   #setMembers(peers: readonly MemberId[], voters: readonly MemberId[]): void {
     for (const gone of this.#members.replace(peers, voters)) {
-      this.#rumours.forget(gone);
+      this.#gossip.forget(gone);
       this.#prober.forget(gone);
     }
     if (peers.length > 0) return;
     // Clear the `left` status and supersede it with a new incarnation, so that this host can join a cluster again.
-    this.#rumours.forget(this.#self);
+    this.#gossip.forget(this.#self);
     this.#left = false;
     this.#incarnation += 1;
     this.#members.putSelf("alive", this.#incarnation);
@@ -296,76 +297,76 @@ export class Swim {
 
   /** Pings a newly connected peer. If it was not known alive, syncs tables, which heals a partition for both sides. */
   #connected(peer: MemberId): void {
-    const held = this.#members.get(peer);
-    if (held === undefined) return;
+    const entry = this.#members.get(peer);
+    if (entry === undefined) return;
     this.#members.setLost(peer, false);
     this.#ping(peer, 0);
-    if (held.status === "alive" && held.incarnation > 0) return;
-    this.#exchange.returned(peer, this.#nowMs);
+    if (entry.status === "alive" && entry.incarnation > 0) return;
+    this.#exchange.onPeerReturned(peer, this.#nowMs);
   }
 
   #disconnected(peer: MemberId): void {
-    const held = this.#members.get(peer);
-    if (held === undefined) return;
+    const entry = this.#members.get(peer);
+    if (entry === undefined) return;
     this.#members.setLost(peer, true);
     this.#prober.lost(peer);
-    if (isLive(held.status)) this.#prober.start(peer, this.#nowMs);
+    if (isLive(entry.status)) this.#prober.start(peer, this.#nowMs);
   }
 
   #suspect(peer: MemberId): void {
-    const held = this.#members.get(peer);
-    if (held === undefined || !isLive(held.status) || !this.#mayAccuse(peer)) return;
-    this.#apply({ peer, status: "suspect", incarnation: held.incarnation, by: this.#self });
+    const entry = this.#members.get(peer);
+    if (entry === undefined || !isLive(entry.status) || !this.#mayAccuse(peer)) return;
+    this.#apply({ peer, status: "suspect", incarnation: entry.incarnation, by: this.#self });
   }
 
   /** Returns whether a synced entry merely introduces a live member to this agent, so that it need not be gossiped. */
-  #isOld({ peer, status }: Rumour): boolean {
+  #isOld({ peer, status }: GossipUpdate): boolean {
     return status === "alive" && this.#members.get(peer)?.incarnation === 0;
   }
 
   /** Merges a status update from any source, and gossips it if it is new. */
-  #apply(rumour: Rumour, isOld = false): void {
-    if (rumour.peer === this.#self) {
-      this.#answerForSelf(rumour);
+  #apply(update: GossipUpdate, isOld = false): void {
+    if (update.peer === this.#self) {
+      this.#refute(update);
       return;
     }
-    const held = this.#members.get(rumour.peer);
-    if (held === undefined) return;
-    if (!outranks(rumour, held)) {
-      if (rumour.status !== "suspect" || rumour.incarnation !== held.incarnation) return;
-      if (held.suspicion?.confirm(rumour.by, this.#members.liveCount()) === true) this.#rumours.add(rumour);
+    const entry = this.#members.get(update.peer);
+    if (entry === undefined) return;
+    if (!outranks(update, entry)) {
+      if (update.status !== "suspect" || update.incarnation !== entry.incarnation) return;
+      if (entry.suspicion?.confirm(update.by, this.#members.liveCount()) === true) this.#gossip.add(update);
       return;
     }
-    this.#members.put(rumour, this.#nowMs);
-    if (!isOld) this.#rumours.add(rumour);
-    if (rumour.status === "alive") this.#prober.acquit(rumour.peer);
-    else if (rumour.status === "suspect" && rumour.by !== this.#self) this.#verify(rumour.peer);
-    this.#effects.push({ type: "changed", peer: rumour.peer });
+    this.#members.put(update, this.#nowMs);
+    if (!isOld) this.#gossip.add(update);
+    if (update.status === "alive") this.#prober.cancelProbes(update.peer);
+    else if (update.status === "suspect" && update.by !== this.#self) this.#verify(update.peer);
+    this.#effects.push({ type: "changed", peer: update.peer });
   }
 
   /** Probes a newly suspected member with some probability, so that the suspicion is settled quickly. */
   #verify(suspect: MemberId): void {
-    if (this.#members.verifies(suspect, VERIFIERS)) this.#prober.start(suspect, this.#nowMs);
+    if (this.#members.shouldVerify(suspect, VERIFIERS)) this.#prober.start(suspect, this.#nowMs);
   }
 
   /** Refutes a false status about this agent by raising its incarnation (SWIM, section 4.2). */
-  #answerForSelf(rumour: News): void {
+  #refute(update: StatusUpdate): void {
     if (this.#left) return;
-    const harmless = rumour.status === "alive" && rumour.incarnation <= this.#incarnation;
-    if (harmless || rumour.incarnation < this.#incarnation) return;
-    this.#incarnation = rumour.incarnation + 1;
-    this.#tellOwn();
-    this.#prober.health.worse(); // Being suspected suggests that this agent is slow (Lifeguard, section IV-A).
+    const harmless = update.status === "alive" && update.incarnation <= this.#incarnation;
+    if (harmless || update.incarnation < this.#incarnation) return;
+    this.#incarnation = update.incarnation + 1;
+    this.#gossipOwnStatus();
+    this.#prober.health.degrade(); // Being suspected suggests that this agent is slow (Lifeguard, section IV-A).
   }
 
-  #own(): Rumour {
+  #own(): GossipUpdate {
     return { peer: this.#self, status: this.#left ? "left" : "alive", incarnation: this.#incarnation };
   }
 
-  #tellOwn(): void {
+  #gossipOwnStatus(): void {
     const own = this.#own();
     this.#members.putSelf(own.status, own.incarnation);
-    this.#rumours.add(own);
+    this.#gossip.add(own);
   }
 
   #ping(to: MemberId, seq: number): void {
@@ -377,10 +378,10 @@ export class Swim {
    * buddy system).
    */
   #send(to: MemberId, body: SwimBody): void {
-    const held = this.#members.get(to);
-    const rumours = [...this.#rumours.take(RUMOURS_PER_MESSAGE, this.#members.liveCount())];
-    if (held !== undefined && held.status !== "alive" && !rumours.some(({ peer }) => peer === to)) {
-      rumours.unshift(rumourOf(to, held));
+    const entry = this.#members.get(to);
+    const rumours = [...this.#gossip.take(UPDATES_PER_MESSAGE, this.#members.liveCount())];
+    if (entry !== undefined && entry.status !== "alive" && !rumours.some(({ peer }) => peer === to)) {
+      rumours.unshift(toGossipUpdate(to, entry));
     }
     const message = { ...body, incarnation: this.#incarnation };
     this.#effects.push({ type: "send", to, message: rumours.length > 0 ? { ...message, rumours } : message });

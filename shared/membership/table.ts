@@ -1,15 +1,15 @@
 import type { MemberId } from "#shared/lib/ids.ts";
 
 import { BucketHashes, bucketOf } from "./bucket-hashes.ts";
-import { drawSome, DrawSet } from "./draw-set.ts";
+import { randomSample, SampleSet } from "./draw-set.ts";
 import type { Status } from "./merge.ts";
-import type { Rumour } from "./messages.ts";
+import type { GossipUpdate } from "./messages.ts";
 import { Neighbourhood } from "./neighbourhood.ts";
 import { Rings } from "./rings.ts";
 import { Suspicion } from "./suspicion.ts";
 
 /** This agent's SWIM state for one other member. */
-export interface Held {
+export interface MemberEntry {
   readonly status: Status;
   /** SWIM incarnation number; 0 if the member has never been seen. */
   readonly incarnation: number;
@@ -26,7 +26,7 @@ export interface Held {
   readonly lost: boolean;
 }
 
-type Entry = { -readonly [K in keyof Held]: Held[K] };
+type Entry = { -readonly [K in keyof MemberEntry]: MemberEntry[K] };
 
 export function isLive(status: Status): boolean {
   return status === "alive" || status === "suspect";
@@ -38,10 +38,10 @@ export class MemberTable {
   readonly #random: () => number;
   readonly #members = new Map<MemberId, Entry>();
   readonly #hashes = new BucketHashes();
-  readonly #live: DrawSet;
+  readonly #live: SampleSet;
   /** Live members whose connection is not known to be down. */
-  readonly #able: DrawSet;
-  readonly #dead: DrawSet;
+  readonly #reachable: SampleSet;
+  readonly #dead: SampleSet;
   readonly #suspects = new Map<MemberId, Suspicion>();
   readonly #rings = new Rings();
   #voters: ReadonlySet<MemberId> = new Set();
@@ -51,12 +51,12 @@ export class MemberTable {
   constructor(self: MemberId, random: () => number) {
     this.#self = self;
     this.#random = random;
-    this.#live = new DrawSet(random);
-    this.#able = new DrawSet(random);
-    this.#dead = new DrawSet(random);
+    this.#live = new SampleSet(random);
+    this.#reachable = new SampleSet(random);
+    this.#dead = new SampleSet(random);
   }
 
-  get(peer: MemberId): Held | undefined {
+  get(peer: MemberId): MemberEntry | undefined {
     return this.#members.get(peer);
   }
 
@@ -75,52 +75,52 @@ export class MemberTable {
   }
 
   /** Stores a status update for a known member. */
-  put(rumour: Rumour, nowMs: number): void {
-    const { peer, status, incarnation } = rumour;
-    const held = this.#members.get(peer);
-    if (held === undefined) return;
-    held.status = status;
-    held.incarnation = incarnation;
-    held.suspicion = rumour.status === "suspect" ? new Suspicion(rumour.by, nowMs) : null;
-    if (status === "alive") held.heardMs = nowMs;
+  put(update: GossipUpdate, nowMs: number): void {
+    const { peer, status, incarnation } = update;
+    const entry = this.#members.get(peer);
+    if (entry === undefined) return;
+    entry.status = status;
+    entry.incarnation = incarnation;
+    entry.suspicion = update.status === "suspect" ? new Suspicion(update.by, nowMs) : null;
+    if (status === "alive") entry.heardMs = nowMs;
     this.#hashes.set(peer, `${status} ${incarnation}`);
-    this.#mark(peer, held);
+    this.#mark(peer, entry);
   }
 
-  heard(peer: MemberId, nowMs: number): void {
-    const held = this.#members.get(peer);
-    if (held !== undefined) held.heardMs = nowMs;
+  recordContact(peer: MemberId, nowMs: number): void {
+    const entry = this.#members.get(peer);
+    if (entry !== undefined) entry.heardMs = nowMs;
   }
 
   /** Records when the member last acknowledged a probe. */
-  probed(peer: MemberId, nowMs: number): void {
-    const held = this.#members.get(peer);
-    if (held !== undefined) held.probedMs = nowMs;
+  recordAck(peer: MemberId, nowMs: number): void {
+    const entry = this.#members.get(peer);
+    if (entry !== undefined) entry.probedMs = nowMs;
   }
 
   setLost(peer: MemberId, lost: boolean): void {
-    const held = this.#members.get(peer);
-    if (held === undefined || held.lost === lost) return;
-    held.lost = lost;
-    this.#mark(peer, held);
+    const entry = this.#members.get(peer);
+    if (entry === undefined || entry.lost === lost) return;
+    entry.lost = lost;
+    this.#mark(peer, entry);
   }
 
   /** Replaces the member list and returns the removed members. A new member counts as alive until a probe fails. */
   replace(peers: readonly MemberId[], voters: readonly MemberId[] = []): readonly MemberId[] {
     this.#neighbourhood = null;
     this.#voters = new Set(voters);
-    const wanted = new Set(peers);
-    wanted.delete(this.#self);
-    const gone = [...this.#members.keys()].filter((peer) => !wanted.has(peer));
+    const desired = new Set(peers);
+    desired.delete(this.#self);
+    const gone = [...this.#members.keys()].filter((peer) => !desired.has(peer));
     for (const peer of gone) {
       this.#members.delete(peer);
       this.#rings.forget(peer);
       this.#hashes.set(peer, null);
       this.#mark(peer, null);
     }
-    for (const peer of wanted) {
+    for (const peer of desired) {
       if (this.#members.has(peer)) continue;
-      const held: Entry = {
+      const entry: Entry = {
         status: "alive",
         incarnation: 0,
         heardMs: null,
@@ -128,18 +128,18 @@ export class MemberTable {
         suspicion: null,
         lost: false,
       };
-      this.#members.set(peer, held);
-      this.#mark(peer, held);
+      this.#members.set(peer, entry);
+      this.#mark(peer, entry);
     }
     return gone;
   }
 
   /** Returns the other members' entries in these buckets as gossip updates. */
-  rumoursIn(buckets: readonly number[]): Rumour[] {
-    const wanted = new Set(buckets);
-    const out: Rumour[] = [];
-    for (const [peer, held] of this.#members) {
-      if (held.incarnation > 0 && wanted.has(bucketOf(peer))) out.push(rumourOf(peer, held));
+  updatesIn(buckets: readonly number[]): GossipUpdate[] {
+    const desired = new Set(buckets);
+    const out: GossipUpdate[] = [];
+    for (const [peer, entry] of this.#members) {
+      if (entry.incarnation > 0 && desired.has(bucketOf(peer))) out.push(toGossipUpdate(peer, entry));
     }
     return out;
   }
@@ -165,56 +165,56 @@ export class MemberTable {
 
   /** Returns up to `count` random live, reachable members. */
   pick(count: number, except: MemberId | null): readonly MemberId[] {
-    return this.#able.draw(count, except);
+    return this.#reachable.sample(count, except);
   }
 
   /** Returns up to `count` random reachable neighbors to gossip to. */
-  listeners(count: number): readonly MemberId[] {
+  gossipTargets(count: number): readonly MemberId[] {
     const { near } = this.neighbourhood;
-    return near === null ? this.pick(count, null) : this.#draw(count, [...near]);
+    return near === null ? this.pick(count, null) : this.#sampleReachable(count, [...near]);
   }
 
   /** Returns up to `count` random members that can probe the target indirectly. */
   helpers(count: number, target: MemberId): readonly MemberId[] {
-    const able = this.neighbourhood.helpersFor(target);
-    return able === null ? this.pick(count, target) : this.#draw(count, able);
+    const candidates = this.neighbourhood.helpersFor(target);
+    return candidates === null ? this.pick(count, target) : this.#sampleReachable(count, candidates);
   }
 
   /** Returns a random dead member among those that this agent keeps links to, or null. */
-  oneDead(): MemberId | null {
+  randomDead(): MemberId | null {
     const { links } = this.neighbourhood;
-    if (links === null) return this.#dead.draw(1, null)[0] ?? null;
+    if (links === null) return this.#dead.sample(1, null)[0] ?? null;
     const dead = this.#dead.items.filter((peer) => links.has(peer));
     return dead[Math.floor(this.#random() * dead.length)] ?? null;
   }
 
   /** Randomly decides whether to probe a suspect, so that on average `expected` of its neighbors do. */
-  verifies(suspect: MemberId, expected: number): boolean {
+  shouldVerify(suspect: MemberId, expected: number): boolean {
     const { near } = this.neighbourhood;
     if (near?.has(suspect) === false) return false;
     return this.#random() * (near?.size ?? this.liveCount()) < expected;
   }
 
-  #draw(count: number, from: readonly MemberId[]): readonly MemberId[] {
-    const able = from.filter((peer) => this.#able.has(peer));
-    return drawSome(count, able, this.#random);
+  #sampleReachable(count: number, from: readonly MemberId[]): readonly MemberId[] {
+    const candidates = from.filter((peer) => this.#reachable.has(peer));
+    return randomSample(count, candidates, this.#random);
   }
 
-  #mark(peer: MemberId, held: Held | null): void {
-    const live = held !== null && isLive(held.status);
+  #mark(peer: MemberId, entry: MemberEntry | null): void {
+    const live = entry !== null && isLive(entry.status);
     if (this.#live.mark(peer, live)) this.#neighbourhood = null;
-    this.#able.mark(peer, live && !held.lost);
-    this.#dead.mark(peer, held?.status === "dead");
-    const suspicion = held?.suspicion ?? null;
+    this.#reachable.mark(peer, live && !entry.lost);
+    this.#dead.mark(peer, entry?.status === "dead");
+    const suspicion = entry?.suspicion ?? null;
     if (suspicion === null) this.#suspects.delete(peer);
     else this.#suspects.set(peer, suspicion);
   }
 }
 
-export function rumourOf(
+export function toGossipUpdate(
   peer: MemberId,
-  { status, incarnation, suspicion }: Pick<Held, "status" | "incarnation" | "suspicion">,
-): Rumour {
+  { status, incarnation, suspicion }: Pick<MemberEntry, "status" | "incarnation" | "suspicion">,
+): GossipUpdate {
   if (status !== "suspect") return { peer, status, incarnation };
   return { peer, status, incarnation, by: suspicion?.accuser ?? peer };
 }

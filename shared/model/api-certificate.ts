@@ -26,7 +26,7 @@ export interface ApiCertificate extends Validity {
 }
 
 /** The state of the cluster's CA with respect to this agent's certificate. */
-export interface Issuing {
+export interface IssuerStatus {
   /** Whether the CA also replaces self-signed certificates from older agents. See `Authority`. */
   readonly forAll: boolean;
   /** Whether the CA issued the current certificate and it covers all of the host's addresses. */
@@ -43,15 +43,20 @@ export const issuedValidityFrom = (now: EpochMs): Validity => validityFrom(now, 
 export const authorityValidityFrom = (now: EpochMs): Validity => validityFrom(now, AUTHORITY_MS);
 
 /** Returns whether an agent generated the certificate and may therefore replace it. */
-export function isOwn({ selfSigned, marked = false, notBefore, notAfter }: ApiCertificate): boolean {
+export function isAgentGenerated({
+  selfSigned,
+  marked = false,
+  notBefore,
+  notAfter,
+}: ApiCertificate): boolean {
   return notAfter - notBefore === (marked && !selfSigned ? ISSUED_MS : selfSigned ? VALID_MS : NaN);
 }
 
 /** Who created a certificate. `agent` and `older` are both self-signed; `older` predates CA support. */
-export type Maker = "operator" | "authority" | "agent" | "older";
+export type CertificateOrigin = "operator" | "authority" | "agent" | "older";
 
-export function makerOf(certificate: ApiCertificate): Maker {
-  if (!isOwn(certificate)) return "operator";
+export function certificateOriginOf(certificate: ApiCertificate): CertificateOrigin {
+  if (!isAgentGenerated(certificate)) return "operator";
   if (!certificate.selfSigned) return "authority";
   return certificate.marked === true ? "agent" : "older";
 }
@@ -60,23 +65,30 @@ export function makerOf(certificate: ApiCertificate): Maker {
  * Returns whether the CA should issue this agent's certificates. An older self-signed one stays until an operator opts
  * in, since clients may trust only that.
  */
-export function isIssuedFor(certificate: ApiCertificate, { forAll }: Pick<Issuing, "forAll">): boolean {
-  return isOwn(certificate) && (certificate.marked === true || forAll);
+export function isManagedByCa(
+  certificate: ApiCertificate,
+  { forAll }: Pick<IssuerStatus, "forAll">,
+): boolean {
+  return isAgentGenerated(certificate) && (certificate.marked === true || forAll);
 }
 
 /** Returns whether the CA should issue a new certificate now. */
-export function isToIssue(certificate: ApiCertificate, { hasIssued }: Issuing, now: EpochMs): boolean {
+export function needsIssuing(
+  certificate: ApiCertificate,
+  { hasIssued }: IssuerStatus,
+  now: EpochMs,
+): boolean {
   const { notBefore, notAfter } = certificate;
   const isOld = now >= EARLIEST_MS && now > notBefore + (notAfter - notBefore) * RENEWED_AFTER;
-  return !hasIssued || isOld || isToRenew(certificate, now);
+  return !hasIssued || isOld || needsRenewal(certificate, now);
 }
 
 /**
  * Returns whether an agent-generated certificate is expired, not yet valid or missing addresses. Dates are ignored
  * while the clock is implausible.
  */
-export function isToRenew(certificate: ApiCertificate, now: EpochMs): boolean {
-  if (!isOwn(certificate)) return false;
+export function needsRenewal(certificate: ApiCertificate, now: EpochMs): boolean {
+  if (!isAgentGenerated(certificate)) return false;
   return !certificate.complete || (now >= EARLIEST_MS && validityAt(certificate, now) !== "valid");
 }
 

@@ -1,6 +1,6 @@
 import { Type, type Static } from "typebox";
 
-import { CLOCKS, OFFSETS, type Measure } from "./positions.ts";
+import { VCLOCK_COMPARATOR, OFFSET_COMPARATOR, type PositionComparator } from "./positions.ts";
 
 export const EngineKind = Type.Enum(["tarantool", "redis"]);
 export type EngineKind = Static<typeof EngineKind>;
@@ -8,17 +8,17 @@ export type EngineKind = Static<typeof EngineKind>;
 /** Engine properties that cluster logic depends on. The drivers are in agent/databases/engines/kinds.ts. */
 interface EngineKindTraits {
   /** Compares the engine's replication positions. */
-  readonly measure: Measure;
+  readonly measure: PositionComparator;
   /** Unit of the engine's replication positions. */
   readonly unit: "bytes" | "changes";
-  /** Whether the engine supports quorum writes itself. Otherwise the proxy provides them: see `keepsQuorum`. */
+  /** Whether the engine supports quorum writes itself. Otherwise the proxy provides them: see `supportsWriteQuorum`. */
   readonly hasQuorum: boolean;
   /** Whether vshard can shard data across this engine's replica sets. */
   readonly shards: boolean;
   /** Whether the engine stores the replica set's uuid in its data, so that the set must have one. */
-  readonly knowsItsSet: boolean;
+  readonly storesSetUuid: boolean;
   /** The memory limit option and its default. Null means unlimited. */
-  readonly memory: { readonly option: string; readonly usual: number | null };
+  readonly memory: { readonly option: string; readonly defaultBytes: number | null };
   /** Debian package that provides the engine. */
   readonly package: string;
   /** Names of the engine's binary. The first one found on a host is used. */
@@ -29,23 +29,23 @@ interface EngineKindTraits {
 
 export const ENGINES: Readonly<Record<EngineKind, EngineKindTraits>> = {
   tarantool: {
-    measure: CLOCKS,
+    measure: VCLOCK_COMPARATOR,
     unit: "changes",
     hasQuorum: true,
     shards: true,
-    knowsItsSet: true,
-    memory: { option: "memtx_memory", usual: 256 * 2 ** 20 },
+    storesSetUuid: true,
+    memory: { option: "memtx_memory", defaultBytes: 256 * 2 ** 20 },
     package: "tarantool",
     programs: ["tarantool"],
     hasAccessFiles: false,
   },
   redis: {
-    measure: OFFSETS,
+    measure: OFFSET_COMPARATOR,
     unit: "bytes",
     hasQuorum: false,
     shards: false,
-    knowsItsSet: false,
-    memory: { option: "maxmemory", usual: null },
+    storesSetUuid: false,
+    memory: { option: "maxmemory", defaultBytes: null },
     package: "redis-server",
     programs: ["redis-server", "valkey-server"],
     hasAccessFiles: true,

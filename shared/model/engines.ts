@@ -25,7 +25,7 @@ export function isStreaming(link: ReplicationLink | undefined): link is Replicat
   return link?.error === null && link.lagS !== null;
 }
 
-/** Identifies the replica set restore that data derives from. See `Master` in the registry. */
+/** Identifies the replica set restore that data derives from. See `Primary` in the registry. */
 export const Generation = Type.Object({ replicaset: Text, index: Type.Integer({ minimum: 0 }) });
 export type Generation = Readonly<Static<typeof Generation>>;
 
@@ -103,7 +103,7 @@ const EngineReport = Type.Object({
 export type EngineReport = Readonly<Static<typeof EngineReport>>;
 
 /** A copy of a database's data from before it was reinitialized. */
-const EngineCopy = Type.Object({
+const RetainedDataCopy = Type.Object({
   name: Text,
   /** Directory of the retained data on its host. */
   path: Text,
@@ -112,7 +112,7 @@ const EngineCopy = Type.Object({
   /** Why the data was set aside. */
   reason: Text,
 });
-export type EngineCopy = Readonly<Static<typeof EngineCopy>>;
+export type RetainedDataCopy = Readonly<Static<typeof RetainedDataCopy>>;
 
 /** An agent's status report for a database on its host. */
 export const EngineStatus = Type.Object({
@@ -129,7 +129,7 @@ export const EngineStatus = Type.Object({
   /** Set if the process runs as the agent's user but could be isolated. See agent/databases/moving.ts. */
   beside: Type.Optional(Type.Literal(true)),
   /** Retained data copies, newest last. Absent if there are none. */
-  copies: Type.Optional(Type.Array(EngineCopy, { maxItems: 64 })),
+  copies: Type.Optional(Type.Array(RetainedDataCopy, { maxItems: 64 })),
   /** Backup status of the node's replica set. Absent if it needs no backups. */
   backup: Type.Optional(
     Type.Object({

@@ -1,4 +1,4 @@
-import { nearest } from "#shared/lib/nearest.ts";
+import { closestMatch } from "#shared/lib/nearest.ts";
 
 // Hypervisor parameters that a VM's owner may set, under Ganeti's names (gnt-instance(8), `hvparams`). None may name a
 // host file or program: those come only from the host's configuration.
@@ -7,48 +7,56 @@ type Value = string | number | boolean;
 
 interface Parameter {
   /** The default, in the type that Ganeti clients expect. */
-  readonly usual: Value;
-  readonly form: RegExp;
+  readonly defaultValue: Value;
+  readonly pattern: RegExp;
   /** Human-readable description of `pattern`. */
   readonly rule: string;
 }
 
-const oneOf = (usual: string, ...others: readonly string[]): Parameter => ({
-  usual,
-  form: new RegExp(`^(?:${[usual, ...others].join("|")})$`),
-  rule: [usual, ...others].map((one) => one || "empty").join(" or "),
+const oneOf = (defaultValue: string, ...others: readonly string[]): Parameter => ({
+  defaultValue,
+  pattern: new RegExp(`^(?:${[defaultValue, ...others].join("|")})$`),
+  rule: [defaultValue, ...others].map((one) => one || "empty").join(" or "),
 });
-const HOSTS_OWN: Parameter = {
-  usual: "",
-  form: /^$/,
+const HOST_PATH: Parameter = {
+  defaultValue: "",
+  pattern: /^$/,
   rule: "empty: files of a host are named in its `systems`",
 };
-const flag = (usual: boolean): Parameter => ({ usual, form: /^(?:true|false)$/, rule: "true or false" });
+const flag = (defaultValue: boolean): Parameter => ({
+  defaultValue,
+  pattern: /^(?:true|false)$/,
+  rule: "true or false",
+});
 
 const PARAMETERS = {
   /** Empty: KVM where it works, else emulation. */
   kvm_flag: oneOf("", "enabled", "disabled"),
   /** The default CPU model works on all hosts, so guests can migrate. `host` is faster. */
-  cpu_type: { usual: "Nehalem", form: /^\w[\w.-]{0,63}$/, rule: "a name that qemu -cpu help lists" },
+  cpu_type: {
+    defaultValue: "Nehalem",
+    pattern: /^\w[\w.-]{0,63}$/,
+    rule: "a name that qemu -cpu help lists",
+  },
   /** If empty, the VM uses its host's newest machine version at startup. */
-  machine_version: { usual: "", form: /^(?:pc-i440fx-[\w.-]{1,32})?$/, rule: "like pc-i440fx-7.2" },
+  machine_version: { defaultValue: "", pattern: /^(?:pc-i440fx-[\w.-]{1,32})?$/, rule: "like pc-i440fx-7.2" },
   /** Appended to the system's kernel arguments, if the system boots a kernel directly. */
-  kernel_args: { usual: "", form: /^[ -~]*$/, rule: "one line of ASCII" },
-  root_path: { usual: "", form: /^[\w/=.:-]*$/, rule: "a device of the guest" },
+  kernel_args: { defaultValue: "", pattern: /^[ -~]*$/, rule: "one line of ASCII" },
+  root_path: { defaultValue: "", pattern: /^[\w/=.:-]*$/, rule: "a device of the guest" },
   nic_type: oneOf("paravirtual", "e1000", "rtl8139"),
   use_localtime: flag(false),
   /** Maximum pause during live migration, in milliseconds. */
-  migration_downtime: { usual: 100, form: /^[1-9]\d{0,5}$/, rule: "milliseconds" },
+  migration_downtime: { defaultValue: 100, pattern: /^[1-9]\d{0,5}$/, rule: "milliseconds" },
   /** Migration bandwidth in MiB/s. 0 is unlimited. */
-  migration_bandwidth: { usual: 0, form: /^\d{1,6}$/, rule: "MiB a second" },
+  migration_bandwidth: { defaultValue: 0, pattern: /^\d{1,6}$/, rule: "MiB a second" },
   // Accepted with fixed values, because clients send them regardless of the cluster's settings.
   disk_type: oneOf("paravirtual"),
   boot_order: oneOf("disk"),
-  serial_console: { usual: true, form: /^true$/, rule: "true" },
-  kernel_path: HOSTS_OWN,
-  initrd_path: HOSTS_OWN,
-  cdrom_image_path: HOSTS_OWN,
-  cdrom2_image_path: HOSTS_OWN,
+  serial_console: { defaultValue: true, pattern: /^true$/, rule: "true" },
+  kernel_path: HOST_PATH,
+  initrd_path: HOST_PATH,
+  cdrom_image_path: HOST_PATH,
+  cdrom2_image_path: HOST_PATH,
 } as const satisfies Record<string, Parameter>;
 
 type Name = keyof typeof PARAMETERS;
@@ -58,30 +66,31 @@ export type HypervisorParameters = Readonly<Record<Name, string>>;
 const isName = (name: string): name is Name => Object.hasOwn(PARAMETERS, name);
 
 /** Lowercases flags and enum values for storage, since users write them in any case. */
-export function meantParameter(name: string, text: string): string {
+export function normalizeParameter(name: string, text: string): string {
   const lower = text.trim().toLowerCase();
-  const isChoice = isName(name) && !PARAMETERS[name].form.test(text) && PARAMETERS[name].form.test(lower);
+  const isChoice =
+    isName(name) && !PARAMETERS[name].pattern.test(text) && PARAMETERS[name].pattern.test(lower);
   return isChoice ? lower : text;
 }
 
 /** Returns the validation error of the first invalid parameter, or null if all are valid. */
-export function parameterFault(given: Texts): string | null {
+export function parameterError(given: Texts): string | null {
   for (const [name, text] of Object.entries(given)) {
     if (!isName(name)) {
-      const meant = nearest(name, Object.keys(PARAMETERS));
-      return `Unknown parameter '${name}'${meant === null ? "" : `; did you mean ${meant}?`}`;
+      const suggestion = closestMatch(name, Object.keys(PARAMETERS));
+      return `Unknown parameter '${name}'${suggestion === null ? "" : `; did you mean ${suggestion}?`}`;
     }
-    const { form, rule } = PARAMETERS[name];
-    if (!form.test(text)) return `'${name}' (value ${text}) must be ${rule}`;
+    const { pattern, rule } = PARAMETERS[name];
+    if (!pattern.test(text)) return `'${name}' (value ${text}) must be ${rule}`;
   }
   return null;
 }
 
 /** Returns all parameters, using defaults for missing or invalid values, which a newer version may have stored. */
 export function parametersOf(given: Texts = {}): HypervisorParameters {
-  const all = Object.entries(PARAMETERS).map(([name, { usual, form }]) => {
+  const all = Object.entries(PARAMETERS).map(([name, { defaultValue, pattern }]) => {
     const text = given[name];
-    return [name, text !== undefined && form.test(text) ? text : String(usual)];
+    return [name, text !== undefined && pattern.test(text) ? text : String(defaultValue)];
   });
   return Object.fromEntries(all) as HypervisorParameters;
 }
@@ -90,7 +99,7 @@ export function parametersOf(given: Texts = {}): HypervisorParameters {
 export function typedParameters(texts: Texts): Record<string, Value> {
   return Object.fromEntries(
     Object.entries(texts).map(([name, text]) => {
-      const type = isName(name) ? typeof PARAMETERS[name].usual : "string";
+      const type = isName(name) ? typeof PARAMETERS[name].defaultValue : "string";
       return [name, type === "number" ? Number(text) : type === "boolean" ? text === "true" : text];
     }),
   );

@@ -9,9 +9,9 @@ export const EXPORTS_PER_HOST_MAX = 512;
 export const SYSTEMS_PER_HOST_MAX = 256;
 /** Length limits for an instance's reported failure reason and its last output. */
 export const INSTANCE_WHY_CHARS_MAX = 200;
-export const INSTANCE_SAID_CHARS_MAX = 400;
+export const INSTANCE_OUTPUT_CHARS_MAX = 400;
 /** Maximum instances per host whose last output is reported. Mass failures tend to have identical output. */
-export const INSTANCES_QUOTED_MAX = 64;
+export const INSTANCES_WITH_OUTPUT_MAX = 64;
 
 /** How an instance runs: as a host process, in QEMU, in a container, or not at all (`fake`, for testing). */
 export const InstanceKind = Type.Enum(["process", "vm", "container", "fake"]);
@@ -32,7 +32,7 @@ export type DiskForm = "raw" | Static<typeof DiskFormat> | "volume";
 export const EXTENT_MIB = 4;
 
 interface InstanceKindTraits {
-  readonly prints: boolean;
+  readonly hasOutput: boolean;
   /** Whether the instance's first disk is created from an image. */
   readonly isGuest: boolean;
   /** Whether the instance has a serial port, a display and `hvparams`, and supports hotplug and live migration. */
@@ -41,10 +41,10 @@ interface InstanceKindTraits {
 
 /** Traits of each instance kind. The drivers are in agent/instances/drivers-of-host.ts. */
 export const INSTANCE_KINDS: Readonly<Record<InstanceKind, InstanceKindTraits>> = {
-  process: { prints: true, isGuest: false, isMachine: false },
-  vm: { prints: true, isGuest: true, isMachine: true },
-  container: { prints: true, isGuest: true, isMachine: false },
-  fake: { prints: false, isGuest: false, isMachine: false },
+  process: { hasOutput: true, isGuest: false, isMachine: false },
+  vm: { hasOutput: true, isGuest: true, isMachine: true },
+  container: { hasOutput: true, isGuest: true, isMachine: false },
+  fake: { hasOutput: false, isGuest: false, isMachine: false },
 };
 
 interface DiskTemplateTraits {
@@ -68,7 +68,7 @@ export const DISK_TEMPLATES: Readonly<Record<DiskTemplate, DiskTemplateTraits>> 
 };
 
 /** Determines how disks are stored from the registry record, never by probing their contents. */
-export function formOf(instance: {
+export function diskFormOf(instance: {
   readonly diskTemplate: DiskTemplate;
   readonly diskFormat?: Static<typeof DiskFormat>;
 }): DiskForm {
@@ -95,7 +95,7 @@ const OfferedSystem = Type.Object({
 const InstanceState = Type.Enum(["making", "starting", "up", "stopping", "down", "ended", "failed"]);
 
 /** An unrequested exit of an instance's process. */
-export const InstanceEnd = Type.Object({
+export const InstanceExit = Type.Object({
   /** Human-readable exit reason. */
   why: Type.String({ maxLength: INSTANCE_WHY_CHARS_MAX }),
   /** Exit code. Absent if the process was killed by a signal or the code is unknown. */
@@ -103,9 +103,9 @@ export const InstanceEnd = Type.Object({
   /** Exit time in epoch milliseconds, by the host's clock. */
   at: Count,
   /** The tail of the process's output. */
-  said: Type.String({ maxLength: INSTANCE_SAID_CHARS_MAX }),
+  said: Type.String({ maxLength: INSTANCE_OUTPUT_CHARS_MAX }),
 });
-export type InstanceEnd = Readonly<Static<typeof InstanceEnd>>;
+export type InstanceExit = Readonly<Static<typeof InstanceExit>>;
 
 export const InstanceReport = Type.Object({
   uuid: Text,
@@ -118,7 +118,7 @@ export const InstanceReport = Type.Object({
   /** Why the instance failed or deviates from its spec. Empty if healthy. */
   why: Type.String({ maxLength: INSTANCE_WHY_CHARS_MAX }),
   /** The latest unrequested exit since the instance was last stopped, even if it runs again. */
-  end: Type.Optional(InstanceEnd),
+  end: Type.Optional(InstanceExit),
   /** Uuids of disks that have gone missing. Absent if there are none. */
   lost: Type.Optional(Type.Array(Text, { maxItems: 64 })),
 });

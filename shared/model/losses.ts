@@ -11,10 +11,10 @@ export const Loss = Type.Object({
 });
 export type Loss = Readonly<Static<typeof Loss>>;
 
-export function requested(of: Loss["of"], text: string): Loss {
+export function requestedLoss(of: Loss["of"], text: string): Loss {
   return { of, text, needs_force: false };
 }
 
-export function sideEffect(text: string): Loss {
+export function sideEffectLoss(text: string): Loss {
   return { of: "data", text, needs_force: true };
 }

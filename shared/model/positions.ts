@@ -1,23 +1,23 @@
 import type { Position } from "./engines.ts";
 
 /** Compares one engine's replication positions. An unparsable position counts as no data. */
-export interface Measure {
+export interface PositionComparator {
   /** Returns whether data at `position` includes everything up to `target`. */
-  readonly reaches: (position: Position, wanted: Position) => boolean;
+  readonly reaches: (position: Position, target: Position) => boolean;
   /** Returns the total amount written, as a number that orders nodes. 0 means no data. */
   readonly progress: (position: Position) => number;
   /** Whether the engine still has its position after a crash and restart. */
-  readonly outlastsCrash: boolean;
+  readonly survivesCrash: boolean;
 }
 
 /** Tarantool positions: a vector clock of changes per set member. Member 0 counts unreplicated changes. */
-export const CLOCKS: Measure = {
-  reaches: (position, wanted) => {
+export const VCLOCK_COMPARATOR: PositionComparator = {
+  reaches: (position, target) => {
     const has = new Map(changesByMember(position));
-    return changesByMember(wanted).every(([member, changes]) => (has.get(member) ?? 0) >= changes);
+    return changesByMember(target).every(([member, changes]) => (has.get(member) ?? 0) >= changes);
   },
   progress: (position) => changesByMember(position).reduce((sum, [, changes]) => sum + changes, 0),
-  outlastsCrash: true,
+  survivesCrash: true,
 };
 
 /**
@@ -27,16 +27,16 @@ export const CLOCKS: Measure = {
 export const UNWRITTEN_BYTES = 1024;
 
 /** Returns whether either position includes the other. */
-export function isInLine({ reaches }: Measure, one: Position, other: Position): boolean {
+export function shareHistory({ reaches }: PositionComparator, one: Position, other: Position): boolean {
   return reaches(one, other) || reaches(other, one);
 }
 
 /** Redis positions: `HISTORY:OFFSET`, in bytes. A promotion starts a new history but continues the offset. */
-export const OFFSETS: Measure = {
-  reaches: (position, wanted) =>
-    historyOf(position) === historyOf(wanted) && offsetOf(position) >= offsetOf(wanted),
+export const OFFSET_COMPARATOR: PositionComparator = {
+  reaches: (position, target) =>
+    historyOf(position) === historyOf(target) && offsetOf(position) >= offsetOf(target),
   progress: offsetOf,
-  outlastsCrash: false,
+  survivesCrash: false,
 };
 
 function changesByMember(position: Position): [member: string, changes: number][] {

@@ -1,23 +1,23 @@
 import { Type, type Static } from "typebox";
 
-import { TROUBLE_CHARS_MAX } from "#shared/lib/limits.ts";
+import { HOST_ISSUE_CHARS_MAX } from "#shared/lib/limits.ts";
 
 /**
  * A problem that only its host can detect. Gossiped when it starts or ends; shared/issues derives cluster issues from
  * it.
  */
-export const Trouble = Type.Object({
+export const HostIssue = Type.Object({
   /** A `HostIssueKind`, although newer agents may report other kinds. */
   kind: Type.String({ maxLength: 64 }),
   /** The affected database, instance or directory. Empty for the agent itself. */
   of: Type.String({ maxLength: 4096 }),
-  why: Type.String({ maxLength: TROUBLE_CHARS_MAX }),
+  why: Type.String({ maxLength: HOST_ISSUE_CHARS_MAX }),
   /** Start time in epoch milliseconds, by the host's clock. */
   since: Type.Number(),
 });
-export type Trouble = Readonly<Static<typeof Trouble>>;
+export type HostIssue = Readonly<Static<typeof HostIssue>>;
 
-export type TroubleKind =
+export type HostIssueKind =
   | "halted"
   | "behind"
   | "disk_full"

@@ -5,26 +5,26 @@ import {
   versionLosses,
   type DatabaseFacts,
 } from "#shared/databases/losses.ts";
-import { placesOf } from "#shared/databases/seats.ts";
+import { nodeLocationsOf } from "#shared/databases/seats.ts";
 import type { Refusal } from "#shared/errors/kinds.ts";
 import { instanceDepartureLosses, instanceLosses, instanceTaskLosses } from "#shared/instances/losses.ts";
 import { commands } from "#shared/instances/steps.ts";
-import type { JobWish, StepWish } from "#shared/jobs/wish.ts";
-import { requested, type Loss } from "#shared/model/losses.ts";
+import type { JobSpec, StepSpec } from "#shared/jobs/wish.ts";
+import { requestedLoss, type Loss } from "#shared/model/losses.ts";
 import { ruleOf, type Command } from "#shared/registry/commands.ts";
 import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
-import { notYet } from "#shared/registry/requirements.ts";
+import { checkRulesLevel } from "#shared/registry/requirements.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { trialOf } from "#shared/registry/trial.ts";
-import { foreseen, type Planning } from "./planner.ts";
+import { beginTransaction } from "#shared/registry/trial.ts";
+import { simulateJob, type PlanningContext } from "./planner.ts";
 
 // Losses are derived by running the real plan and reducers on a dry-run state, so every API dialect gets the same
 // forecast for the same change.
 
 /** What a request is about to do: submit a job, commit a command, or take a host out of the cluster. */
 export type Intent =
-  | { readonly job: JobWish }
+  | { readonly job: JobSpec }
   | { readonly command: Command }
   | { readonly departure: string };
 
@@ -35,10 +35,14 @@ export interface Forecast {
 }
 
 /** What a request would lose if it were carried out now. */
-export function forecast(planning: Planning, intent: Intent, statusOf: DatabaseFacts["statusOf"]): Forecast {
-  const { scene } = planning;
-  const { registry } = scene;
-  const facts = { registry, places: placesOf(registry), statusOf };
+export function forecast(
+  planning: PlanningContext,
+  intent: Intent,
+  statusOf: DatabaseFacts["statusOf"],
+): Forecast {
+  const { clusterView } = planning;
+  const { registry } = clusterView;
+  const facts = { registry, places: nodeLocationsOf(registry), statusOf };
   if ("command" in intent) return tryCommands(planning, facts, [intent.command]);
   if ("departure" in intent) {
     const { departure: peer } = intent;
@@ -48,7 +52,7 @@ export function forecast(planning: Planning, intent: Intent, statusOf: DatabaseF
     };
   }
   const ops = intent.job.ops.map((op) => ({ ...op, steps: op.steps.flatMap(withPrecondition) }));
-  const planned = foreseen(planning, { ops }, (_state, job) =>
+  const planned = simulateJob(planning, { ops }, (_state, job) =>
     job.ops.flatMap((op) => op.steps).filter((step) => !("only" in step)),
   );
   const failure = planned.find((step) => step.do === "fail");
@@ -63,49 +67,49 @@ export function forecast(planning: Planning, intent: Intent, statusOf: DatabaseF
   const all = [
     ...tried.losses,
     ...taskLosses(facts, onHosts),
-    ...onHosts.flatMap((step) => instanceTaskLosses(scene, step)),
+    ...onHosts.flatMap((step) => instanceTaskLosses(clusterView, step)),
   ];
   if (all.length === 0) return { losses: [], refusal: failure?.error ?? tried.refusal };
   if (ops.some((op) => op.steps.some(choosesVictims))) all.push(OTHER_VICTIMS);
   return { losses: [...new Map(all.map((loss) => [loss.text, loss])).values()], refusal: null };
 }
 
-const OTHER_VICTIMS = requested(
+const OTHER_VICTIMS = requestedLoss(
   "data",
   "Nodes are chosen when the action runs. Without a deletion policy that orders them, others may go instead.",
 );
 
-function choosesVictims(step: StepWish): boolean {
+function choosesVictims(step: StepSpec): boolean {
   return ["resize", "scale"].includes(orderOf(step).what ?? "");
 }
 
 /**
  * Simulates the stop that the CLI and dashboard perform before recreating disks, since they request the forecast first.
  */
-function withPrecondition(step: StepWish): StepWish[] {
+function withPrecondition(step: StepSpec): StepSpec[] {
   const { what, instance: uuid = "" } = orderOf(step);
   return what === "remake_disks" ? [commands({ type: "instance.stop", uuid }), step] : [step];
 }
 
-function orderOf(step: StepWish): { readonly what?: string; readonly instance?: string } {
+function orderOf(step: StepSpec): { readonly what?: string; readonly instance?: string } {
   return step.do === "plan" ? (step.order as object) : {};
 }
 
 function tryCommands(
-  { scene: { registry }, at }: Planning,
+  { clusterView: { registry }, at }: PlanningContext,
   facts: DatabaseFacts,
   all: readonly Command[],
 ): Forecast {
   const instances = [...registry.instances.values()];
   const moment = { index: registry.index + 1, at, by: "agent" };
-  const trial = trialOf(registry);
+  const trial = beginTransaction(registry);
   let refusal: Refusal | null = null;
   let after;
   try {
     for (const command of all) {
       const outcome = ruleOf(command.type)?.reduce(trial.state, command, moment);
       refusal ??=
-        notYet(registry, command, undefined, at) ?? (outcome?.ok === false ? outcome.refusal : null);
+        checkRulesLevel(registry, command, undefined, at) ?? (outcome?.ok === false ? outcome.refusal : null);
     }
     after = {
       losses: instances.flatMap((instance) => instanceLosses(instance, trial.state)),
@@ -113,7 +117,7 @@ function tryCommands(
       promoted: namedPrimaries(trial.state),
     };
   } finally {
-    trial.undo();
+    trial.rollback();
   }
   const { losses, version, promoted } = after;
   if (version !== null && version !== appliedConfiguration(registry))
@@ -125,9 +129,11 @@ function tryCommands(
 function namedPrimaries(state: Readonly<RegistryState>): readonly ReplicaSet[] {
   const { replicaSets = [], version = 0 } = appliedConfiguration(state) ?? {};
   return replicaSets.filter((set) => {
-    const master = state.masters.get(set.uuid);
+    const primary = state.masters.get(set.uuid);
     return (
-      master?.node === null && master.former !== set.master && version > (master.endedIn ?? master.version)
+      primary?.node === null &&
+      primary.former !== set.master &&
+      version > (primary.endedIn ?? primary.version)
     );
   });
 }

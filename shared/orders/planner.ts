@@ -5,14 +5,14 @@ import {
   ELASTIC_ORDERS,
   elasticSteps,
   isElasticDue,
-  isInLine,
+  hasQueueLock,
   type ElasticOrder,
 } from "#shared/elastic/orders.ts";
 import { DATABASE_ORDERS, databaseSteps, type DatabaseOrder } from "#shared/databases/founding-orders.ts";
 import { INSTANCE_ORDERS, instanceSteps, type InstanceOrder } from "#shared/instances/orders.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import type { Scene } from "#shared/instances/scene.ts";
-import type { JobWish, StepWish } from "#shared/jobs/wish.ts";
+import type { ClusterView } from "#shared/instances/scene.ts";
+import type { JobSpec, StepSpec } from "#shared/jobs/wish.ts";
 import type { Prng } from "#shared/lib/prng.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import { ruleOf, type CommandOf } from "#shared/registry/commands.ts";
@@ -21,7 +21,7 @@ import { JOB_CHARS_MAX, JOB_PLANS_MAX } from "#shared/registry/limits.ts";
 import { awaitedStep, liveJobs } from "#shared/registry/queries/jobs.ts";
 import { hasEnded, type Job, type JobOp } from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { trialOf } from "#shared/registry/trial.ts";
+import { beginTransaction } from "#shared/registry/trial.ts";
 import { versionOf } from "#shared/registry/versions.ts";
 
 // An order is a job step that states a goal. When it is due, the leader expands it into concrete steps, because only
@@ -30,29 +30,29 @@ import { versionOf } from "#shared/registry/versions.ts";
 type Order = ElasticOrder | InstanceOrder | DatabaseOrder;
 export type Plans = Omit<CommandOf<"job.plans">, "type">;
 
-export interface Planning {
-  readonly scene: Scene;
+export interface PlanningContext {
+  readonly clusterView: ClusterView;
   readonly random: Prng;
   readonly at: EpochMs;
 }
 
 interface Plan {
-  readonly steps: readonly StepWish[];
+  readonly steps: readonly StepSpec[];
   /** Job log lines that explain the plan. */
   readonly log: readonly string[];
 }
 
 /** Plans all due orders, each on top of the effects of the previous ones. Returns null if none is due. */
-export function plansFor(planning: Planning): Plans | null {
-  const { scene, at } = planning;
-  const { registry } = scene;
+export function plansFor(planning: PlanningContext): Plans | null {
+  const { clusterView, at } = planning;
+  const { registry } = clusterView;
   if (!liveJobs(registry).some((job) => orderOf(registry, job) !== null)) return null;
-  const trial = trialOf(registry);
-  const tried = { ...planning, scene: { ...scene, registry: trial.state } };
+  const trial = beginTransaction(registry);
+  const tried = { ...planning, clusterView: { ...clusterView, registry: trial.state } };
   const moment = { index: registry.index + 1, at, by: "agent" };
   const plans: Plans["plans"] = [];
   const expect = new Map<string, Expectation>();
-  const rely = (topic: Expectation["topic"], id: string): void => {
+  const expectUnchanged = (topic: Expectation["topic"], id: string): void => {
     expect.set(`${topic} ${id}`, { topic, id, version: versionOf(registry, topic, id) });
   };
   let chars = 0;
@@ -67,14 +67,14 @@ export function plansFor(planning: Planning): Plans | null {
       plans.push(plan);
       chars += JSON.stringify(plan).length;
       const cluster = clusterOf(due);
-      if (cluster !== null) rely("elasticClusters", cluster);
-      rely("instances", "");
+      if (cluster !== null) expectUnchanged("elasticClusters", cluster);
+      expectUnchanged("instances", "");
       // Simulating a plan costs as much as applying it, so skip that when no other order is waiting.
       if (!liveJobs(trial.state).some((job) => job.id !== id && awaitedStep(job)?.do === "plan")) break;
       ruleOf("job.plans")?.reduce(trial.state, { plans: [plan], expect: [] }, moment);
     }
   } finally {
-    trial.undo();
+    trial.rollback();
   }
   return { plans, expect: [...expect.values()] };
 }
@@ -86,28 +86,29 @@ const ORDERS_SINCE = 3;
  * Prepares a job spec for submission. Its orders are expanded immediately for a dry run, or if the leader may be too
  * old for them; queued orders predate that rules level. Throws `bad_request` for an invalid order.
  */
-export function submitted(planning: Planning, wish: JobWish): JobWish {
-  const { level } = planning.scene.registry;
-  for (const { steps } of wish.ops) for (const step of steps) if (step.do === "plan") demandKnown(step.order);
-  const isLeft = wish.dry_run !== true && (level >= ORDERS_SINCE || isInLine(wish));
-  return isLeft ? wish : foreseen(planning, wish, (_state, planned) => planned);
+export function prepareJob(planning: PlanningContext, spec: JobSpec): JobSpec {
+  const { level } = planning.clusterView.registry;
+  for (const { steps } of spec.ops)
+    for (const step of steps) if (step.do === "plan") requireValidOrder(step.order);
+  const isDeferred = spec.dry_run !== true && (level >= ORDERS_SINCE || hasQueueLock(spec));
+  return isDeferred ? spec : simulateJob(planning, spec, (_state, planned) => planned);
 }
 
 /** Simulates a job's start on the current state, and passes the resulting state and expanded spec to `inspect`. */
-export function foreseen<T>(
-  planning: Planning,
-  wish: JobWish,
-  look: (state: Readonly<RegistryState>, planned: JobWish) => T,
+export function simulateJob<T>(
+  planning: PlanningContext,
+  spec: JobSpec,
+  inspect: (state: Readonly<RegistryState>, planned: JobSpec) => T,
 ): T {
-  const { scene, at } = planning;
-  const trial = trialOf(scene.registry);
-  const tried = { ...planning, scene: { ...scene, registry: trial.state } };
-  const moment = { index: scene.registry.index + 1, at, by: "agent" };
-  const planned = (op: JobWish["ops"][number]): JobWish["ops"][number] => {
+  const { clusterView, at } = planning;
+  const trial = beginTransaction(clusterView.registry);
+  const tried = { ...planning, clusterView: { ...clusterView, registry: trial.state } };
+  const moment = { index: clusterView.registry.index + 1, at, by: "agent" };
+  const planned = (op: JobSpec["ops"][number]): JobSpec["ops"][number] => {
     let waits = false;
     const log: string[] = [];
-    const steps: StepWish[] = [];
-    const take = (step: StepWish): void => {
+    const steps: StepSpec[] = [];
+    const take = (step: StepSpec): void => {
       steps.push(step);
       if (step.do !== "commands") waits ||= step.do !== "answer";
       else if (!waits)
@@ -125,10 +126,10 @@ export function foreseen<T>(
     return { ...op, steps, log: [...log, ...(op.log ?? [])] };
   };
   try {
-    const ops = wish.ops.map(planned);
-    return look(trial.state, { ...wish, ops });
+    const ops = spec.ops.map(planned);
+    return inspect(trial.state, { ...spec, ops });
   } finally {
-    trial.undo();
+    trial.rollback();
   }
 }
 
@@ -136,14 +137,14 @@ export function foreseen<T>(
 function orderOf(registry: Readonly<RegistryState>, job: Job): unknown {
   const step = awaitedStep(job);
   if (step?.do !== "plan") return null;
-  const order = known(step.order);
+  const order = parseOrder(step.order);
   const isDue = order === null || !isElastic(order) || isElasticDue(registry, order, clusterOf(job));
   return isDue ? step.order : null;
 }
 
 /** Plans one order. An error becomes a failing step, so that other orders are still planned. */
-function planOf(planning: Planning, params: JobOp["params"], said: unknown): Plan {
-  const order = known(said);
+function planOf(planning: PlanningContext, params: JobOp["params"], rawOrder: unknown): Plan {
+  const order = parseOrder(rawOrder);
   if (order === null) return refused("the agent that leads does not know such an order");
   try {
     return planFor(planning, params, order);
@@ -157,12 +158,12 @@ function refused(reason: string): Plan {
   return { steps: [{ do: "fail", error: { kind: "change_refused", facts } }], log: [] };
 }
 
-function planFor({ scene, random, at }: Planning, params: JobOp["params"], order: Order): Plan {
-  if (isOfDatabases(order)) return databaseSteps(scene, order);
-  if (!isElastic(order)) return instanceSteps(scene, order);
+function planFor({ clusterView, random, at }: PlanningContext, params: JobOp["params"], order: Order): Plan {
+  if (isDatabaseOrder(order)) return databaseSteps(clusterView, order);
+  if (!isElastic(order)) return instanceSteps(clusterView, order);
   const { id, cluster } = params;
-  const ask = { scene, action: String(id), random };
-  return { steps: elasticSteps(ask, order, { cluster: textOrNull(cluster), at }), log: [] };
+  const elasticContext = { clusterView, action: String(id), random };
+  return { steps: elasticSteps(elasticContext, order, { cluster: textOrNull(cluster), at }), log: [] };
 }
 
 const KINDS = new Map<unknown, TObject>(
@@ -170,20 +171,20 @@ const KINDS = new Map<unknown, TObject>(
 );
 
 /** Returns null for an order that is invalid or unknown to this version. */
-function known(order: unknown): Order | null {
+function parseOrder(order: unknown): Order | null {
   const body = KINDS.get((order as Order | null)?.what);
   return body !== undefined && Value.Check(body, order) ? (order as Order) : null;
 }
 
-function demandKnown(order: unknown): void {
-  if (known(order) !== null) return;
+function requireValidOrder(order: unknown): void {
+  if (parseOrder(order) !== null) return;
   const body = KINDS.get((order as Order | null)?.what);
   const [fault] = body === undefined ? [] : Value.Errors(body, order);
   const field = `order${fault?.instancePath.replaceAll("/", ".") ?? ""}`;
   throw new AppError("bad_request", { field, rule: fault?.message ?? "is of no known kind" });
 }
 
-function isOfDatabases(order: Order): order is DatabaseOrder {
+function isDatabaseOrder(order: Order): order is DatabaseOrder {
   return Object.hasOwn(DATABASE_ORDERS, order.what);
 }
 

@@ -1,4 +1,4 @@
-import { isEligible, membersOf, pickSpread, type Placed } from "./candidates.ts";
+import { isEligible, membersOf, pickSpread, type VoterCandidate } from "./candidates.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
 /**
@@ -9,7 +9,7 @@ export type MemberRole = "leader" | "voter" | "standby" | "learner";
 
 /** Inputs for computing member roles. */
 export interface RoleView {
-  readonly members: readonly Placed[];
+  readonly members: readonly VoterCandidate[];
   /** The voter configuration from the log. `learners` are catching up to become voters. */
   readonly config: { readonly voters: readonly MemberId[]; readonly learners: readonly MemberId[] };
   readonly leader: MemberId | null;
@@ -26,13 +26,17 @@ export function rolesOf({ members, config, leader, isAlive, poolSize }: RoleView
   const voters = membersOf(members, config.voters);
   const votes = new Set(config.voters);
   const waiting = members.filter((member) => !votes.has(member.peer));
-  const coming = waiting.filter(({ peer }) => config.learners.includes(peer));
+  const catchingUp = waiting.filter(({ peer }) => config.learners.includes(peer));
   const others = waiting.filter(
-    (member) => !coming.includes(member) && isEligible(member) && isAlive(member.peer),
+    (member) => !catchingUp.includes(member) && isEligible(member) && isAlive(member.peer),
   );
-  const room = Math.max(0, poolSize - voters.length - coming.length);
+  const standbySlots = Math.max(0, poolSize - voters.length - catchingUp.length);
   const always = others.filter(({ candidacy }) => candidacy === "always");
-  const standbys = new Set([...coming, ...always, ...pickSpread([...voters, ...coming], others, room)]);
+  const standbys = new Set([
+    ...catchingUp,
+    ...always,
+    ...pickSpread([...voters, ...catchingUp], others, standbySlots),
+  ]);
   return new Map(
     members.map((member) => {
       if (member.peer === leader) return [member.peer, "leader"];

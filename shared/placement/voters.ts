@@ -1,4 +1,4 @@
-import { crowding, isEligible, pickSpread, type Placed } from "./candidates.ts";
+import { zoneImbalance, isEligible, pickSpread, type VoterCandidate } from "./candidates.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { byText } from "#shared/lib/order.ts";
 
@@ -19,7 +19,7 @@ const LAG_MAX = 100;
 export interface VoterView {
   /** The leader's own id. */
   readonly self: MemberId;
-  readonly members: readonly Placed[];
+  readonly members: readonly VoterCandidate[];
   /** The current voter configuration. `outgoing` is empty unless a change is in progress. */
   readonly config: {
     readonly voters: readonly MemberId[];
@@ -54,10 +54,10 @@ export interface VoterPlan {
 export function planVoters(view: VoterView): VoterPlan | null {
   const { config, alive } = view;
   if (config.outgoing.length > 0 || !hasLiveMajority(config.voters, alive)) return null;
-  const wanted = chooseVoters(view);
-  const newcomers = wanted.filter((peer) => !config.voters.includes(peer));
+  const desired = chooseVoters(view);
+  const newcomers = desired.filter((peer) => !config.voters.includes(peer));
   const plan = newcomers.every((peer) => isCaughtUp(view, peer))
-    ? { voters: wanted, learners: [] }
+    ? { voters: desired, learners: [] }
     : { voters: config.voters, learners: newcomers };
   if (plan.voters.length === 0 || !hasLiveMajority(plan.voters, alive)) return null;
   if (sameMembers(plan.voters, config.voters) && sameMembers(plan.learners, config.learners)) return null;
@@ -68,24 +68,27 @@ export function planVoters(view: VoterView): VoterPlan | null {
 export function chooseVoters(view: VoterView): MemberId[] {
   const { self, members, config, dead, leaving, poolSize, alive } = view;
   const staying = members.filter(({ peer, status }) => status === "active" && !leaving.has(peer));
-  const votes = (member: Placed): boolean => config.voters.includes(member.peer);
-  const isWell = (member: Placed): boolean => member.failedAt === null && !dead.has(member.peer);
-  const well = staying.filter((member) => votes(member) && (isWell(member) || member.peer === self));
-  const ill = staying.filter((member) => votes(member) && !well.includes(member));
-  const fresh = staying.filter((member) => !votes(member) && isEligible(member) && alive.has(member.peer));
-  const held = heldVotes(view);
+  const votes = (member: VoterCandidate): boolean => config.voters.includes(member.peer);
+  const isHealthy = (member: VoterCandidate): boolean => member.failedAt === null && !dead.has(member.peer);
+  const healthy = staying.filter((member) => votes(member) && (isHealthy(member) || member.peer === self));
+  const unhealthy = staying.filter((member) => votes(member) && !healthy.includes(member));
+  const eligible = staying.filter((member) => !votes(member) && isEligible(member) && alive.has(member.peer));
+  const held = reservedVotes(view);
 
-  const lost = ill.length + held.length;
-  const size = bestSize(well.length + fresh.length, lost, Math.min(VOTERS_MAX, poolSize));
-  const leader = well.filter(({ peer }) => peer === self);
-  const kept = [...leader, ...pickSpread(leader, without(well, leader), size - leader.length)].slice(0, size);
-  const filled = [...kept, ...pickSpread(kept, fresh, size - kept.length)];
+  const lost = unhealthy.length + held.length;
+  const size = bestSize(healthy.length + eligible.length, lost, Math.min(VOTERS_MAX, poolSize));
+  const leader = healthy.filter(({ peer }) => peer === self);
+  const retained = [...leader, ...pickSpread(leader, without(healthy, leader), size - leader.length)].slice(
+    0,
+    size,
+  );
+  const filled = [...retained, ...pickSpread(retained, eligible, size - retained.length)];
   // A lost voter keeps its vote if there is no replacement, since fewer voters would be no more resilient.
-  const chosen = [...filled, ...pickSpread(filled, ill, size - filled.length)];
+  const chosen = [...filled, ...pickSpread(filled, unhealthy, size - filled.length)];
   if (chosen.length < size) {
     return [...chosen.map(({ peer }) => peer), ...held.slice(0, size - chosen.length)];
   }
-  return (betterSpread(view, chosen, fresh) ?? chosen).map(({ peer }) => peer);
+  return (betterSpread(view, chosen, eligible) ?? chosen).map(({ peer }) => peer);
 }
 
 /**
@@ -93,7 +96,7 @@ export function chooseVoters(view: VoterView): MemberId[] {
  * vote at once would shrink three voters to one, and the next failure could be fatal. A member removed without a
  * replacement keeps no vote.
  */
-function heldVotes({ members, config, leaving }: VoterView): MemberId[] {
+function reservedVotes({ members, config, leaving }: VoterView): MemberId[] {
   const known = new Set(members.map(({ peer }) => peer));
   const vacant = config.voters.filter((peer) => !known.has(peer) && !leaving.has(peer));
   const coming = members.filter(
@@ -107,10 +110,10 @@ function heldVotes({ members, config, leaving }: VoterView): MemberId[] {
  * Returns the odd voter count that tolerates the most further failures; ties go to the larger. With fewer than three
  * candidates only one votes, since two voters would both be required.
  */
-function bestSize(well: number, lost: number, most: number): number {
+function bestSize(healthy: number, lost: number, most: number): number {
   let best = { size: 0, spare: Number.NEGATIVE_INFINITY };
-  for (let size = 1; size <= Math.min(most, well + lost); size += 2) {
-    const spare = Math.min(size, well) - (size + 1) / 2;
+  for (let size = 1; size <= Math.min(most, healthy + lost); size += 2) {
+    const spare = Math.min(size, healthy) - (size + 1) / 2;
     if (spare >= best.spare) best = { size, spare };
   }
   return best.size;
@@ -122,28 +125,28 @@ function bestSize(well: number, lost: number, most: number): number {
  */
 function betterSpread(
   { self, config, alive }: VoterView,
-  chosen: readonly Placed[],
-  fresh: readonly Placed[],
-): readonly Placed[] | null {
-  const calm =
+  chosen: readonly VoterCandidate[],
+  eligible: readonly VoterCandidate[],
+): readonly VoterCandidate[] | null {
+  const isStable =
     sameMembers(
       chosen.map(({ peer }) => peer),
       config.voters,
     ) && chosen.every(({ peer }) => alive.has(peer));
-  if (!calm) return null;
-  let best: { readonly voters: readonly Placed[]; readonly crowding: number } | null = null;
-  for (const goes of chosen.toSorted((a, b) => b.uid - a.uid)) {
-    if (goes.peer === self) continue;
-    const rest = without(chosen, [goes]);
-    const voters = [...rest, ...pickSpread(rest, fresh, 1)];
+  if (!isStable) return null;
+  let best: { readonly voters: readonly VoterCandidate[]; readonly crowding: number } | null = null;
+  for (const replaced of chosen.toSorted((a, b) => b.uid - a.uid)) {
+    if (replaced.peer === self) continue;
+    const rest = without(chosen, [replaced]);
+    const voters = [...rest, ...pickSpread(rest, eligible, 1)];
     if (voters.length < chosen.length) return null;
-    const found = { voters, crowding: crowding(voters) };
-    if (found.crowding < (best?.crowding ?? crowding(chosen))) best = found;
+    const found = { voters, crowding: zoneImbalance(voters) };
+    if (found.crowding < (best?.crowding ?? zoneImbalance(chosen))) best = found;
   }
   return best?.voters ?? null;
 }
 
-function without(members: readonly Placed[], gone: readonly Placed[]): Placed[] {
+function without(members: readonly VoterCandidate[], gone: readonly VoterCandidate[]): VoterCandidate[] {
   return members.filter((member) => !gone.includes(member));
 }
 

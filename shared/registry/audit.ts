@@ -1,6 +1,6 @@
 import type { Command } from "#shared/registry/commands.ts";
 import type { Envelope } from "#shared/registry/envelope.ts";
-import { remark } from "#shared/registry/fingerprint.ts";
+import { rehashRecords } from "#shared/registry/fingerprint.ts";
 import { AUDIT_ENTRIES_MAX, AUDIT_EVENT_ENTRIES_MAX } from "#shared/registry/limits.ts";
 import {
   AUDIT_EVENTS,
@@ -11,10 +11,10 @@ import {
 } from "#shared/registry/records/audit.ts";
 import type { Touched } from "#shared/registry/reducers/outcome.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { isNumbered, recordsOf } from "#shared/registry/tables.ts";
+import { hasNumericKeys, recordsOf } from "#shared/registry/tables.ts";
 
 /** Parameters that name the target of a job operation. */
-const SUBJECTS = ["instance_name", "network_name", "group_name", "node_name", "of", "name"];
+const SUBJECT_PARAMS = ["instance_name", "network_name", "group_name", "node_name", "of", "name"];
 
 /**
  * Adds an audit entry for an event or a client's state-changing command, within the same log entry, and evicts one if
@@ -26,9 +26,9 @@ export function audit(
   command: Command,
   touched: readonly Touched[],
 ): void {
-  const isOfCaller = via !== undefined || command.type === "member.add";
+  const isFromClient = via !== undefined || command.type === "member.add";
   const isEvent = command.type === "audit.record";
-  if (!isOfCaller || state.level < AUDIT_SINCE || (touched.length === 0 && !isEvent)) return;
+  if (!isFromClient || state.level < AUDIT_SINCE || (touched.length === 0 && !isEvent)) return;
   const { action, objects } = isEvent ? command : describeChange(state, command, touched);
   const id = state.nextAuditId;
   state.nextAuditId += 1;
@@ -46,19 +46,19 @@ export function audit(
         ? null
         : { api: via.api, request: via.request, ...(via.token !== undefined && { token: via.token }) },
   });
-  const noted: Touched[] = [{ topic: "audit", op: "set", id: String(id) }];
+  const auditChanges: Touched[] = [{ topic: "audit", op: "set", id: String(id) }];
   if (quota.free < 0) {
     quota.free += 1;
-    const forgotten = takeOldestOfBusiest(quota.byUser);
-    state.audit.delete(forgotten);
-    noted.push({ topic: "audit", op: "delete", id: String(forgotten) });
+    const evicted = takeOldestOfBusiest(quota.byUser);
+    state.audit.delete(evicted);
+    auditChanges.push({ topic: "audit", op: "delete", id: String(evicted) });
   }
-  remark(state, noted);
+  rehashRecords(state, auditChanges);
 }
 
 function describeChange(state: RegistryState, command: Command, touched: readonly Touched[]) {
   const op = command.type === "job.submit" ? command.ops[0] : undefined;
-  const subject = SUBJECTS.map((key) => op?.params[key]).find((value) => typeof value === "string");
+  const subject = SUBJECT_PARAMS.map((key) => op?.params[key]).find((value) => typeof value === "string");
   const objects = new Set(subject === undefined ? [] : [subject.slice(0, AUDIT_NAME_CHARS_MAX)]);
   for (const one of touched) {
     if (objects.size === AUDIT_OBJECTS_MAX) break;
@@ -75,19 +75,19 @@ interface Quota {
   readonly byUser: IdsByUser;
 }
 /** Quotas derived from the audit entries, which only `audit` modifies. */
-const INDEXES = new WeakMap<RegistryState["audit"], Map<string, Quota>>();
+const QUOTA_CACHE = new WeakMap<RegistryState["audit"], Map<string, Quota>>();
 
 export function isAuditEvent(action: string): boolean {
   return (AUDIT_EVENTS as readonly string[]).includes(action);
 }
 
-function quotasOf(notes: RegistryState["audit"]): Map<string, Quota> {
-  const known = INDEXES.get(notes);
-  if (known !== undefined) return known;
-  const made = new Map<string, Quota>();
-  for (const entry of [...notes.values()].toSorted((a, b) => a.id - b.id)) charge(made, entry);
-  INDEXES.set(notes, made);
-  return made;
+function quotasOf(entries: RegistryState["audit"]): Map<string, Quota> {
+  const cached = QUOTA_CACHE.get(entries);
+  if (cached !== undefined) return cached;
+  const quotas = new Map<string, Quota>();
+  for (const entry of [...entries.values()].toSorted((a, b) => a.id - b.id)) charge(quotas, entry);
+  QUOTA_CACHE.set(entries, quotas);
+  return quotas;
 }
 
 function charge(
@@ -107,20 +107,21 @@ function charge(
  * the oldest entry.
  */
 function takeOldestOfBusiest(byUser: IdsByUser): number {
-  let most = { by: "", count: 0, oldest: 0 };
+  let busiest = { by: "", count: 0, oldest: 0 };
   for (const [by, ids] of byUser) {
     const [count, oldest] = [ids.length, ids[0] ?? 0];
-    if (count > most.count || (count === most.count && oldest < most.oldest)) most = { by, count, oldest };
+    if (count > busiest.count || (count === busiest.count && oldest < busiest.oldest))
+      busiest = { by, count, oldest };
   }
-  byUser.get(most.by)?.shift();
-  if (most.count === 1) byUser.delete(most.by);
-  return most.oldest;
+  byUser.get(busiest.by)?.shift();
+  if (busiest.count === 1) byUser.delete(busiest.by);
+  return busiest.oldest;
 }
 
 /** Identifies a record by name, or by ID if it is unnamed or deleted. */
 function nameOf(state: Readonly<RegistryState>, { topic, id }: Touched): string {
   if (topic === "cluster" || topic === "weights") return topic;
-  const name = recordsOf(state, topic).get(isNumbered(topic) ? Number(id) : id)?.["name"];
+  const name = recordsOf(state, topic).get(hasNumericKeys(topic) ? Number(id) : id)?.["name"];
   return `${topic}/${typeof name === "string" ? name : id}`;
 }
 

@@ -4,7 +4,7 @@ import { auditRules } from "#shared/registry/reducers/audit.ts";
 import { authorityRules } from "#shared/registry/reducers/authority.ts";
 import { clusterRules } from "#shared/registry/reducers/cluster.ts";
 import { configurationRules } from "#shared/registry/reducers/configuration.ts";
-import { departureRules } from "#shared/registry/reducers/departure.ts";
+import { pendingNodeRemovalRules } from "#shared/registry/reducers/departure.ts";
 import { elasticClusterRules } from "#shared/registry/reducers/elastic-cluster.ts";
 import { elasticNodeRules } from "#shared/registry/reducers/elastic-node.ts";
 import { groupRules } from "#shared/registry/reducers/group.ts";
@@ -16,7 +16,7 @@ import { jobRules } from "#shared/registry/reducers/job.ts";
 import { levelRules } from "#shared/registry/reducers/level.ts";
 import { loginRules } from "#shared/registry/reducers/login.ts";
 import { loginTokenRules } from "#shared/registry/reducers/login-token.ts";
-import { masterRules } from "#shared/registry/reducers/master.ts";
+import { primaryRules } from "#shared/registry/reducers/master.ts";
 import { memberRoleRules } from "#shared/registry/reducers/member-role.ts";
 import { memberRules } from "#shared/registry/reducers/member.ts";
 import { networkRules } from "#shared/registry/reducers/network.ts";
@@ -55,7 +55,7 @@ export const RULES = {
   ...replicaSetTransactionRules,
   ...routerRules,
   ...configurationRules,
-  ...masterRules,
+  ...primaryRules,
   ...serviceClusterRules,
   ...instanceRules,
   ...instanceMigrationRules,
@@ -63,7 +63,7 @@ export const RULES = {
   ...profileRules,
   ...elasticClusterRules,
   ...elasticNodeRules,
-  ...departureRules,
+  ...pendingNodeRemovalRules,
   ...receiverRules,
   ...jobRules(ruleOf),
   ...loginRules,
@@ -78,7 +78,7 @@ export type CommandOf<T extends CommandType> = { readonly type: T } & Static<(ty
 export type Command = { readonly [T in CommandType]: CommandOf<T> }[CommandType];
 
 /** The result of a successful command of this type. */
-export type AnswerOf<T extends CommandType> = Extract<
+export type ResponseOf<T extends CommandType> = Extract<
   ReturnType<(typeof RULES)[T]["reduce"]>,
   { readonly ok: true }
 >["value"];

@@ -1,15 +1,15 @@
 import type { TSchema } from "typebox";
 
 import type { BadField } from "#shared/errors/kinds.ts";
-import { checkerOf, type Checker } from "#shared/lib/checker.ts";
+import { lazyValidator, type LazyValidator } from "#shared/lib/checker.ts";
 import { nestsDeeperThan } from "#shared/lib/depth.ts";
 import { RULES, ruleOf, type Command } from "#shared/registry/commands.ts";
 import { Envelope } from "#shared/registry/envelope.ts";
 import { commandsIn, mayBeInJob } from "#shared/registry/inner-commands.ts";
-import { LEVEL_KNOWN } from "#shared/registry/level.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/level.ts";
 import { COMMAND_DEPTH_MAX } from "#shared/registry/limits.ts";
-import { hasLaterValues, laterValues } from "#shared/registry/reducers/later-values.ts";
-import { laterFields, type Rule } from "#shared/registry/reducers/rule.ts";
+import { hasLevelGatedValues, levelGatedValues } from "#shared/registry/reducers/later-values.ts";
+import { levelGatedFields, type Rule } from "#shared/registry/reducers/rule.ts";
 
 /** Result of decoding a command entry of the log. */
 export type Decoded =
@@ -22,13 +22,13 @@ export type Decoded =
   /** An entry from a newer version. Skipping it would make this agent's state diverge. */
   | { readonly kind: "unknown"; readonly envelope: Envelope | null; readonly name: string };
 
-const envelopeValidator = checkerOf(Envelope);
+const envelopeValidator = lazyValidator(Envelope);
 /** Command validators, compiled lazily: most are never needed, and all would take a fifth of startup time. */
-const commandValidators = new Map<string, Checker>();
+const commandValidators = new Map<string, LazyValidator>();
 /** Fields added at a later rules level, for the command types that have any. */
 const LATER_FIELDS = new Map(
   Object.entries(RULES)
-    .map(([type, { body }]) => [type, laterFields(body)] as const)
+    .map(([type, { body }]) => [type, levelGatedFields(body)] as const)
     .filter(([, fields]) => fields.length > 0),
 );
 
@@ -65,31 +65,31 @@ export function decodeCommand(data: string, level: number): Decoded {
     const bad = { field: "command", rule: `must not nest deeper than ${COMMAND_DEPTH_MAX} levels` };
     return { kind: "bad_command", envelope, bad };
   }
-  const command = known(type, envelope.command as Command, level);
+  const command = dropUnsupportedFields(type, envelope.command as Command, level);
   const validator = validatorOf(type, rule);
   if (!validator.Check(command)) {
     return { kind: "bad_command", envelope, bad: firstError(validator, command, "command") };
   }
-  const bad = earlyValue(command, level, "command") ?? badInner(command, level);
+  const bad = findUnsupportedValue(command, level, "command") ?? validateInnerCommands(command, level);
   if (bad !== null) return { kind: "bad_command", envelope, bad };
-  if (command.type === "level.raise" && command.to > LEVEL_KNOWN) {
+  if (command.type === "level.raise" && command.to > SUPPORTED_LEVEL) {
     return { kind: "unknown", envelope, name: `the step to level ${command.to}` };
   }
   return { kind: "command", envelope, command, rule };
 }
 
-function validatorOf(type: string, { body }: Pick<Rule, "body">): Checker {
-  const known = commandValidators.get(type);
-  if (known !== undefined) return known;
-  const made = checkerOf(body);
-  commandValidators.set(type, made);
-  return made;
+function validatorOf(type: string, { body }: Pick<Rule, "body">): LazyValidator {
+  const cached = commandValidators.get(type);
+  if (cached !== undefined) return cached;
+  const validator = lazyValidator(body);
+  commandValidators.set(type, validator);
+  return validator;
 }
 
 /**
  * Validates the commands inside a job or transaction. Those of a later level are never proposed (see requirements.ts).
  */
-function badInner(outer: Command, level: number): BadField | null {
+function validateInnerCommands(outer: Command, level: number): BadField | null {
   // A transaction's schema limits the types of its commands.
   const isJob = outer.type !== "replicaset.transact";
   for (const [i, command] of commandsIn(outer).entries()) {
@@ -99,15 +99,17 @@ function badInner(outer: Command, level: number): BadField | null {
       return { field: root, rule: "must be one that jobs may have" };
     const validator = validatorOf(command.type, rule);
     if (!validator.Check(command)) return firstError(validator, command, root);
-    const early = earlyValue(command, level, root);
-    if (early !== null) return early;
+    const unsupported = findUnsupportedValue(command, level, root);
+    if (unsupported !== null) return unsupported;
   }
   return null;
 }
 
-function earlyValue(command: Command, level: number, field: string): BadField | null {
-  const early = laterValuesOf(command).find(([, since]) => since > level);
-  return early === undefined ? null : { field, rule: `must not have ${early[0]} before level ${early[1]}` };
+function findUnsupportedValue(command: Command, level: number, field: string): BadField | null {
+  const unsupported = laterValuesOf(command).find(([, since]) => since > level);
+  return unsupported === undefined
+    ? null
+    : { field, rule: `must not have ${unsupported[0]} before level ${unsupported[1]}` };
 }
 
 /** Returns the fields in this command that were added after its type, with their rules levels. */
@@ -119,17 +121,17 @@ export function laterFieldsOf(command: Command): readonly (readonly [field: stri
 export function laterValuesOf(command: Command): readonly (readonly [value: string, level: number])[] {
   const { body } = ruleOf(command.type) ?? {};
   if (body === undefined) return [];
-  const may = HAVE_LATER_VALUES.get(body) ?? hasLaterValues(body);
-  HAVE_LATER_VALUES.set(body, may);
-  return may ? laterValues(body, command) : [];
+  const hasGatedValues = HAVE_LATER_VALUES.get(body) ?? hasLevelGatedValues(body);
+  HAVE_LATER_VALUES.set(body, hasGatedValues);
+  return hasGatedValues ? levelGatedValues(body, command) : [];
 }
 
 /** Drops fields introduced after `level`, as agents of that level would. */
-function known(type: string, command: Command, level: number): Command {
+function dropUnsupportedFields(type: string, command: Command, level: number): Command {
   if (!LATER_FIELDS.has(type)) return command;
-  const early = laterFieldsOf(command).filter(([, since]) => since > level);
-  if (early.length === 0) return command;
-  const dropped = new Set(early.map(([field]) => field));
+  const unsupported = laterFieldsOf(command).filter(([, since]) => since > level);
+  if (unsupported.length === 0) return command;
+  const dropped = new Set(unsupported.map(([field]) => field));
   return Object.fromEntries(Object.entries(command).filter(([field]) => !dropped.has(field))) as Command;
 }
 
@@ -147,7 +149,7 @@ function typeOf(command: unknown): string | null {
   return typeof command.type === "string" ? command.type : null;
 }
 
-function firstError(validator: Checker, value: unknown, root: string): BadField {
+function firstError(validator: LazyValidator, value: unknown, root: string): BadField {
   const error = validator.Errors(value)[0];
   if (error === undefined) return { field: root, rule: "is not valid" };
   return { field: root + error.instancePath.replaceAll("/", "."), rule: error.message };

@@ -11,24 +11,24 @@ export function digest(value: unknown): string {
 
 /** FNV-1a of the text's UTF-8 bytes. */
 export function fnv1a64(text: string): string {
-  const [high, low] = halves(text);
+  const [high, low] = fnv1aHalves(text);
   return hex(high) + hex(low);
 }
 
 /** Returns the low 52 bits of the FNV-1a hash as an integer. */
 export function fnv1a52(text: string): number {
-  const [high, low] = halves(text);
+  const [high, low] = fnv1aHalves(text);
   return (high & 0xfffff) * 0x1_0000_0000 + low;
 }
 
 const UTF8 = new TextEncoder();
 /** Reusable buffer for UTF-8 encoding; longer strings allocate their own. */
-const PLACE = new Uint8Array(8192);
+const SCRATCH = new Uint8Array(8192);
 
 /** Computes FNV-1a in two 32-bit halves (prime = 2^40 + 0x1b3). No intermediate value exceeds 32 bits. */
-function halves(text: string): readonly [number, number] {
+function fnv1aHalves(text: string): readonly [number, number] {
   // A UTF-16 code unit takes three bytes of UTF-8 at most.
-  const bytes = text.length * 3 <= PLACE.length ? PLACE : new Uint8Array(text.length * 3);
+  const bytes = text.length * 3 <= SCRATCH.length ? SCRATCH : new Uint8Array(text.length * 3);
   const { written } = UTF8.encodeInto(text, bytes);
   let high = 0xcbf29ce4;
   let low = 0x84222325;

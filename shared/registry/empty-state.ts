@@ -21,6 +21,6 @@ export function emptyState(): RegistryState {
     keys: new Map(),
     versions: new Map(),
     topicVersions: Object.fromEntries(TOPICS.map((topic) => [topic, 0])) as RegistryState["topicVersions"],
-    fingerprint: { marks: new Map(), sum: 0, chain: "" },
+    fingerprint: { recordHashes: new Map(), sum: 0, chain: "" },
   };
 }

@@ -1,5 +1,5 @@
-import { finish, type Steps } from "#shared/lib/steps.ts";
-import { hasPlace } from "#shared/registry/queries/members.ts";
+import { runToCompletion, type Steps } from "#shared/lib/steps.ts";
+import { ownsMemberSlot } from "#shared/registry/queries/members.ts";
 import { rackIds } from "#shared/registry/queries/racks.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { collectionsAt, recordsOf, type Collection } from "#shared/registry/tables.ts";
@@ -8,24 +8,24 @@ import { collectionsAt, recordsOf, type Collection } from "#shared/registry/tabl
  * Returns a message per violated registry invariant. Runs when a snapshot is loaded, so that a corrupt one is rejected
  * rather than propagated.
  */
-export function breaches(state: Readonly<RegistryState>): readonly string[] {
-  return finish(breachesInSteps(state));
+export function invariantViolations(state: Readonly<RegistryState>): readonly string[] {
+  return runToCompletion(invariantViolationsInSteps(state));
 }
 
 /** Incremental version of `invariantViolations`. */
-export function* breachesInSteps(state: Readonly<RegistryState>): Steps<readonly string[]> {
+export function* invariantViolationsInSteps(state: Readonly<RegistryState>): Steps<readonly string[]> {
   const out: string[] = [];
-  for (const collection of collectionsAt(state.level)) yield* ofCollection(state, collection, out);
-  ofMembers(state, out);
+  for (const collection of collectionsAt(state.level)) yield* checkCollection(state, collection, out);
+  checkMembers(state, out);
   yield;
-  ofZones(state, out);
+  checkZones(state, out);
   yield;
-  ofReplicaSets(state, out);
-  ofMasters(state, out);
+  checkReplicaSets(state, out);
+  checkPrimaries(state, out);
   yield;
-  ofInstances(state, out);
+  checkInstances(state, out);
   yield;
-  ofElastic(state, out);
+  checkElasticClusters(state, out);
   yield;
   const { cluster, users, tokens, sessions } = state;
   if (cluster !== null && ![...users.values()].some(({ role }) => role === "admin")) {
@@ -44,7 +44,7 @@ export function* breachesInSteps(state: Readonly<RegistryState>): Steps<readonly
 }
 
 /** Checks a collection's unique fields, and that its IDs are below the next counter value. */
-function* ofCollection(
+function* checkCollection(
   state: Readonly<RegistryState>,
   { name, table, counter }: Collection,
   out: string[],
@@ -54,7 +54,7 @@ function* ofCollection(
     const seen = new Set<unknown>();
     for (const record of records.values()) {
       seen.add(record[field]);
-      if (seen.size % RECORDS_AT_ONCE === 0) yield;
+      if (seen.size % RECORDS_PER_STEP === 0) yield;
     }
     if (seen.size !== records.size) out.push(`two ${field}s of ${name} are equal`);
   }
@@ -68,13 +68,17 @@ function* ofCollection(
   return undefined;
 }
 
-const RECORDS_AT_ONCE = 512;
+const RECORDS_PER_STEP = 512;
 
-function ofMembers({ cluster, members, tombstones, groups }: Readonly<RegistryState>, out: string[]): void {
+function checkMembers(
+  { cluster, members, tombstones, groups }: Readonly<RegistryState>,
+  out: string[],
+): void {
   for (const member of members.values()) {
     const { peer, failedAt, rack_id, group } = member;
     if (tombstones.has(peer)) out.push(`${peer} is a member and removed`);
-    if (failedAt !== null && !hasPlace(member)) out.push(`${peer} has failed without ever having taken part`);
+    if (failedAt !== null && !ownsMemberSlot(member))
+      out.push(`${peer} has failed without ever having taken part`);
     if (cluster?.rackAware === true && rack_id === null)
       out.push(`${peer} has no rack in a rack-aware cluster`);
     if (group !== undefined && !groups.has(group)) out.push(`${peer} is in the missing group ${group}`);
@@ -83,7 +87,7 @@ function ofMembers({ cluster, members, tombstones, groups }: Readonly<RegistrySt
   if (new Set(racks).size !== racks.length) out.push("two racks but for their spelling are equal");
 }
 
-function ofZones({ zones, weights, nodes }: Readonly<RegistryState>, out: string[]): void {
+function checkZones({ zones, weights, nodes }: Readonly<RegistryState>, out: string[]): void {
   for (const [from, row] of Object.entries(weights)) {
     for (const id of [from, ...Object.keys(row)]) {
       if (!zones.has(Number(id))) out.push(`the weights name the missing zone ${id}`);
@@ -94,7 +98,7 @@ function ofZones({ zones, weights, nodes }: Readonly<RegistryState>, out: string
   }
 }
 
-function ofReplicaSets({ replicaSets, routers, nodes }: Readonly<RegistryState>, out: string[]): void {
+function checkReplicaSets({ replicaSets, routers, nodes }: Readonly<RegistryState>, out: string[]): void {
   const taken = new Set<string>();
   for (const { uuid: set, master, nodes: own } of replicaSets.values()) {
     if (!own.some(({ uuid, off }) => uuid === master && !off)) out.push(`${set} has no master`);
@@ -107,7 +111,7 @@ function ofReplicaSets({ replicaSets, routers, nodes }: Readonly<RegistryState>,
   for (const uuid of routers.keys()) if (!nodes.has(uuid)) out.push(`the router ${uuid} is not registered`);
 }
 
-function ofElastic(state: Readonly<RegistryState>, out: string[]): void {
+function checkElasticClusters(state: Readonly<RegistryState>, out: string[]): void {
   const { elasticClusters, elasticNodes, profiles, policies, receivers } = state;
   const taken = new Set<string>();
   const open = [...state.departures.values()].filter(({ waits }) => waits);
@@ -120,9 +124,9 @@ function ofElastic(state: Readonly<RegistryState>, out: string[]): void {
     policies: bound,
     ...cluster
   } of elasticClusters.values()) {
-    const going = open.filter(({ action }) => action === cluster.action).length;
-    if (going !== cluster.waiting)
-      out.push(`the elastic cluster ${id} waits for ${cluster.waiting} nodes to go, not for ${going}`);
+    const departing = open.filter(({ action }) => action === cluster.action).length;
+    if (departing !== cluster.waiting)
+      out.push(`the elastic cluster ${id} waits for ${cluster.waiting} nodes to go, not for ${departing}`);
     if (!profiles.has(profile)) out.push(`the elastic cluster ${id} has the missing profile ${profile}`);
     if (desired < minSize || (maxSize >= 0 && desired > maxSize))
       out.push(`the elastic cluster ${id} is to have ${desired} nodes, from ${minSize} to ${maxSize}`);
@@ -144,7 +148,7 @@ function ofElastic(state: Readonly<RegistryState>, out: string[]): void {
       out.push(`the receiver ${key} has the missing cluster ${cluster}`);
 }
 
-function ofMasters({ masters, index }: Readonly<RegistryState>, out: string[]): void {
+function checkPrimaries({ masters, index }: Readonly<RegistryState>, out: string[]): void {
   for (const { replicaset, term, node, next, released } of masters.values()) {
     if (node !== null && (next !== null || released))
       out.push(`${replicaset} has a master and looks for one`);
@@ -153,7 +157,7 @@ function ofMasters({ masters, index }: Readonly<RegistryState>, out: string[]): 
   }
 }
 
-function ofInstances({ instances, index }: Readonly<RegistryState>, out: string[]): void {
+function checkInstances({ instances, index }: Readonly<RegistryState>, out: string[]): void {
   for (const { name, host, next, former, released, source, term } of instances.values()) {
     if (host !== null && (next !== null || released)) out.push(`${name} has a host and looks for one`);
     if (host === null && !released && former === null) out.push(`${name} waits for nobody's word`);

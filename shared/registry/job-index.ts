@@ -16,12 +16,12 @@ type Jobs = Map<number, Job>;
 const INDEXES = new WeakMap<Readonly<Jobs>, JobIndex>();
 
 export function jobIndex(jobs: Readonly<Jobs>): Readonly<JobIndex> {
-  return indexed(jobs);
+  return getOrBuildIndex(jobs);
 }
 
 /** Inserts or updates a job. All job writes must go through here to keep the index current. */
 export function setJob(jobs: Jobs, job: Job): void {
-  const index = indexed(jobs);
+  const index = getOrBuildIndex(jobs);
   const former = jobs.get(job.id);
   jobs.set(job.id, job);
   index.count = jobs.size;
@@ -32,16 +32,16 @@ export function setJob(jobs: Jobs, job: Job): void {
 
 /** Deletes a job. All job deletions must go through here to keep the index current. */
 export function dropJob(jobs: Jobs, { id, size }: Job): void {
-  const index = indexed(jobs);
+  const index = getOrBuildIndex(jobs);
   jobs.delete(id);
   index.count = jobs.size;
   index.chars -= size;
   index.live.delete(id);
 }
 
-function indexed(jobs: Readonly<Jobs>): JobIndex {
-  const known = INDEXES.get(jobs);
-  if (known?.count === jobs.size) return known;
+function getOrBuildIndex(jobs: Readonly<Jobs>): JobIndex {
+  const cached = INDEXES.get(jobs);
+  if (cached?.count === jobs.size) return cached;
   const index: JobIndex = { live: new Set(), chars: 0, count: jobs.size };
   for (const job of jobs.values()) {
     index.chars += job.size;

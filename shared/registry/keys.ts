@@ -1,7 +1,7 @@
 import { digest } from "#shared/registry/digest.ts";
 import type { Expectation } from "#shared/registry/envelope.ts";
 import { IDEMPOTENCY_KEYS_MAX, IDEMPOTENCY_KEY_AGE_MS_MAX } from "#shared/registry/limits.ts";
-import type { KeyRecord, RegistryState } from "#shared/registry/state.ts";
+import type { IdempotencyRecord, RegistryState } from "#shared/registry/state.ts";
 
 /** Scopes an idempotency key to its user, since two users may choose the same key. */
 export function scopedKey(by: string, key: string): string {
@@ -17,7 +17,7 @@ export function digestOfRequest(command: unknown, expect: Expectation | undefine
  * Returns the result stored under a key. Keys expire after `IDEMPOTENCY_KEY_AGE_MS_MAX` of log time, excluding clock
  * jumps.
  */
-export function recallKey(state: RegistryState, scoped: string): KeyRecord | undefined {
+export function lookupIdempotencyKey(state: RegistryState, scoped: string): IdempotencyRecord | undefined {
   for (const [oldest, { elapsedMs }] of state.keys) {
     if (state.elapsedMs - elapsedMs <= IDEMPOTENCY_KEY_AGE_MS_MAX) break;
     state.keys.delete(oldest);
@@ -26,7 +26,7 @@ export function recallKey(state: RegistryState, scoped: string): KeyRecord | und
 }
 
 /** Stores a result under a key, evicting the oldest beyond `IDEMPOTENCY_KEYS_MAX`. */
-export function rememberKey(state: RegistryState, scoped: string, record: KeyRecord): void {
+export function storeIdempotencyKey(state: RegistryState, scoped: string, record: IdempotencyRecord): void {
   state.keys.set(scoped, record);
   for (const oldest of state.keys.keys()) {
     if (state.keys.size <= IDEMPOTENCY_KEYS_MAX) break;

@@ -12,17 +12,17 @@ import { isOlder } from "#shared/lib/compare-versions.ts";
 // Level 4: rollbacks that skip managed databases; reinstalls that keep data disks.
 
 /** The muster version that introduced each rules level from 2 on. 0.1.0 supports only level 1. */
-const CAME_WITH = ["0.2.0", "0.3.0", "0.4.0"] as const;
+const INTRODUCED_IN = ["0.2.0", "0.3.0", "0.4.0"] as const;
 
 /** The highest rules level that this build supports. */
-export const LEVEL_KNOWN = 1 + CAME_WITH.length;
+export const SUPPORTED_LEVEL = 1 + INTRODUCED_IN.length;
 
 /** Returns the highest rules level that a muster version supports; 1 if the version is unparsable. */
 export function levelOfVersion(softwareVersion: string): number {
-  return 1 + CAME_WITH.filter((version) => !isOlder(softwareVersion, version)).length;
+  return 1 + INTRODUCED_IN.filter((version) => !isOlder(softwareVersion, version)).length;
 }
 
 /** Returns the minimum muster version for a rules level. */
 export function versionOfLevel(level: number): string {
-  return CAME_WITH[level - 2] ?? "0.1.0";
+  return INTRODUCED_IN[level - 2] ?? "0.1.0";
 }

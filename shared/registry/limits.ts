@@ -11,9 +11,9 @@ export const NODE_CFG_BYTES_MAX = 64 * 1024;
 /** Maximum length of a registered node's `user` or `repl_user` (`name:password`). */
 export const LOGIN_CHARS_MAX = 2048;
 /** Maximum length of an encrypted login, including its metadata. */
-export const SEALED_LOGIN_CHARS_MAX = 16 * 1024;
+export const ENCRYPTED_LOGIN_CHARS_MAX = 16 * 1024;
 /** Maximum nodes whose logins one command encrypts. */
-export const SEALED_NODES_MAX = 256;
+export const ENCRYPT_BATCH_NODES_MAX = 256;
 /** Maximum databases that one host may declare. */
 export const ENGINES_PER_HOST_MAX = 64;
 /** Maximum length of a replication position in the engine's own format. */
@@ -35,7 +35,7 @@ export const NETWORKS_MAX = 1024;
 /** Maximum explicitly reserved addresses per network. */
 export const NETWORK_ADDRESSES_MAX = 4096;
 export const SERVICE_CLUSTERS_MAX = 4096;
-export const SERVICE_CLUSTERS_AT_ONCE_MAX = 64;
+export const SERVICE_CLUSTERS_PER_COMMAND_MAX = 64;
 /** Maximum length of a service cluster's name, binary and other text fields. */
 export const SERVICE_CLUSTER_TEXT_CHARS_MAX = 255;
 export const USERS_MAX = 1024;
@@ -78,7 +78,7 @@ export const ELASTIC_BINDINGS_MAX = 64;
 /** Maximum name length of elastic clusters, nodes, profiles, policies and receivers. */
 export const ELASTIC_NAME_CHARS_MAX = 255;
 /** Maximum encoded size of a free-form spec, metadata or parameter object. */
-export const FREE_CHARS_MAX = 32 * 1024;
+export const FREE_FORM_CHARS_MAX = 32 * 1024;
 /**
  * Maximum length of a profile string passed to instances, such as user data. The spec limit allows for escaping to
  * double it.
@@ -93,14 +93,14 @@ export const TOKENS_MAX = 1024;
 /** Longest a join token may be valid. */
 export const TOKEN_TTL_MS_MAX = 30 * 86_400_000;
 /** How long a used or expired join token stays listed. */
-export const TOKEN_KEPT_MS = 7 * 86_400_000;
+export const TOKEN_RETENTION_MS = 7 * 86_400_000;
 export const TOKEN_NOTE_CHARS_MAX = 256;
 
 /** Maximum login tokens per user; the oldest is evicted first. */
 export const LOGIN_TOKENS_MAX = 256;
 /** Maximum lifetime of a login token, and how long it is retained after expiry. */
 export const LOGIN_TOKEN_TTL_MS_MAX = 86_400_000;
-export const LOGIN_TOKEN_KEPT_MS = 3_600_000;
+export const LOGIN_TOKEN_RETENTION_MS = 3_600_000;
 /** Maximum number of script tokens per user, and their maximum lifetime. */
 export const SCRIPT_TOKENS_MAX = 32;
 export const SCRIPT_TOKEN_TTL_MS_MAX = 366 * 86_400_000;
@@ -141,7 +141,7 @@ export const JOB_PART_REASON_CHARS_MAX = 512;
 /** Maximum job log lines in one host report. */
 export const JOB_REPORT_LINES_MAX = 32;
 /** Maximum JSON size of a host's task result, and of an operation's result. */
-export const JOB_ANSWER_CHARS_MAX = 1024;
+export const JOB_RESPONSE_CHARS_MAX = 1024;
 export const JOB_RESULT_CHARS_MAX = 16 * 1024;
 /** Maximum timeout of a job step. */
 export const JOB_STEP_MS_MAX = 7 * 86_400_000;
@@ -155,7 +155,7 @@ export const IDEMPOTENCY_KEYS_MAX = 8192;
 /** Lifetime of an idempotency key in log time, excluding clock jumps. */
 export const IDEMPOTENCY_KEY_AGE_MS_MAX = 3_600_000;
 /** Maximum time by which one log entry can age idempotency keys. */
-export const LOG_LEAP_MS_MAX = 60_000;
+export const LOG_TIME_JUMP_MS_MAX = 60_000;
 /** Maximum audit entries for client changes. Beyond it, the user with the most loses their oldest. */
 export const AUDIT_ENTRIES_MAX = 2048;
 /** Maximum audit entries per kind of audit event. */
@@ -166,4 +166,4 @@ export const REFUSAL_NAMES_MAX = 32;
 /** A member that has been failed this long (in log time) no longer blocks raising the rules level. */
 export const LEVEL_WAIT_MS = 3_600_000;
 /** Longest lease that a primary may request while its agent is down. Since level 2. */
-export const MASTER_LEASE_MS_MAX = 60_000;
+export const PRIMARY_LEASE_MS_MAX = 60_000;

@@ -4,15 +4,20 @@ import { audit } from "#shared/registry/audit.ts";
 import type { Command } from "#shared/registry/commands.ts";
 import { decodeCommand, type Decoded } from "#shared/registry/decode.ts";
 import type { Envelope } from "#shared/registry/envelope.ts";
-import { lengthenChain, remark } from "#shared/registry/fingerprint.ts";
-import { digestOfRequest, recallKey, rememberKey, scopedKey } from "#shared/registry/keys.ts";
-import { LOG_LEAP_MS_MAX } from "#shared/registry/limits.ts";
+import { extendResultChain, rehashRecords } from "#shared/registry/fingerprint.ts";
+import {
+  digestOfRequest,
+  lookupIdempotencyKey,
+  storeIdempotencyKey,
+  scopedKey,
+} from "#shared/registry/keys.ts";
+import { LOG_TIME_JUMP_MS_MAX } from "#shared/registry/limits.ts";
 import { refuse } from "#shared/registry/reducers/outcome.ts";
 import type { Rule } from "#shared/registry/reducers/rule.ts";
-import { endedRight } from "#shared/registry/rights.ts";
-import { takeTurn } from "#shared/registry/sessions.ts";
+import { checkWritePermission } from "#shared/registry/rights.ts";
+import { checkSession } from "#shared/registry/sessions.ts";
 import type { Change, CommandResult, RegistryState } from "#shared/registry/state.ts";
-import { timesAfter, versionOf, versionsAfter } from "#shared/registry/versions.ts";
+import { updateChangedAt, versionOf, updateRecordVersions } from "#shared/registry/versions.ts";
 
 /** A replicated log entry; structurally identical to the consensus layer's type. */
 export interface LogEntry {
@@ -43,46 +48,46 @@ export interface Applied {
  */
 export function applyEntry(state: RegistryState, entry: LogEntry): Applied {
   assert(entry.index === state.index + 1, "entries are applied one by one, in order");
-  const applied = take(state, entry);
-  if (applied.halted === null) lengthenChain(state, applied.result);
+  const applied = decodeAndApply(state, entry);
+  if (applied.halted === null) extendResultChain(state, applied.result);
   return applied;
 }
 
-function take(state: RegistryState, entry: LogEntry): Applied {
+function decodeAndApply(state: RegistryState, entry: LogEntry): Applied {
   if (entry.kind !== "command") {
     advance(state, entry);
-    return { ...NOTHING, effectIndex: entry.index };
+    return { ...NO_EFFECT, effectIndex: entry.index };
   }
   const decoded = decodeCommand(entry.data, state.level);
   if (decoded.kind === "unknown") {
     const halted = `entry ${entry.index} is ${decoded.name}, which this version does not know; upgrade this agent`;
-    return { ...NOTHING, envelope: decoded.envelope, effectIndex: state.index, halted };
+    return { ...NO_EFFECT, envelope: decoded.envelope, effectIndex: state.index, halted };
   }
   advance(state, entry);
   if (decoded.kind === "bad_envelope") {
     const result: CommandResult = { ok: false, refusal: { kind: "bad_request", facts: decoded.bad } };
-    return { ...NOTHING, result, effectIndex: entry.index };
+    return { ...NO_EFFECT, result, effectIndex: entry.index };
   }
   const { envelope } = decoded;
   const passedMs = Math.max(0, envelope.at - state.at);
   state.at = epochMs(state.at + passedMs);
-  state.elapsedMs += Math.min(passedMs, LOG_LEAP_MS_MAX);
-  const answered = { ...NOTHING, envelope, effectIndex: entry.index };
+  state.elapsedMs += Math.min(passedMs, LOG_TIME_JUMP_MS_MAX);
+  const base = { ...NO_EFFECT, envelope, effectIndex: entry.index };
 
-  const turn = takeTurn(state, envelope);
+  const turn = checkSession(state, envelope);
   if (turn.kind === "expired") {
-    return { ...answered, result: { ok: false, refusal: { kind: "request_expired", facts: {} } } };
+    return { ...base, result: { ok: false, refusal: { kind: "request_expired", facts: {} } } };
   }
   if (turn.kind === "repeated") {
-    const { index, result } = turn.answer;
-    return { ...answered, result, effectIndex: index, repeated: true };
+    const { index, result } = turn.response;
+    return { ...base, result, effectIndex: index, repeated: true };
   }
 
   const effect: Effect =
     decoded.kind === "bad_command"
       ? { result: { ok: false, refusal: { kind: "bad_request", facts: decoded.bad } } }
-      : permitted(state, decoded);
-  const applied = { ...answered, ...effect };
+      : runIfAuthorized(state, decoded);
+  const applied = { ...base, ...effect };
   turn.session.results.set(envelope.seq, { index: applied.effectIndex, result: effect.result });
   return applied;
 }
@@ -91,7 +96,7 @@ type Effect = { readonly result: CommandResult } & Partial<
   Pick<Applied, "changes" | "repeated" | "effectIndex">
 >;
 
-const NOTHING = { envelope: null, result: null, changes: [], repeated: false, halted: null } as const;
+const NO_EFFECT = { envelope: null, result: null, changes: [], repeated: false, halted: null } as const;
 
 function advance(state: RegistryState, entry: LogEntry): void {
   state.index = entry.index;
@@ -101,27 +106,28 @@ function advance(state: RegistryState, entry: LogEntry): void {
 /**
  * Authorizes before the idempotency key lookup, so revoked users get no stored results and the rejection is not stored.
  */
-function permitted(state: RegistryState, decoded: Extract<Decoded, { kind: "command" }>): Effect {
-  const refusal = endedRight(state, decoded.envelope, decoded.command.type);
-  return refusal === null ? once(state, decoded) : { result: { ok: false, refusal } };
+function runIfAuthorized(state: RegistryState, decoded: Extract<Decoded, { kind: "command" }>): Effect {
+  const refusal = checkWritePermission(state, decoded.envelope, decoded.command.type);
+  return refusal === null ? runIdempotently(state, decoded) : { result: { ok: false, refusal } };
 }
 
 /** Runs the command, unless its idempotency key already has a result. */
-function once(state: RegistryState, decoded: Extract<Decoded, { kind: "command" }>): Effect {
+function runIdempotently(state: RegistryState, decoded: Extract<Decoded, { kind: "command" }>): Effect {
   const { envelope, command, rule } = decoded;
   if (envelope.key === undefined) return run(state, envelope, command, rule);
   const scoped = scopedKey(envelope.by, envelope.key);
-  const { expect, command: said } = envelope;
-  const asked = digestOfRequest(said, expect);
-  const known = recallKey(state, scoped);
-  if (known?.digest === asked) return { result: known.result, repeated: true, effectIndex: known.index };
-  if (known !== undefined) {
+  const { expect, command: rawCommand } = envelope;
+  const requestDigest = digestOfRequest(rawCommand, expect);
+  const stored = lookupIdempotencyKey(state, scoped);
+  if (stored?.digest === requestDigest)
+    return { result: stored.result, repeated: true, effectIndex: stored.index };
+  if (stored !== undefined) {
     const facts = { key: envelope.key };
     return { result: { ok: false, refusal: { kind: "idempotency_key_reused", facts } } };
   }
   const effect = run(state, envelope, command, rule);
-  rememberKey(state, scoped, {
-    digest: asked,
+  storeIdempotencyKey(state, scoped, {
+    digest: requestDigest,
     index: state.index,
     elapsedMs: state.elapsedMs,
     result: effect.result,
@@ -138,10 +144,10 @@ function run(state: RegistryState, envelope: Envelope, command: Command, { reduc
   }
   const outcome = reduce(state, command, { index, at, by });
   if (!outcome.ok) return { result: outcome };
-  versionsAfter(state, outcome.touched);
-  timesAfter(state, outcome.touched, at);
-  remark(state, outcome.touched);
-  if (outcome.rewritten !== undefined) remark(state, outcome.rewritten);
+  updateRecordVersions(state, outcome.touched);
+  updateChangedAt(state, outcome.touched, at);
+  rehashRecords(state, outcome.touched);
+  if (outcome.rewritten !== undefined) rehashRecords(state, outcome.rewritten);
   audit(state, envelope, command, outcome.touched);
   const changes = outcome.touched.map((touched): Change => ({ index, at, ...touched }));
   return { result: { ok: true, value: outcome.value }, changes };

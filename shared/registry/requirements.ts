@@ -5,8 +5,8 @@ import { ruleOf, type Command } from "#shared/registry/commands.ts";
 import { laterFieldsOf, laterValuesOf } from "#shared/registry/decode.ts";
 import type { Expectation } from "#shared/registry/envelope.ts";
 import { commandsIn } from "#shared/registry/inner-commands.ts";
-import { LEVEL_KNOWN } from "#shared/registry/level.ts";
-import { heldBackBy } from "#shared/registry/queries/level.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/level.ts";
+import { membersBlockingLevel } from "#shared/registry/queries/level.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { levelOfTopic } from "#shared/registry/tables.ts";
 
@@ -14,17 +14,17 @@ import { levelOfTopic } from "#shared/registry/tables.ts";
  * Returns `upgrade_required` if a command, one of its fields or its precondition needs a higher rules level; else null.
  * In the log, such a command would halt older agents or be misread by them.
  */
-export function notYet(
+export function checkRulesLevel(
   state: Readonly<RegistryState>,
   command: Command,
   expect: Expectation | undefined,
   now: EpochMs,
 ): Refusal | null {
   // Fast path: this check runs on every write.
-  if (state.level >= LEVEL_KNOWN) return null;
-  const inner = commandsIn(command).map((one) => notYet(state, one, undefined, now));
-  const early = inner.find((refusal) => refusal !== null);
-  if (early !== undefined) return early;
+  if (state.level >= SUPPORTED_LEVEL) return null;
+  const inner = commandsIn(command).map((one) => checkRulesLevel(state, one, undefined, now));
+  const unsupported = inner.find((refusal) => refusal !== null);
+  if (unsupported !== undefined) return unsupported;
   const fields = laterFieldsOf(command).map(([field, since]) => ({
     needs: `${command.type} with ${field}`,
     since,
@@ -42,12 +42,12 @@ export function notYet(
       : [{ needs: `a version of ${expect.topic}`, since: levelOfTopic(expect.topic) }]),
   ].find(({ since }) => since > state.level);
   if (needed === undefined) return null;
-  const members = heldBackBy(state, needed.since, now).map(({ name }) => name);
+  const members = membersBlockingLevel(state, needed.since, now).map(({ name }) => name);
   return { kind: "upgrade_required", facts: { needs: needed.needs, members } };
 }
 
 /** Throws `upgrade_required` up front, before starting work that ends with an unsupported command. */
-export function demandKnown(state: Readonly<RegistryState>, command: Command): void {
-  const early = notYet(state, command, undefined, state.at);
-  if (early !== null) throw AppError.of(early);
+export function requireRulesLevelFor(state: Readonly<RegistryState>, command: Command): void {
+  const unsupported = checkRulesLevel(state, command, undefined, state.at);
+  if (unsupported !== null) throw AppError.of(unsupported);
 }

@@ -11,7 +11,7 @@ export function loginOf({ uid, verifier }: User): Login {
 }
 
 /** Whether a login still matches the user's uid and password salt. */
-export function holds(login: Login, user: User | undefined): boolean {
+export function isLoginValid(login: Login, user: User | undefined): boolean {
   return user?.uid === login.uid && user.verifier.salt === login.salt;
 }
 
@@ -24,28 +24,28 @@ export function changesUsers(data: string): boolean {
  * Commands that manage users, hosts or cluster settings; no operator request leads to one. Commands for a user's own
  * tokens carry no login and skip this check.
  */
-const ADMINISTERS =
+const ADMIN_ONLY =
   /^(?:user|token|receiver|cluster|authority|level|login_key|login_token|logins|group|network|profile|policy|job_filter)\.|^member\.(?:add|remove)$/;
 
 /**
  * Whether the registry accepts this command type from this user. The API restricts operators further; see
  * agent/api/operators.ts.
  */
-export function mayOrder({ role }: User, type: string): boolean {
-  return role === "admin" || (role === "operator" && !ADMINISTERS.test(type));
+export function maySubmit({ role }: User, type: string): boolean {
+  return role === "admin" || (role === "operator" && !ADMIN_ONLY.test(type));
 }
 
 /**
  * Rechecks the user's permission at apply time; null if allowed. The receiving agent may have authorized the request
  * from a registry copy that predates the user's deletion or demotion.
  */
-export function endedRight(
+export function checkWritePermission(
   state: Readonly<RegistryState>,
   { by, login }: Pick<Envelope, "by" | "login">,
   type: string,
 ): Refusal | null {
   if (login === undefined || state.level < SINCE) return null;
   const user = state.users.get(by);
-  if (user === undefined || !holds(login, user)) return { kind: "unauthenticated", facts: {} };
-  return mayOrder(user, type) ? null : { kind: "forbidden", facts: { needs: "write" } };
+  if (user === undefined || !isLoginValid(login, user)) return { kind: "unauthenticated", facts: {} };
+  return maySubmit(user, type) ? null : { kind: "forbidden", facts: { needs: "write" } };
 }

@@ -1,20 +1,20 @@
 import { Type, type Static } from "typebox";
 
-import { checkerOf, type Checker } from "#shared/lib/checker.ts";
+import { lazyValidator, type LazyValidator } from "#shared/lib/checker.ts";
 import { byText, canonicalJson } from "#shared/lib/order.ts";
-import { finish, sortedInSteps, type Steps } from "#shared/lib/steps.ts";
+import { runToCompletion, sortedInSteps, type Steps } from "#shared/lib/steps.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import { emptyState } from "#shared/registry/empty-state.ts";
-import { everyRecord, remark, stateHash } from "#shared/registry/fingerprint.ts";
-import { breachesInSteps } from "#shared/registry/invariants.ts";
-import { LEVEL_KNOWN } from "#shared/registry/level.ts";
+import { everyRecord, rehashRecords, stateHash } from "#shared/registry/fingerprint.ts";
+import { invariantViolationsInSteps } from "#shared/registry/invariants.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/level.ts";
 import { ClusterInfo } from "#shared/registry/records/cluster.ts";
-import { At, Count, Id } from "#shared/registry/records/fields.ts";
+import { Timestamp, Count, Id } from "#shared/registry/records/fields.ts";
 import { Weights } from "#shared/registry/records/zone.ts";
 import { versionKey, type CommandResult, type RegistryState } from "#shared/registry/state.ts";
 import {
   collectionsAt,
-  isNumbered,
+  hasNumericKeys,
   recordsOf,
   type AnyKey,
   type AnyRecord,
@@ -22,7 +22,7 @@ import {
   type TableName,
   type Topic,
 } from "#shared/registry/tables.ts";
-import { formatOf, upgraded } from "#shared/registry/upgrades.ts";
+import { formatOf, upgradeSnapshot } from "#shared/registry/upgrades.ts";
 
 // A snapshot is one JSON object with each scalar and record on its own line. It can thus be written and read
 // incrementally at any size, and any version can read its format number.
@@ -53,7 +53,7 @@ const Snapshot = Type.Object({
   level: Type.Optional(Type.Integer({ minimum: 1 })),
   index: Count,
   term: Count,
-  at: At,
+  at: Timestamp,
   elapsedMs: Count,
   cluster: Type.Union([ClusterInfo, Type.Null()]),
   weights: Weights,
@@ -79,15 +79,15 @@ const Snapshot = Type.Object({
 });
 type Snapshot = Static<typeof Snapshot>;
 
-const HEAD = checkerOf(Type.Omit(Snapshot, ["versions"]));
+const HEAD = lazyValidator(Type.Omit(Snapshot, ["versions"]));
 /** Validators per table, compiled on first use. */
-const RECORDS = new Map<TableName, Checker>();
+const RECORD_VALIDATORS = new Map<TableName, LazyValidator>();
 
 /** Serializes the state as versioned text; equal states give equal text. Contains password verifiers and logins. */
 export function encodeState(state: Readonly<RegistryState>): string {
-  const pieces: string[] = [];
-  finish(encodeInSteps(state, (piece) => pieces.push(piece)));
-  return pieces.join("");
+  const chunks: string[] = [];
+  runToCompletion(encodeInSteps(state, (chunk) => chunks.push(chunk)));
+  return chunks.join("");
 }
 
 /**
@@ -96,7 +96,7 @@ export function encodeState(state: Readonly<RegistryState>): string {
  */
 export function encodeInSteps(
   state: Readonly<RegistryState>,
-  write: (piece: string) => void,
+  write: (chunk: string) => void,
 ): Steps<undefined> {
   const { level, index, term, at, elapsedMs, cluster, weights, fingerprint, keys } = state;
   const collections = collectionsAt(level);
@@ -131,11 +131,11 @@ export function encodeInSteps(
     ack,
     results: [...results],
   }));
-  const taken = { head, records, versions, tombstones, sessions, keys: [...keys], hash: stateHash(state) };
-  return written(taken, write);
+  const captured = { head, records, versions, tombstones, sessions, keys: [...keys], hash: stateHash(state) };
+  return writeCaptured(captured, write);
 }
 
-interface Taken {
+interface CapturedState {
   readonly head: object;
   readonly records: readonly { readonly collection: Collection; readonly records: readonly AnyRecord[] }[];
   readonly versions: { readonly keys: readonly string[]; readonly values: readonly number[] };
@@ -148,11 +148,11 @@ interface Taken {
   readonly hash: string;
 }
 
-function* written(taken: Taken, write: (piece: string) => void): Steps<undefined> {
+function* writeCaptured(captured: CapturedState, write: (chunk: string) => void): Steps<undefined> {
   const versions = new Map<string, number>();
-  for (const [i, key] of taken.versions.keys.entries()) {
-    versions.set(key, taken.versions.values[i] ?? 0);
-    if (i % LINES_AT_ONCE === 0) yield;
+  for (const [i, key] of captured.versions.keys.entries()) {
+    versions.set(key, captured.versions.values[i] ?? 0);
+    if (i % LINES_PER_STEP === 0) yield;
   }
   const versionLines: string[] = [];
   const noteVersion = (topic: Topic, id: string): void => {
@@ -161,30 +161,30 @@ function* written(taken: Taken, write: (piece: string) => void): Steps<undefined
     if (version !== undefined) versionLines.push(`[${JSON.stringify(key)},${version}]`);
   };
   write(
-    `{\n${Object.entries(taken.head)
+    `{\n${Object.entries(captured.head)
       .map(([name, value]) => `"${name}":${canonicalJson(value)},\n`)
       .join("")}`,
   );
   noteVersion("cluster", "");
   noteVersion("weights", "");
-  for (const { collection, records } of taken.records) {
+  for (const { collection, records } of captured.records) {
     const { name, table } = collection;
     const keyOf = (record: AnyRecord): AnyKey => record[table.key] as AnyKey;
-    const order = isNumbered(name)
+    const order = hasNumericKeys(name)
       ? (a: AnyRecord, b: AnyRecord) => Number(keyOf(a)) - Number(keyOf(b))
       : (a: AnyRecord, b: AnyRecord) => byText(String(keyOf(a)), String(keyOf(b)));
     const inOrder = yield* sortedInSteps(records, order);
-    yield* list(name, inOrder, canonicalJson, write);
+    yield* writeList(name, inOrder, canonicalJson, write);
     for (const [i, record] of inOrder.entries()) {
       noteVersion(name, String(keyOf(record)));
-      if (i % LINES_AT_ONCE === 0) yield;
+      if (i % LINES_PER_STEP === 0) yield;
     }
   }
-  yield* list("versions", versionLines, (line) => line, write);
-  const tombstones = yield* sortedInSteps(taken.tombstones, (a, b) => byText(a.peer, b.peer));
-  yield* list("tombstones", tombstones, canonicalJson, write);
-  const sessions = taken.sessions.toSorted((a, b) => byText(a.peer, b.peer));
-  yield* list(
+  yield* writeList("versions", versionLines, (line) => line, write);
+  const tombstones = yield* sortedInSteps(captured.tombstones, (a, b) => byText(a.peer, b.peer));
+  yield* writeList("tombstones", tombstones, canonicalJson, write);
+  const sessions = captured.sessions.toSorted((a, b) => byText(a.peer, b.peer));
+  yield* writeList(
     "sessions",
     sessions,
     ({ results, ...session }) => {
@@ -193,24 +193,24 @@ function* written(taken: Taken, write: (piece: string) => void): Steps<undefined
     },
     write,
   );
-  yield* list("keys", taken.keys, ([key, record]) => canonicalJson({ key, ...record }), write);
-  write(`"hash":${JSON.stringify(taken.hash)}\n}`);
+  yield* writeList("keys", captured.keys, ([key, record]) => canonicalJson({ key, ...record }), write);
+  write(`"hash":${JSON.stringify(captured.hash)}\n}`);
   return undefined;
 }
 
-const LINES_AT_ONCE = 64;
+const LINES_PER_STEP = 64;
 
-function* list<T>(
+function* writeList<T>(
   name: string,
   items: readonly T[],
   text: (item: T) => string,
-  write: (piece: string) => void,
+  write: (chunk: string) => void,
 ): Steps<undefined> {
   let lines: string[] = [];
   write(`"${name}":[`);
   for (const [i, item] of items.entries()) {
     lines.push(i === 0 ? "\n" : ",\n", text(item));
-    if (lines.length < 2 * LINES_AT_ONCE) continue;
+    if (lines.length < 2 * LINES_PER_STEP) continue;
     write(lines.join(""));
     lines = [];
     yield;
@@ -221,27 +221,27 @@ function* list<T>(
 
 /** Parses the output of `encodeState`. Throws if it is corrupt, or `SnapshotTooNewError`. */
 export function decodeState(text: string): RegistryState {
-  return finish(decodeInSteps(text));
+  return runToCompletion(decodeInSteps(text));
 }
 
 /** Incremental version of `decodeState`. */
 export function* decodeInSteps(text: string): Steps<RegistryState> {
-  const value = upgraded(yield* parsed(text));
-  demandKnown(value);
+  const value = upgradeSnapshot(yield* parseJson(text));
+  requireSupportedFormat(value);
   const snapshot = value as Record<string, unknown>;
   const { versions, ...head } = snapshot;
-  if (!HEAD.Check(head)) throw damaged(HEAD, head, "");
+  if (!HEAD.Check(head)) throw corruptionError(HEAD, head, "");
   const state = stateOf(head);
   for (const collection of collectionsAt(state.level)) yield* readCollection(state, collection, snapshot);
   yield* readVersions(state, versions);
-  let marked = 0;
+  let hashed = 0;
   for (const touched of everyRecord(state)) {
-    remark(state, [touched]);
-    marked += 1;
-    if (marked % LINES_AT_ONCE === 0) yield;
+    rehashRecords(state, [touched]);
+    hashed += 1;
+    if (hashed % LINES_PER_STEP === 0) yield;
   }
-  const [breach] = yield* breachesInSteps(state);
-  if (breach !== undefined) throw new Error(`the snapshot is damaged: ${breach}`);
+  const [violation] = yield* invariantViolationsInSteps(state);
+  if (violation !== undefined) throw new Error(`the snapshot is damaged: ${violation}`);
   if (head["hash"] !== "" && head["hash"] !== stateHash(state)) {
     throw new Error("the snapshot is damaged: what it holds does not give its hash");
   }
@@ -249,20 +249,22 @@ export function* decodeInSteps(text: string): Steps<RegistryState> {
 }
 
 /** Thrown for an intact snapshot that requires a newer muster version. */
-export class TooNew extends Error {
-  override readonly name = "TooNew";
+export class SnapshotTooNewError extends Error {
+  override readonly name = "SnapshotTooNewError";
 }
 
-function demandKnown(value: unknown): void {
+function requireSupportedFormat(value: unknown): void {
   const format = formatOf(value);
   if (typeof format === "number" && format > FORMAT) {
-    throw new TooNew(`the snapshot has format ${format}, this version reads ${FORMAT}; upgrade this agent`);
+    throw new SnapshotTooNewError(
+      `the snapshot has format ${format}, this version reads ${FORMAT}; upgrade this agent`,
+    );
   }
   const level = format === FORMAT ? (value as { readonly level?: unknown }).level : 1;
   if (level === undefined) throw new Error("the snapshot is damaged: it has no level");
-  if (typeof level === "number" && level > LEVEL_KNOWN) {
-    throw new TooNew(
-      `the cluster is at level ${level}, this version knows ${LEVEL_KNOWN}; upgrade this agent`,
+  if (typeof level === "number" && level > SUPPORTED_LEVEL) {
+    throw new SnapshotTooNewError(
+      `the cluster is at level ${level}, this version knows ${SUPPORTED_LEVEL}; upgrade this agent`,
     );
   }
 }
@@ -296,13 +298,13 @@ function* readCollection(
   }
   const records = snapshot[name];
   if (!Array.isArray(records)) throw new Error(`the snapshot is damaged: /${name} must be array`);
-  const validator = RECORDS.get(name) ?? checkerOf(table.record);
-  RECORDS.set(name, validator);
+  const validator = RECORD_VALIDATORS.get(name) ?? lazyValidator(table.record);
+  RECORD_VALIDATORS.set(name, validator);
   const into = recordsOf(state, name);
   for (const [i, record] of records.entries()) {
-    if (!validator.Check(record)) throw damaged(validator, record, `/${name}/${i}`);
+    if (!validator.Check(record)) throw corruptionError(validator, record, `/${name}/${i}`);
     into.set((record as AnyRecord)[table.key] as AnyKey, record as AnyRecord);
-    if (i % LINES_AT_ONCE === 0) yield;
+    if (i % LINES_PER_STEP === 0) yield;
   }
   if (into.size !== records.length) throw new Error(`the snapshot is damaged: two ${name} have the same key`);
   return undefined;
@@ -315,7 +317,7 @@ function* readVersions(state: RegistryState, versions: unknown): Steps<undefined
   for (const [i, pair] of versions.entries()) {
     if (!isPair(pair)) throw new Error(`the snapshot is damaged: /versions/${i} is no version`);
     state.versions.set(pair[0], pair[1]);
-    if (i % LINES_AT_ONCE === 0) yield;
+    if (i % LINES_PER_STEP === 0) yield;
   }
   if (state.versions.size !== versions.length) {
     throw new Error("the snapshot is damaged: two versions have the same key");
@@ -324,15 +326,15 @@ function* readVersions(state: RegistryState, versions: unknown): Steps<undefined
 }
 
 /** Parses a snapshot's JSON, incrementally if it has the line-per-record layout. */
-function* parsed(text: string): Steps<unknown> {
+function* parseJson(text: string): Steps<unknown> {
   try {
-    return text.startsWith('{\n"format":') ? yield* parsedByLine(text) : (JSON.parse(text) as unknown);
+    return text.startsWith('{\n"format":') ? yield* parseByLine(text) : (JSON.parse(text) as unknown);
   } catch {
     throw new Error("the snapshot is damaged: it is no JSON");
   }
 }
 
-function* parsedByLine(text: string): Steps<unknown> {
+function* parseByLine(text: string): Steps<unknown> {
   const value: Record<string, unknown> = {};
   let items: unknown[] | null = null;
   let lines = 0;
@@ -343,7 +345,7 @@ function* parsedByLine(text: string): Steps<unknown> {
     const line = text.slice(from, comma ? end - 1 : end);
     from = end + 1;
     lines += 1;
-    if (lines % LINES_AT_ONCE === 0) yield;
+    if (lines % LINES_PER_STEP === 0) yield;
     if (items !== null) {
       if (line === "]") items = null;
       else items.push(JSON.parse(line));
@@ -362,7 +364,7 @@ function* parsedByLine(text: string): Steps<unknown> {
 
 const COMMA = ",".charCodeAt(0);
 
-function damaged(validator: Checker, value: unknown, root: string): Error {
+function corruptionError(validator: LazyValidator, value: unknown, root: string): Error {
   const error = validator.Errors(value)[0];
   const where = `${root}${error?.instancePath ?? ""}`;
   return new Error(

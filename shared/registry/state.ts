@@ -6,15 +6,15 @@ import type { Weights } from "#shared/registry/records/zone.ts";
 import type { Collections, Counters, Topic } from "#shared/registry/tables.ts";
 
 /** The small, flat object that a successful command returns to its caller. */
-export type Answer = { readonly [key: string]: number | string };
+export type ResultValue = { readonly [key: string]: number | string };
 
 /** A command's result, identical on every agent. */
-export type CommandResult<A = Answer> =
+export type CommandResult<A = ResultValue> =
   | { readonly ok: true; readonly value: A }
   | { readonly ok: false; readonly refusal: Refusal };
 
 /** A command's result, and the index of the entry that produced it. */
-export interface GivenResult {
+export interface StoredResult {
   readonly index: number;
   readonly result: CommandResult;
 }
@@ -24,11 +24,11 @@ export interface Session {
   readonly session: number;
   readonly ack: number;
   /** Results of commands at or above `ack`, by sequence number. */
-  readonly results: Map<number, GivenResult>;
+  readonly results: Map<number, StoredResult>;
 }
 
 /** The request hash and result stored for a caller's Idempotency-Key. */
-export interface KeyRecord {
+export interface IdempotencyRecord {
   readonly digest: string;
   readonly index: number;
   /** `RegistryState.elapsedMs` when the result was stored. */
@@ -49,7 +49,7 @@ export interface RegistryState extends Collections, Counters {
   term: number;
   at: EpochMs;
   /**
-   * Elapsed log time, excluding clock jumps: an entry adds at most `LOG_LEAP_MS_MAX`, so a leader whose clock jumps
+   * Elapsed log time, excluding clock jumps: an entry adds at most `LOG_TIME_JUMP_MS_MAX`, so a leader whose clock jumps
    * ahead expires nothing early. Lags behind after idle periods.
    */
   elapsedMs: number;
@@ -59,7 +59,7 @@ export interface RegistryState extends Collections, Counters {
   readonly tombstones: Map<MemberId, number>;
   readonly sessions: Map<MemberId, Session>;
   /** Idempotency keys, oldest first. */
-  readonly keys: Map<string, KeyRecord>;
+  readonly keys: Map<string, IdempotencyRecord>;
   /** Maps each record's `topic/id` to the index of its last change, for ETags and preconditions. */
   readonly versions: Map<string, number>;
   /** Index of the last change of any record of a topic, deletions included; 0 before the first. */
@@ -70,7 +70,7 @@ export interface RegistryState extends Collections, Counters {
 /** Incrementally maintained parts of the state hash; see fingerprint.ts. */
 interface Fingerprint {
   /** Hash of each record, by `topic/id`. */
-  readonly marks: Map<string, number>;
+  readonly recordHashes: Map<string, number>;
   /** Sum of all record hashes, modulo 2^52. */
   sum: number;
   /** Hash chain over the results of all applied entries. */

@@ -1,9 +1,9 @@
 import type { Static, TObject } from "typebox";
 
-import { LEVEL_KNOWN } from "#shared/registry/level.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/level.ts";
 import { AUDIT_SINCE, AuditEntry } from "#shared/registry/records/audit.ts";
 import { ConfigVersion } from "#shared/registry/records/config-version.ts";
-import { Departure } from "#shared/registry/records/departure.ts";
+import { PendingNodeRemoval } from "#shared/registry/records/departure.ts";
 import { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import { NodeGroup } from "#shared/registry/records/group.ts";
@@ -12,7 +12,7 @@ import { Job } from "#shared/registry/records/job.ts";
 import { JobFilter } from "#shared/registry/records/job-filter.ts";
 import { LoginKey } from "#shared/registry/records/login-key.ts";
 import { LoginToken } from "#shared/registry/records/login-token.ts";
-import { Master } from "#shared/registry/records/master.ts";
+import { Primary } from "#shared/registry/records/master.ts";
 import { Member } from "#shared/registry/records/member.ts";
 import { Network } from "#shared/registry/records/network.ts";
 import { RegisteredNode } from "#shared/registry/records/node.ts";
@@ -90,7 +90,7 @@ const TABLES = {
     unique: [],
     since: 2,
   },
-  masters: { record: Master, key: "replicaset", unique: [], since: 2 },
+  masters: { record: Primary, key: "replicaset", unique: [], since: 2 },
   serviceClusters: {
     record: ServiceCluster,
     key: "id",
@@ -108,7 +108,7 @@ const TABLES = {
   elasticClusters: { record: ElasticCluster, key: "id", unique: [], since: 2 },
   elasticNodes: { record: ElasticNode, key: "id", unique: ["instance"], since: 2 },
   receivers: { record: Receiver, key: "key", unique: ["id"], since: 2 },
-  departures: { record: Departure, key: "id", unique: [], since: 2 },
+  departures: { record: PendingNodeRemoval, key: "id", unique: [], since: 2 },
   loginTokens: { record: LoginToken, key: "id", unique: [], since: 2 },
   audit: {
     record: AuditEntry,
@@ -156,7 +156,7 @@ export const COLLECTIONS: readonly Collection[] = Object.entries(TABLES).map(
   }),
 );
 
-const AT_LEVEL = Array.from({ length: LEVEL_KNOWN + 1 }, (_, level) =>
+const AT_LEVEL = Array.from({ length: SUPPORTED_LEVEL + 1 }, (_, level) =>
   COLLECTIONS.filter(({ table }) => table.since <= level).map((collection) =>
     (collection.table.counter?.since ?? 0) <= level ? collection : { ...collection, counter: null },
   ),
@@ -167,7 +167,7 @@ export function collectionsAt(level: number): readonly Collection[] {
   return AT_LEVEL[level] ?? COLLECTIONS;
 }
 
-export function isNumbered(name: TableName): boolean {
+export function hasNumericKeys(name: TableName): boolean {
   const { key, counter }: Table = TABLES[name];
   return counter?.field === key;
 }

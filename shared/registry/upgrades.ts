@@ -7,11 +7,11 @@ import { TOPICS, type Topic } from "#shared/registry/tables.ts";
  * Converts a snapshot in format 1 or 2 to a supported format; returns other values unchanged. The result is validated
  * later like any snapshot. Throws if the content does not match its declared format.
  */
-export function upgraded(value: unknown): unknown {
+export function upgradeSnapshot(value: unknown): unknown {
   const format = formatOf(value);
   if (format !== 1 && format !== 2) return value;
   try {
-    return format === 1 ? upgradedFrom1(value as SnapshotV1) : upgradedFrom2(value as SnapshotV2);
+    return format === 1 ? upgradeFromV1(value as SnapshotV1) : upgradeFromV2(value as SnapshotV2);
   } catch {
     throw new Error(`the snapshot is damaged: it is not what format ${format} prescribes`);
   }
@@ -38,7 +38,7 @@ interface SnapshotV1 {
  * Format 1 has no record versions, so the snapshot's index serves as an upper bound. Agents upgraded from different
  * snapshots differ until their state hashes are compared (see fingerprint.ts) and one adopts the other's state.
  */
-function upgradedFrom1(v1: SnapshotV1): object {
+function upgradeFromV1(v1: SnapshotV1): object {
   const { index, cluster, members, zones, nodes, users, keys, sessions } = v1;
   const ids: readonly [Topic, readonly string[]][] = [
     ["cluster", cluster === null ? [] : [""]],
@@ -63,7 +63,7 @@ function upgradedFrom1(v1: SnapshotV1): object {
     chain: "",
     hash: "",
   };
-  return upgradedFrom2(v2);
+  return upgradeFromV2(v2);
 }
 
 /** The relevant parts of snapshot format 2, which lacks policy, license, incarnation, tokens and some user fields. */
@@ -79,7 +79,7 @@ interface SnapshotV2 {
  * Adds the fields that current reducers would produce from the same entries. This invalidates the state hash, so it is
  * cleared; the store's own checksum still ensures integrity.
  */
-function upgradedFrom2(v2: SnapshotV2): object {
+function upgradeFromV2(v2: SnapshotV2): object {
   const { cluster, members, users, topicVersions } = v2;
   return {
     ...v2,

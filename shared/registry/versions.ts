@@ -13,7 +13,7 @@ export function versionOf(state: Readonly<RegistryState>, topic: Topic, id = "")
 }
 
 /** Sets the versions of changed records and their topics to the current index. */
-export function versionsAfter(state: RegistryState, touched: readonly Touched[]): void {
+export function updateRecordVersions(state: RegistryState, touched: readonly Touched[]): void {
   for (const { topic, op, id } of touched) {
     state.topicVersions[topic] = state.index;
     if (op === "set") state.versions.set(versionKey(topic, id), state.index);
@@ -28,7 +28,7 @@ const TIMED_SINCE = 3;
  * Sets `changedAt` on changed member and cluster records. Their other timestamps cannot serve, since some changes clear
  * them.
  */
-export function timesAfter(state: RegistryState, touched: readonly Touched[], changedAt: EpochMs): void {
+export function updateChangedAt(state: RegistryState, touched: readonly Touched[], changedAt: EpochMs): void {
   if (state.level < TIMED_SINCE) return;
   for (const { topic, id } of touched) {
     const member = topic === "members" ? state.members.get(id) : undefined;

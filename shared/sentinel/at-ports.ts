@@ -1,17 +1,20 @@
-import { placesOf } from "#shared/databases/seats.ts";
+import { nodeLocationsOf } from "#shared/databases/seats.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
 import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-import type { WatchedSet } from "./watched-sets.ts";
+import type { AdvertisedSet } from "./watched-sets.ts";
 
 /**
  * Advertises the proxy port on the primary's host for sets whose `safe` mode the proxy enforces. If that port is
  * closed, clients fail instead of losing acknowledged writes.
  */
-export function atPorts(sets: readonly WatchedSet[], state: Readonly<RegistryState>): readonly WatchedSet[] {
+export function withProxyPorts(
+  sets: readonly AdvertisedSet[],
+  state: Readonly<RegistryState>,
+): readonly AdvertisedSet[] {
   const applied = new Map(appliedConfiguration(state)?.replicaSets.map((set) => [set.uuid, set]));
-  const places = placesOf(state);
+  const places = nodeLocationsOf(state);
   return sets.map((watched) => {
     const set = applied.get(watched.uuid);
     const engine = places.get(watched.master.uuid)?.engine;

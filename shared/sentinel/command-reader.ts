@@ -1,6 +1,6 @@
 /** The client sent invalid RESP or exceeded a limit. Its connection must be closed. */
-export class Unreadable extends Error {
-  override readonly name = "Unreadable";
+export class RespProtocolError extends Error {
+  override readonly name = "RespProtocolError";
 }
 
 /** Limits on a command's size and argument count. The longest real one subscribes to many channels. */
@@ -29,9 +29,9 @@ export class CommandReader {
   /** Returns the next command, or null if it is incomplete. Throws `RespProtocolError`. */
   next(): readonly string[] | null {
     for (;;) {
-      const read = this.#rest.startsWith("*") ? listIn(this.#rest) : lineIn(this.#rest);
+      const read = this.#rest.startsWith("*") ? parseArray(this.#rest) : parseInline(this.#rest);
       if (read === null) {
-        if (this.#rest.length > COMMAND_BYTES_MAX) throw new Unreadable("too big a command");
+        if (this.#rest.length > COMMAND_BYTES_MAX) throw new RespProtocolError("too big a command");
         return null;
       }
       this.#rest = this.#rest.slice(read.end);
@@ -40,15 +40,15 @@ export class CommandReader {
   }
 }
 
-interface Read {
+interface ParsedCommand {
   readonly parts: readonly string[];
   readonly end: number;
 }
 
-function lineIn(text: string): Read | null {
+function parseInline(text: string): ParsedCommand | null {
   const end = text.indexOf("\n");
   if (end === -1) return null;
-  if (end > COMMAND_BYTES_MAX) throw new Unreadable("too big a command");
+  if (end > COMMAND_BYTES_MAX) throw new RespProtocolError("too big a command");
   const parts = text
     .slice(0, end)
     .split(/[ \t\r]+/)
@@ -57,18 +57,18 @@ function lineIn(text: string): Read | null {
   return { parts: limited(parts.length) === 0 ? [] : parts, end: end + 1 };
 }
 
-function listIn(text: string): Read | null {
+function parseArray(text: string): ParsedCommand | null {
   const head = countAt(text, 0);
   if (head === null) return null;
   const parts: string[] = [];
   let at = head.end;
   for (let left = limited(head.count); left > 0; left -= 1) {
     if (at === text.length) return null;
-    if (text[at] !== "$") throw new Unreadable("expected '$'");
+    if (text[at] !== "$") throw new RespProtocolError("expected '$'");
     const length = countAt(text, at);
     if (length === null) return null;
     const end = length.end + length.count;
-    if (end > COMMAND_BYTES_MAX) throw new Unreadable("too big a command");
+    if (end > COMMAND_BYTES_MAX) throw new RespProtocolError("too big a command");
     if (text.length < end + 2) return null;
     parts.push(text.slice(length.end, end));
     at = end + 2;
@@ -80,14 +80,14 @@ function listIn(text: string): Read | null {
 function countAt(text: string, at: number): { readonly count: number; readonly end: number } | null {
   const end = text.indexOf("\r\n", at);
   const digits = text.slice(at + 1, end === -1 ? undefined : end);
-  if (digits.length > COUNT_CHARS_MAX) throw new Unreadable("invalid length");
+  if (digits.length > COUNT_CHARS_MAX) throw new RespProtocolError("invalid length");
   if (end === -1) return null;
-  if (!/^\d+$/.test(digits)) throw new Unreadable("invalid length");
+  if (!/^\d+$/.test(digits)) throw new RespProtocolError("invalid length");
   return { count: Number(digits), end: end + 2 };
 }
 
 function limited(parts: number): number {
-  if (parts > PARTS_MAX) throw new Unreadable("too many parts in a command");
+  if (parts > PARTS_MAX) throw new RespProtocolError("too many parts in a command");
   return parts;
 }
 

@@ -2,17 +2,17 @@
  * Matches a channel against a `PSUBSCRIBE` pattern: `*`, `?`, `[abc]`, `[^a]`, `[a-z]` and backslash escapes. Time is
  * bounded by the product of both lengths.
  */
-export function fits(pattern: string, channel: string): boolean {
+export function matchesGlob(pattern: string, channel: string): boolean {
   const parts = partsOf(pattern);
   let [part, at] = [0, 0];
   /** Backtracking point: on a mismatch, the last `*` consumes one more character. */
   let star: { readonly part: number; at: number } | null = null;
   while (at < channel.length) {
-    const wanted = parts[part];
-    if (wanted === "star") {
+    const token = parts[part];
+    if (token === "star") {
       star = { part, at };
       part += 1;
-    } else if (wanted?.(channel[at] ?? "") === true) {
+    } else if (token?.(channel[at] ?? "") === true) {
       part += 1;
       at += 1;
     } else if (star === null) return false;
@@ -32,8 +32,8 @@ function partsOf(pattern: string): readonly Part[] {
     if (text === "*") return "star";
     if (text === "?") return () => true;
     if (text.startsWith("[")) return classOf(text);
-    const meant = text.length > 1 ? text.slice(1) : text;
-    return (char) => char === meant;
+    const literal = text.length > 1 ? text.slice(1) : text;
+    return (char) => char === literal;
   });
 }
 

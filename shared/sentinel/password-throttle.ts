@@ -1,8 +1,8 @@
-import { countAt, NO_GUESSES, oneMore, type WrongGuesses } from "#shared/lib/guesses.ts";
-import { GUESSERS_MAX } from "#shared/lib/limits.ts";
+import { failureCountAt, NO_FAILED_LOGINS, addFailure, type FailedLogins } from "#shared/lib/guesses.ts";
+import { FAILED_LOGIN_SOURCES_MAX } from "#shared/lib/limits.ts";
 
 /** Different wrong passwords that an address may send without delay. */
-export const FREE_GUESSES = 10;
+export const FREE_ATTEMPTS = 10;
 /** After the free attempts, each wrong password blocks the address's logins for this long. */
 export const BLOCKED_MS = 2000;
 /** Wrong passwords that are remembered per address. */
@@ -25,22 +25,23 @@ export class PasswordThrottle {
   /** Failed attempts by address, least recent first. */
   readonly #wrong = new Map<
     string,
-    { readonly guesses: WrongGuesses; readonly digests: readonly string[] }
+    { readonly guesses: FailedLogins; readonly digests: readonly string[] }
   >();
 
   check({ source, digest, isRight }: Attempt, nowMs: number): Verdict {
-    const { guesses = NO_GUESSES, digests = [] } = this.#wrong.get(source) ?? {};
+    const { guesses = NO_FAILED_LOGINS, digests = [] } = this.#wrong.get(source) ?? {};
     if (digests.includes(digest)) return "wrong";
     // The right password is refused too: otherwise the reply would still confirm a guess.
-    if (countAt(guesses, nowMs) >= FREE_GUESSES && nowMs - guesses.lastMs < BLOCKED_MS) return "throttled";
+    if (failureCountAt(guesses, nowMs) >= FREE_ATTEMPTS && nowMs - guesses.lastMs < BLOCKED_MS)
+      return "throttled";
     if (isRight) return "right";
     this.#wrong.delete(source);
     this.#wrong.set(source, {
-      guesses: oneMore(guesses, nowMs),
+      guesses: addFailure(guesses, nowMs),
       digests: [...digests, digest].slice(-DIGESTS_MAX),
     });
     const [oldest] = this.#wrong.keys();
-    if (this.#wrong.size > GUESSERS_MAX && oldest !== undefined) this.#wrong.delete(oldest);
+    if (this.#wrong.size > FAILED_LOGIN_SOURCES_MAX && oldest !== undefined) this.#wrong.delete(oldest);
     return "wrong";
   }
 }

@@ -1,5 +1,5 @@
 import type { Fields, Reply } from "./reply.ts";
-import { setCalled, type WatchedSet } from "./watched-sets.ts";
+import { findSetByName, type AdvertisedSet } from "./watched-sets.ts";
 
 /** An agent, as presented to Sentinel clients. */
 export interface SentinelNode {
@@ -18,8 +18,8 @@ export interface ReplicaCondition {
 }
 
 /** The cluster state from which Sentinel replies are built. */
-export interface Watch {
-  readonly sets: readonly WatchedSet[];
+export interface SentinelView {
+  readonly sets: readonly AdvertisedSet[];
   readonly self: SentinelNode;
   /** All other live agents that serve the Sentinel protocol. */
   readonly others: readonly SentinelNode[];
@@ -31,38 +31,40 @@ export interface Watch {
   readonly version: string;
 }
 
-type Subcommand = (watch: Watch, set: WatchedSet) => Reply;
+type Subcommand = (view: SentinelView, set: AdvertisedSet) => Reply;
 
 /** SENTINEL subcommands that take a replica set name. */
-const OF_SET: Readonly<Record<string, Subcommand>> = {
-  "get-master-addr-by-name": (_watch, { master: { host, port } }) => [host, port],
-  master: masterFields,
+const SET_SUBCOMMANDS: Readonly<Record<string, Subcommand>> = {
+  "get-master-addr-by-name": (_view, { master: { host, port } }) => [host, port],
+  master: primaryFields,
   replicas: replicaFields,
   slaves: replicaFields,
   sentinels: ({ others }) =>
-    others.map(({ id, host, port }) => texts({ name: id, ip: host, port, runid: id, flags: "sentinel" })),
+    others.map(({ id, host, port }) =>
+      stringFields({ name: id, ip: host, port, runid: id, flags: "sentinel" }),
+    ),
   ckquorum: ({ others }) => ({
     status: `OK ${others.length + 1} usable Sentinels. Quorum and failover authorization can be reached`,
   }),
 };
 
 /** Implements the read-only subcommands of "High availability with Redis Sentinel". Changes go through muster. */
-export function sentinelCommand([word = "", name]: readonly string[], watch: Watch): Reply {
+export function sentinelCommand([word = "", name]: readonly string[], view: SentinelView): Reply {
   const subcommand = word.toLowerCase();
-  if (subcommand === "masters") return watch.sets.map((set) => masterFields(watch, set));
-  if (subcommand === "myid") return watch.self.id;
-  const known = Object.hasOwn(OF_SET, subcommand) ? OF_SET[subcommand] : undefined;
+  if (subcommand === "masters") return view.sets.map((set) => primaryFields(view, set));
+  if (subcommand === "myid") return view.self.id;
+  const known = Object.hasOwn(SET_SUBCOMMANDS, subcommand) ? SET_SUBCOMMANDS[subcommand] : undefined;
   if (known === undefined)
     return { error: `ERR unknown subcommand '${word}': replica sets are changed with muster replicasets` };
   if (name === undefined)
     return { error: `ERR wrong number of arguments for 'sentinel|${subcommand}' command` };
-  const set = setCalled(watch.sets, name);
-  if (set !== undefined) return known(watch, set);
+  const set = findSetByName(view.sets, name);
+  if (set !== undefined) return known(view, set);
   return subcommand === "get-master-addr-by-name" ? null : { error: "ERR No such master with that name" };
 }
 
 /** Returns the lines of the Sentinel section of `INFO`. */
-export function aboutSentinels({ sets, others }: Watch): readonly string[] {
+export function sentinelInfoLines({ sets, others }: SentinelView): readonly string[] {
   return [
     `sentinel_masters:${sets.length}`,
     "sentinel_tilt:0",
@@ -70,21 +72,21 @@ export function aboutSentinels({ sets, others }: Watch): readonly string[] {
     "sentinel_scripts_queue_length:0",
     ...sets.map((set, at) => {
       const { name, master, replicas } = set;
-      const status = isWell(set) ? "ok" : set.takesWrites ? "sdown" : "odown";
+      const status = isHealthy(set) ? "ok" : set.takesWrites ? "sdown" : "odown";
       const counts = `slaves=${replicas.length},sentinels=${others.length + 1}`;
       return `master${at}:name=${name},status=${status},address=${master.host}:${master.port},${counts}`;
     }),
   ];
 }
 
-function isWell({ master, takesWrites }: WatchedSet): boolean {
+function isHealthy({ master, takesWrites }: AdvertisedSet): boolean {
   return takesWrites && master.isUp;
 }
 
-function masterFields({ others, quorum }: Watch, set: WatchedSet): Fields {
+function primaryFields({ others, quorum }: SentinelView, set: AdvertisedSet): Fields {
   const { name, master, replicas, epoch } = set;
-  const down = isWell(set) ? "" : set.takesWrites ? "s_down," : "s_down,o_down,";
-  return texts({
+  const down = isHealthy(set) ? "" : set.takesWrites ? "s_down," : "s_down,o_down,";
+  return stringFields({
     name,
     ip: master.host,
     port: master.port,
@@ -98,11 +100,14 @@ function masterFields({ others, quorum }: Watch, set: WatchedSet): Fields {
   });
 }
 
-function replicaFields({ conditionOf }: Watch, { master, replicas }: WatchedSet): readonly Fields[] {
+function replicaFields(
+  { conditionOf }: SentinelView,
+  { master, replicas }: AdvertisedSet,
+): readonly Fields[] {
   return replicas.map((node) => {
     const condition = conditionOf(node.uuid);
     const isLinked = node.isUp && master.isUp && condition?.isLinked !== false;
-    return texts({
+    return stringFields({
       name: `${node.host}:${node.port}`,
       ip: node.host,
       port: node.port,
@@ -119,6 +124,6 @@ function replicaFields({ conditionOf }: Watch, { master, replicas }: WatchedSet)
 }
 
 /** Field order matters: Predis reads by position, so name, ip, port, runid and flags must come first. */
-function texts(values: Readonly<Record<string, string | number>>): Fields {
+function stringFields(values: Readonly<Record<string, string | number>>): Fields {
   return { fields: Object.entries(values).map(([name, value]) => [name, String(value)]) };
 }

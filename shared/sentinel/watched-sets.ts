@@ -1,12 +1,12 @@
-import { placesOf, priorityOf } from "#shared/databases/seats.ts";
+import { nodeLocationsOf, priorityOf } from "#shared/databases/seats.ts";
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
-import type { Master } from "#shared/registry/records/master.ts";
+import type { Primary } from "#shared/registry/records/master.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /** A database node's address and status, as advertised to clients. */
-export interface WatchedNode {
+export interface AdvertisedNode {
   readonly uuid: string;
   /** The address exactly as registered, since clients compare addresses as strings. */
   readonly host: string;
@@ -18,31 +18,31 @@ export interface WatchedNode {
 }
 
 /** A replica set as advertised to Sentinel clients. */
-export interface WatchedSet {
+export interface AdvertisedSet {
   readonly uuid: string;
   /** The name by which clients look up the replica set. */
   readonly name: string;
   /** The current primary or, while there is none, the last one. */
-  readonly master: WatchedNode;
+  readonly master: AdvertisedNode;
   readonly takesWrites: boolean;
-  readonly replicas: readonly WatchedNode[];
+  readonly replicas: readonly AdvertisedNode[];
   /** Increases with each change of primary. */
   readonly epoch: number;
 }
 
 /** Returns the applied replica sets of these engines, sorted by name. */
-export function watchedSets(
+export function advertisedSets(
   state: Readonly<RegistryState>,
   isAlive: (peer: MemberId) => boolean,
   engines: readonly EngineKind[] = ["redis"],
-): readonly WatchedSet[] {
+): readonly AdvertisedSet[] {
   const { replicaSets = [], nodes = [] } = appliedConfiguration(state) ?? {};
-  const places = placesOf(state);
+  const places = nodeLocationsOf(state);
   const known = new Map(nodes.map((node) => [node.uuid, node]));
-  const sets = replicaSets.flatMap((set): WatchedSet[] => {
+  const sets = replicaSets.flatMap((set): AdvertisedSet[] => {
     const kinds = set.nodes.flatMap(({ uuid }) => places.get(uuid)?.engine ?? []);
     if (!kinds.some((engine) => engines.includes(engine))) return [];
-    const serving = set.nodes.flatMap(({ uuid, off }): WatchedNode[] => {
+    const serving = set.nodes.flatMap(({ uuid, off }): AdvertisedNode[] => {
       const address = addressOf(known.get(uuid)?.uri ?? "");
       const peer = places.get(uuid)?.peer;
       const isUp = peer !== undefined && isAlive(peer);
@@ -59,7 +59,7 @@ export function watchedSets(
         uuid: set.uuid,
         name: set.name ?? set.uuid,
         master,
-        takesWrites: writer?.goesOn === true && master.uuid === writer.node,
+        takesWrites: writer?.isCurrent === true && master.uuid === writer.node,
         replicas: serving.filter((node) => node !== master),
         epoch: record?.term ?? 0,
       },
@@ -69,19 +69,21 @@ export function watchedSets(
 }
 
 /** Finds a set by name or uuid. Accepts the `@internal` suffix, Redis Enterprise's alias for internal addresses. */
-export function setCalled(sets: readonly WatchedSet[], text: string): WatchedSet | undefined {
+export function findSetByName(sets: readonly AdvertisedSet[], text: string): AdvertisedSet | undefined {
   const name = text.replace(/@internal$/, "");
   return sets.find((set) => set.name === name) ?? sets.find(({ uuid }) => uuid === name);
 }
 
 /** Returns the node that last accepted writes and whether it still does, or null if none ever did. */
-function writerOf(record: Master | undefined): { readonly node: string; readonly goesOn: boolean } | null {
+function writerOf(
+  record: Primary | undefined,
+): { readonly node: string; readonly isCurrent: boolean } | null {
   if (record === undefined) return null;
   const { node, former, term, writer, begun = false } = record;
-  if (writer !== undefined) return { node: writer.node, goesOn: node !== null && writer.term === term };
+  if (writer !== undefined) return { node: writer.node, isCurrent: node !== null && writer.term === term };
   // Older agents do not record `writer`.
   const last = node ?? former;
-  return last === null ? null : { node: last, goesOn: node !== null && begun };
+  return last === null ? null : { node: last, isCurrent: node !== null && begun };
 }
 
 /** Parses `HOST:PORT`. Returns null if it is malformed. */

@@ -1,7 +1,7 @@
 import type { EpochMs } from "#shared/lib/time.ts";
 import type { ServiceCluster } from "#shared/registry/records/service-cluster.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { keyOf } from "./in-use.ts";
+import { serviceClusterKey } from "./in-use.ts";
 import { hostServices, type HostService, type ServiceFacts } from "./services.ts";
 
 /** A service cluster as the Cinder clusters API presents it: the registry record plus live host status. */
@@ -30,7 +30,7 @@ export function serviceClusters(
   facts: ServiceFacts,
   now: EpochMs,
 ): ServiceClusterView[] {
-  const services = Map.groupBy(hostServices(state, facts, now), keyOf);
+  const services = Map.groupBy(hostServices(state, facts, now), serviceClusterKey);
   const uids = new Set([...state.members.values()].map(({ uid }) => uid));
   return [...state.serviceClusters.values()]
     .toSorted((a, b) => a.id - b.id)
@@ -38,7 +38,7 @@ export function serviceClusters(
       toView(
         cluster,
         cluster.hosts.filter((uid) => uids.has(uid)),
-        services.get(keyOf({ cluster: cluster.name, binary: cluster.binary })) ?? [],
+        services.get(serviceClusterKey({ cluster: cluster.name, binary: cluster.binary })) ?? [],
       ),
     );
 }

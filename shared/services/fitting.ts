@@ -4,7 +4,7 @@ import type { ServiceReport } from "#shared/model/services.ts";
 const OUTPUTS_CHARS_MAX = 16_384;
 
 /** Truncates each service's output to an equal share of the limit. */
-export function fitting(reports: readonly ServiceReport[]): readonly ServiceReport[] {
+export function truncateOutputs(reports: readonly ServiceReport[]): readonly ServiceReport[] {
   const each = Math.floor(OUTPUTS_CHARS_MAX / Math.max(1, reports.length));
   return reports.map((report) =>
     report.output.length <= each

@@ -16,32 +16,32 @@ export interface Health extends Verdict {
   /** When the service was last found healthy. */
   readonly wellAt: EpochMs | null;
   /** A different state seen in the latest checks, and for how many in a row. */
-  readonly doubt: { readonly state: ServiceState; readonly times: number } | null;
+  readonly pendingChange: { readonly state: ServiceState; readonly times: number } | null;
 }
 
-const GRAVITY: Readonly<Record<ServiceState, number>> = { pass: 0, warning: 1, fail: 2 };
+const SEVERITY: Readonly<Record<ServiceState, number>> = { pass: 0, warning: 1, fail: 2 };
 
 /** Returns the health before the first check. `wellAt` may carry over from the agent's previous run. */
-export function unseen(wellAt: EpochMs | null = null): Health {
-  return { state: "fail", output: "not checked yet", since: null, wellAt, doubt: null };
+export function uncheckedHealth(wellAt: EpochMs | null = null): Health {
+  return { state: "fail", output: "not checked yet", since: null, wellAt, pendingChange: null };
 }
 
 /** Applies a check result. The first sets the state; a later change needs `fall` or `rise` results in a row. */
-export function judged(
+export function applyVerdict(
   health: Health,
   { state, output }: Verdict,
   { at, fall, rise }: { readonly at: EpochMs; readonly fall: number; readonly rise: number },
 ): Health {
   const isNew = health.since === null;
-  const times = health.doubt?.state === state ? health.doubt.times + 1 : 1;
-  const needed = GRAVITY[state] > GRAVITY[health.state] ? fall : rise;
+  const times = health.pendingChange?.state === state ? health.pendingChange.times + 1 : 1;
+  const needed = SEVERITY[state] > SEVERITY[health.state] ? fall : rise;
   if (isNew || (state !== health.state && times >= needed)) {
     const wellAt = state === "fail" ? health.wellAt : at;
-    return { state, output: brief(output), since: at, wellAt, doubt: null };
+    return { state, output: brief(output), since: at, wellAt, pendingChange: null };
   }
   // A single passing check does not yet count as healthy for a failed service.
   const wellAt = state === "fail" || health.state === "fail" ? health.wellAt : at;
-  return { ...health, wellAt, doubt: state === health.state ? null : { state, times } };
+  return { ...health, wellAt, pendingChange: state === health.state ? null : { state, times } };
 }
 
 /** Collapses whitespace and truncates the output, leaving no broken surrogate pair. */

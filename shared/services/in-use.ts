@@ -6,7 +6,7 @@ import { hostServices, type HostService, type ServiceFacts } from "./services.ts
 type Kind = Pick<ServiceReport, "cluster" | "binary">;
 
 /** Returns the services that accept new placements: up, enabled, and not in a disabled or frozen cluster. */
-export function openServices(
+export function schedulableServices(
   state: Readonly<RegistryState>,
   facts: ServiceFacts,
   now: EpochMs,
@@ -14,14 +14,14 @@ export function openServices(
   const closed = new Set(
     [...state.serviceClusters.values()]
       .filter(({ disabled, frozen }) => disabled || frozen)
-      .map(({ name, binary }) => keyOf({ cluster: name, binary })),
+      .map(({ name, binary }) => serviceClusterKey({ cluster: name, binary })),
   );
   return hostServices(state, facts, now).filter(
-    (service) => service.up && !service.disabled && !closed.has(keyOf(service)),
+    (service) => service.up && !service.disabled && !closed.has(serviceClusterKey(service)),
   );
 }
 
 /** Returns the key that groups services into a service cluster. */
-export function keyOf({ cluster, binary }: Kind): string {
+export function serviceClusterKey({ cluster, binary }: Kind): string {
   return `${binary}\n${cluster ?? ""}`;
 }

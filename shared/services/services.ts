@@ -5,7 +5,7 @@ import { membersByUid } from "#shared/registry/queries/members.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /** An agent's view of one host. */
-interface HostHeard {
+interface ObservedHost {
   readonly report: { readonly services?: readonly ServiceReport[] } | null;
   readonly liveness: "alive" | "suspect" | "dead" | "left" | "unknown";
   readonly lastSeenMsAgo: number | null;
@@ -15,7 +15,7 @@ interface HostHeard {
 
 /** The subset of `Membership` that service queries need. */
 export interface ServiceFacts {
-  view(peer: MemberId): HostHeard;
+  view(peer: MemberId): ObservedHost;
 }
 
 /** A service and its host, as this agent currently sees them. */
@@ -37,19 +37,19 @@ export function hostServices(
   now: EpochMs,
 ): HostService[] {
   return membersByUid(state).flatMap(({ peer, uid, name: host }) => {
-    const heard = facts.view(peer);
-    const isHere = heard.liveness === "alive" || heard.liveness === "suspect";
-    return (heard.report?.services ?? []).map((service) => {
-      const isWell = service.state !== "fail";
-      const up = isWell && isHere;
-      return { ...service, peer, uid, host, up, lastHeartbeat: up ? now : lastBeat(service, heard, now) };
+    const hostView = facts.view(peer);
+    const isAlive = hostView.liveness === "alive" || hostView.liveness === "suspect";
+    return (hostView.report?.services ?? []).map((service) => {
+      const isHealthy = service.state !== "fail";
+      const up = isHealthy && isAlive;
+      return { ...service, peer, uid, host, up, lastHeartbeat: up ? now : lastBeat(service, hostView, now) };
     });
   });
 }
 
 /** Returns when a down service was last healthy: before its check failed or its host stopped responding. */
-function lastBeat({ state, wellAt }: ServiceReport, heard: HostHeard, now: EpochMs): EpochMs | null {
-  if (state !== "fail") return heard.lastSeenMsAgo === null ? null : epochMs(now - heard.lastSeenMsAgo);
+function lastBeat({ state, wellAt }: ServiceReport, hostView: ObservedHost, now: EpochMs): EpochMs | null {
+  if (state !== "fail") return hostView.lastSeenMsAgo === null ? null : epochMs(now - hostView.lastSeenMsAgo);
   if (wellAt === null) return null;
-  return epochMs(Math.min(now, wellAt - (heard.clockOffsetMs ?? 0)));
+  return epochMs(Math.min(now, wellAt - (hostView.clockOffsetMs ?? 0)));
 }

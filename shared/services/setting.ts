@@ -1,6 +1,6 @@
 import { Type } from "typebox";
 
-import { brokenFields, meantFields, type Fields } from "#shared/model/fields.ts";
+import { fieldErrors, normalizeFields, type Fields } from "#shared/model/fields.ts";
 
 /** A program and its arguments, run without a shell. */
 export type CommandLine = readonly [string, ...string[]];
@@ -101,7 +101,7 @@ const KINDS: Fields = {
     rule: "is neither the name of a program nor the path of a file with its process id",
   },
   tcp: {
-    schema: Type.Refine(Type.String({ maxLength: 300 }), (text) => placeOf(text) !== null),
+    schema: Type.Refine(Type.String({ maxLength: 300 }), (text) => parseHostPort(text) !== null),
     rule: "is not HOST:PORT (IPv6 in brackets)",
   },
   http: {
@@ -152,12 +152,12 @@ const ONLY_FOR: Readonly<Record<string, string>> = {
 };
 
 /** A service definition as the user wrote it, after validation. */
-interface Written {
+interface RawService {
   readonly name?: string;
   readonly binary: string;
   readonly cluster?: string;
   readonly backend?: string;
-  readonly check: WrittenCheck;
+  readonly check: RawCheck;
   readonly interval_s?: number;
   readonly fall?: number;
   readonly rise?: number;
@@ -167,7 +167,7 @@ interface Written {
   readonly user?: string;
   readonly forget_after_s?: number;
 }
-interface WrittenCheck {
+interface RawCheck {
   readonly systemd?: string;
   readonly process?: string;
   readonly tcp?: string;
@@ -187,12 +187,15 @@ type Item = Readonly<Record<string, unknown>>;
 
 /** Parses a user-written service definition, or returns its validation errors. */
 export function parseService(given: Item): ServiceSetting | readonly string[] {
-  const item = meantFields(given, FIELDS);
-  const broken = [...brokenFields(item, FIELDS, ["binary", "check"]), ...brokenCheck(item["check"])];
+  const item = normalizeFields(given, FIELDS);
+  const errors = [...fieldErrors(item, FIELDS, ["binary", "check"]), ...checkErrors(item["check"])];
   if (item["backend"] !== undefined && item["cluster"] === undefined)
-    broken.push("`backend` is part of a cluster, and `cluster` is missing");
-  if (broken.length > 0) return broken;
-  const written = { ...item, check: meantFields(item["check"] as Item, CHECK_FIELDS) } as unknown as Written;
+    errors.push("`backend` is part of a cluster, and `cluster` is missing");
+  if (errors.length > 0) return errors;
+  const written = {
+    ...item,
+    check: normalizeFields(item["check"] as Item, CHECK_FIELDS),
+  } as unknown as RawService;
   const { binary, backend, check } = written;
   const suffix = backend === undefined ? "" : `@${backend}`;
   return {
@@ -212,10 +215,10 @@ export function parseService(given: Item): ServiceSetting | readonly string[] {
   };
 }
 
-function* brokenCheck(given: unknown): Generator<string> {
+function* checkErrors(given: unknown): Generator<string> {
   if (!isObject(given)) return; // The caller has already reported this error.
-  const check = meantFields(given, CHECK_FIELDS);
-  for (const rule of brokenFields(check, CHECK_FIELDS, [])) yield `\`check\`: ${rule}`;
+  const check = normalizeFields(given, CHECK_FIELDS);
+  for (const rule of fieldErrors(check, CHECK_FIELDS, [])) yield `\`check\`: ${rule}`;
   const kinds = KIND_NAMES.filter((kind) => Object.hasOwn(check, kind));
   if (kinds.length !== 1) yield `\`check\`: needs one of ${KIND_NAMES.join(", ")}`;
   for (const [field, kind] of Object.entries(ONLY_FOR)) {
@@ -224,11 +227,11 @@ function* brokenCheck(given: unknown): Generator<string> {
   }
 }
 
-function toCheck(check: WrittenCheck): CheckSetting {
+function toCheck(check: RawCheck): CheckSetting {
   const { systemd, process, tcp, http, script, memory_mb } = check;
   if (systemd !== undefined) return { kind: "systemd", unit: systemd };
   if (process !== undefined) return { kind: "process", name: process };
-  if (tcp !== undefined) return { kind: "tcp", ...(placeOf(tcp) ?? { host: "", port: 0 }) };
+  if (tcp !== undefined) return { kind: "tcp", ...(parseHostPort(tcp) ?? { host: "", port: 0 }) };
   if (http !== undefined) return { kind: "http", ...toHttpCheck(http, check) };
   if (script === undefined) return { kind: "heartbeat" };
   return { kind: "script", command: script, memoryBytes: (memory_mb ?? 256) * 1024 * 1024 };
@@ -242,7 +245,7 @@ function toHttpCheck(
     body = null,
     method,
     status,
-  }: Omit<WrittenCheck, "body"> & { body?: string | null },
+  }: Omit<RawCheck, "body"> & { body?: string | null },
 ): HttpCheckSetting {
   return {
     url,
@@ -254,7 +257,7 @@ function toHttpCheck(
   };
 }
 
-function placeOf(text: string): { readonly host: string; readonly port: number } | null {
+function parseHostPort(text: string): { readonly host: string; readonly port: number } | null {
   const [, inBrackets, plain, port = ""] = /^(?:\[([0-9a-fA-F:.]+)\]|([\w.-]+)):(\d{1,5})$/.exec(text) ?? [];
   const host = inBrackets ?? plain;
   const number = Number(port);

@@ -34,12 +34,12 @@ function follow(): void {
 function lead(followers: readonly Socket[]): void {
   let number = 0;
   let acknowledge: () => void = () => undefined;
-  const heard = (answers: Buffer): void => {
-    for (let at = 0; at < answers.length; at += NUMBER_BYTES) {
-      if (answers.readUInt32BE(at) === number) acknowledge(); // Ignores late acks of earlier writes.
+  const onAcks = (acks: Buffer): void => {
+    for (let at = 0; at < acks.length; at += NUMBER_BYTES) {
+      if (acks.readUInt32BE(at) === number) acknowledge(); // Ignores late acks of earlier writes.
     }
   };
-  for (const follower of followers) follower.setNoDelay(true).on("data", heard);
+  for (const follower of followers) follower.setNoDelay(true).on("data", onAcks);
   const server = createHttpServer((request, response) => {
     request.resume().on("end", () => {
       const { promise, resolve } = Promise.withResolvers<void>();

@@ -4,7 +4,7 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
-import type { Shot } from "#test/bench/load.ts";
+import type { LoadRequest } from "#test/bench/load.ts";
 
 const SERVER = new URL("./bare-server.ts", import.meta.url).pathname;
 
@@ -12,7 +12,7 @@ const SERVER = new URL("./bare-server.ts", import.meta.url).pathname;
  * Three minimal processes (bare-server.ts) that serve one client at a time. Comparing agents with this baseline shows
  * the agents' overhead.
  */
-export class BareTrio implements AsyncDisposable {
+export class BaselineCluster implements AsyncDisposable {
   readonly #root: string;
   readonly #children: ChildProcess[] = [];
   #port = 0;
@@ -21,14 +21,14 @@ export class BareTrio implements AsyncDisposable {
     this.#root = root;
   }
 
-  static async start(): Promise<BareTrio> {
-    const trio = new BareTrio(await mkdtemp(join(tmpdir(), "muster-bench-bare-")));
-    const followers = [await trio.#add("follower"), await trio.#add("follower")];
-    trio.#port = await trio.#add("leader", ...followers.map(String));
-    return trio;
+  static async start(): Promise<BaselineCluster> {
+    const cluster = new BaselineCluster(await mkdtemp(join(tmpdir(), "muster-bench-bare-")));
+    const followers = [await cluster.#add("follower"), await cluster.#add("follower")];
+    cluster.#port = await cluster.#add("leader", ...followers.map(String));
+    return cluster;
   }
 
-  shot(body: Shot["body"]): Shot {
+  writeRequest(body: LoadRequest["body"]): LoadRequest {
     return { url: `http://127.0.0.1:${this.#port}/`, http1: true, headers: [":method: PUT"], body };
   }
 

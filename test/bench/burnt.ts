@@ -6,12 +6,16 @@ import type { AgentProcess } from "#test/support/agents.ts";
 import type { Report } from "#test/bench/report.ts";
 
 /** Counts false failure detections among healthy agents while `stress` saturates one core. */
-export async function burnt(report: Report, agents: readonly AgentProcess[], minutes: number): Promise<void> {
+export async function benchCpuContention(
+  report: Report,
+  agents: readonly AgentProcess[],
+  minutes: number,
+): Promise<void> {
   report.chapter(`${agents.length} agents while stress burns one core, ${minutes} minutes`);
   const counts = { suspect: 0, dead: 0 };
   const watches = agents.map((agent) =>
     agent.onLine((line) => {
-      if (!line.includes('"member liveness"')) return;
+      if (!line.includes("member liveness")) return;
       if (line.includes('"liveness":"dead"')) counts.dead += 1;
       if (line.includes('"liveness":"suspect"')) counts.suspect += 1;
     }),

@@ -1,25 +1,25 @@
 import { join } from "node:path";
 
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
-import { LEVEL_KNOWN } from "#shared/registry/level.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/level.ts";
 import type { Report } from "#test/bench/report.ts";
-import { askSentinelAt, SentinelSet } from "#test/bench/sentinel.ts";
+import { querySentinel, SentinelSet } from "#test/bench/sentinel.ts";
 import { median } from "#test/bench/statistics.ts";
-import { formCluster, untilDone, type AgentProcess, type TestFleet } from "#test/support/agents.ts";
+import { formCluster, untilJobSucceeds, type AgentProcess, type TestFleet } from "#test/support/agents.ts";
 import { APPLICATION } from "#test/support/application.ts";
 import { killProcessIn } from "#test/support/databases.ts";
-import { Application, installedClients } from "#test/support/redis-clients/clients.ts";
+import { RedisClientApp, installedClients } from "#test/support/redis-clients/clients.ts";
 
 const NAME = "shop";
 /** Number of writes after a failover that show that a client has found the new primary. */
 const WRITES = 5;
-const LOOK_EVERY_MS = 10;
+const POLL_INTERVAL_MS = 10;
 /** Time allowed for the replica set to recover between rounds. */
-const REST_MS = 2000;
+const RECOVERY_MS = 2000;
 
 /** A Redis replica set with Sentinel endpoints, managed by either muster or Redis Sentinel. */
-interface Peer {
-  readonly called: string;
+interface Deployment {
+  readonly label: string;
   readonly sentinels: readonly string[];
   readonly name: string;
   readonly login: { readonly name: string; readonly password: string };
@@ -35,46 +35,50 @@ interface Peer {
  * Measures how long each installed Redis client library cannot write after the primary is killed and after a
  * switchover. Clients are given only Sentinel addresses. Compares muster with Redis Sentinel.
  */
-export async function clientsOfRedis(report: Report, fleet: TestFleet, rounds: number): Promise<void> {
+export async function benchRedisClientFailover(
+  report: Report,
+  fleet: TestFleet,
+  rounds: number,
+): Promise<void> {
   report.chapter(`clients of Redis find the next master by themselves, ${rounds} times each`);
-  await measure(report, await musterPeer(fleet), rounds);
+  await measure(report, await deployWithMuster(fleet), rounds);
   await using set = await SentinelSet.start(APPLICATION);
-  let master = await set.settled();
+  let primary = await set.settled();
   let restart = (): void => {};
-  const peer: Peer = {
-    called: "Redis Sentinel",
+  const deployment: Deployment = {
+    label: "Redis Sentinel",
     sentinels: set.sentinels,
     name: SentinelSet.NAME,
     login: APPLICATION,
     settled: async () => {
       restart();
       restart = () => {};
-      master = await set.settled();
+      primary = await set.settled();
     },
     kill: async () => {
-      const former = master;
+      const former = primary;
       await set.kill(former);
       restart = () => set.restart(former);
     },
     switch: () => set.switch(),
   };
-  await measure(report, peer, rounds);
+  await measure(report, deployment, rounds);
 }
 
-async function musterPeer(fleet: TestFleet): Promise<Peer> {
+async function deployWithMuster(fleet: TestFleet): Promise<Deployment> {
   const agents = [await fleet.add(), await fleet.add(), await fleet.add()];
   await Promise.all(agents.map((agent) => agent.start()));
   await formCluster(agents);
   const [agent] = agents as [AgentProcess];
   await agent.until("all rules are known", async () => {
-    return (await agent.get("/muster/v1/status")).json?.cluster?.level === LEVEL_KNOWN;
+    return (await agent.get("/muster/v1/status")).json?.cluster?.level === SUPPORTED_LEVEL;
   });
-  await order(agent, "/muster/v1/databases", { name: NAME });
+  await runJob(agent, "/muster/v1/databases", { name: NAME });
   const access = async () => (await agent.get(`/muster/v1/databases/sets/${NAME}`)).json as DatabaseAccess;
   const { user, password } = await access();
   let host = "";
   return {
-    called: "muster",
+    label: "muster",
     sentinels: agents.map(({ address }) => `${address}:26379`),
     name: NAME,
     login: { name: user ?? "", password: password ?? "" },
@@ -84,54 +88,54 @@ async function musterPeer(fleet: TestFleet): Promise<Peer> {
         const writer = nodes.find((node) => node.takes_writes);
         host = writer?.host ?? "";
         if (writer !== undefined) return;
-        await pause(LOOK_EVERY_MS);
+        await pause(POLL_INTERVAL_MS);
       }
     },
     kill: () => killProcessIn(join(agents.find(({ name }) => name === host)?.dir ?? "", "databases", NAME)),
-    switch: () => order(agent, `/muster/v1/databases/sets/${NAME}/switch`, {}),
+    switch: () => runJob(agent, `/muster/v1/databases/sets/${NAME}/switch`, {}),
   };
 }
 
 /** Submits a job and waits for it to finish. */
-async function order(agent: AgentProcess, path: string, body: object): Promise<void> {
-  await untilDone(agent, await agent.post(path, body));
+async function runJob(agent: AgentProcess, path: string, body: object): Promise<void> {
+  await untilJobSucceeds(agent, await agent.post(path, body));
 }
 
-async function measure(report: Report, peer: Peer, rounds: number): Promise<void> {
-  await peer.settled();
-  const { name, password } = peer.login;
+async function measure(report: Report, deployment: Deployment, rounds: number): Promise<void> {
+  await deployment.settled();
+  const { name, password } = deployment.login;
   await using stack = new AsyncDisposableStack();
   const applications = installedClients().map((client) =>
-    stack.use(new Application(client, [peer.sentinels.join(), peer.name, name, password])),
+    stack.use(new RedisClientApp(client, [deployment.sentinels.join(), deployment.name, name, password])),
   );
   await untilAllWrite(applications, 0);
-  for (const [what, happens] of [
-    ["master killed", peer.kill],
-    ["planned switch", peer.switch],
+  for (const [what, trigger] of [
+    ["master killed", deployment.kill],
+    ["planned switch", deployment.switch],
   ] as const) {
     const pauses = new Map(applications.map((one) => [one, [] as number[]]));
     for (let round = 0; round < rounds; round += 1) {
-      await peer.settled();
-      await pause(REST_MS);
-      const before = await masterOf(peer);
+      await deployment.settled();
+      await pause(RECOVERY_MS);
+      const before = await primaryOf(deployment);
       const fromMs = Date.now();
-      await happens();
-      while ((await masterOf(peer)) === before) await pause(LOOK_EVERY_MS);
+      await trigger();
+      while ((await primaryOf(deployment)) === before) await pause(POLL_INTERVAL_MS);
       await untilAllWrite(applications, Date.now());
       for (const [one, all] of pauses) all.push(one.longestPause(fromMs));
     }
     for (const [one, all] of pauses)
-      report.row(`${peer.called}, ${what}, ${one.name}, p50`, median(all), "ms");
+      report.row(`${deployment.label}, ${what}, ${one.name}, p50`, median(all), "ms");
   }
 }
 
-async function masterOf({ sentinels: [at = ""], name }: Peer): Promise<string> {
-  return (await askSentinelAt<string[]>(at, ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", name])).join(":");
+async function primaryOf({ sentinels: [at = ""], name }: Deployment): Promise<string> {
+  return (await querySentinel<string[]>(at, ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", name])).join(":");
 }
 
-async function untilAllWrite(applications: readonly Application[], sinceMs: number): Promise<void> {
+async function untilAllWrite(applications: readonly RedisClientApp[], sinceMs: number): Promise<void> {
   while (applications.some(({ written }) => (written.at(-WRITES) ?? 0) <= sinceMs))
-    await pause(LOOK_EVERY_MS);
+    await pause(POLL_INTERVAL_MS);
 }
 
 function pause(ms: number): Promise<void> {

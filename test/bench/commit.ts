@@ -1,7 +1,7 @@
 import { AUTH, leaderOf, untilVoters, type AgentProcess, type TestFleet } from "#test/support/agents.ts";
-import { BareTrio } from "#test/bench/bare.ts";
+import { BaselineCluster } from "#test/bench/bare.ts";
 import { EtcdCluster } from "#test/bench/etcd.ts";
-import { fire, type Fired, type Shot } from "#test/bench/load.ts";
+import { runLoad, type LoadResult, type LoadRequest } from "#test/bench/load.ts";
 import type { Report } from "#test/bench/report.ts";
 import { median, percentile } from "#test/bench/statistics.ts";
 
@@ -14,8 +14,8 @@ const SETTLE_MS = 35_000;
 const WARM_UP_ROUNDS = 4;
 
 interface Case {
-  readonly who: string;
-  readonly shot: () => Promise<Shot>;
+  readonly label: string;
+  readonly request: () => Promise<LoadRequest>;
   /** Maximum number of concurrent clients that the server supports. */
   readonly clientsMax?: number;
 }
@@ -24,7 +24,7 @@ interface Case {
  * Measures commit latency and throughput. The products take turns under equal conditions: three voters, fsync,
  * loopback, the same disk and the same load generator.
  */
-export async function commits(
+export async function benchCommits(
   report: Report,
   fleet: TestFleet,
   runs: number,
@@ -33,44 +33,51 @@ export async function commits(
   report.chapter(
     `commit: three voters, one record overwritten over and over, ${runs} runs of ${seconds} s in turns`,
   );
-  const agents = await fleet.formed(3);
+  const agents = await fleet.startCluster(3);
   await untilVoters(agents, 3);
-  const ours = await registeredNode(agents);
+  const ours = await registerNode(agents);
   const cases: readonly Case[] = [
-    { who: "muster (PUT over HTTP/1.1)", shot: async () => ours(await leaderOf(agents)) },
-    { who: "etcd (put over gRPC)", shot: () => etcd.put("bench", "x".repeat(100)) },
-    { who: "etcd, members encrypted, with a login", shot: () => closed.put("bench", "x".repeat(100)) },
-    { who: "three bare processes in Node", shot: async () => bare.shot("x".repeat(100)), clientsMax: 1 },
+    { label: "muster (PUT over HTTP/1.1)", request: async () => ours(await leaderOf(agents)) },
+    { label: "etcd (put over gRPC)", request: () => etcd.put("bench", "x".repeat(100)) },
+    {
+      label: "etcd, members encrypted, with a login",
+      request: () => securedEtcd.put("bench", "x".repeat(100)),
+    },
+    {
+      label: "three bare processes in Node",
+      request: async () => bare.writeRequest("x".repeat(100)),
+      clientsMax: 1,
+    },
   ];
   await using etcd = await EtcdCluster.start();
-  await using closed = await EtcdCluster.start({ closed: true });
-  await using bare = await BareTrio.start();
+  await using securedEtcd = await EtcdCluster.start({ secured: true });
+  await using bare = await BaselineCluster.start();
   // Measure the steady state: after a while, an idle agent frees what only its startup needed.
   await new Promise((resolve) => setTimeout(resolve, SETTLE_MS));
   for (const clients of CLIENTS) {
-    const fired = new Map<Case, Fired[]>();
+    const results = new Map<Case, LoadResult[]>();
     const measured = cases.filter(({ clientsMax = Infinity }) => clients <= clientsMax);
     for (let round = 0; round < WARM_UP_ROUNDS + runs; round += 1) {
       for (const one of measured) {
-        const done = await fire(await one.shot(), clients, seconds);
-        if (round >= WARM_UP_ROUNDS) fired.set(one, [...(fired.get(one) ?? []), done]);
+        const done = await runLoad(await one.request(), clients, seconds);
+        if (round >= WARM_UP_ROUNDS) results.set(one, [...(results.get(one) ?? []), done]);
       }
     }
     const plural = clients === 1 ? "client" : "clients";
-    for (const [{ who }, all] of fired) {
-      const of = (value: (one: Fired) => number): number => median(all.map(value));
+    for (const [{ label }, all] of results) {
+      const of = (value: (one: LoadResult) => number): number => median(all.map(value));
       report.row(
-        `${who}, ${clients} ${plural}, p50`,
+        `${label}, ${clients} ${plural}, p50`,
         of(({ latencies }) => median(latencies)),
         "ms",
       );
       report.row(
-        `${who}, ${clients} ${plural}, p99`,
+        `${label}, ${clients} ${plural}, p99`,
         of(({ latencies }) => percentile(latencies, 0.99)),
         "ms",
       );
       report.row(
-        `${who}, ${clients} ${plural}`,
+        `${label}, ${clients} ${plural}`,
         of(({ perSecond }) => perSecond),
         "writes/s",
       );
@@ -79,13 +86,18 @@ export async function commits(
 }
 
 /** Registers a node. Returns a function that builds a request to overwrite its record at a given agent. */
-async function registeredNode(agents: readonly AgentProcess[]): Promise<(agent: AgentProcess) => Shot> {
+async function registerNode(agents: readonly AgentProcess[]): Promise<(agent: AgentProcess) => LoadRequest> {
   const [first] = agents as [AgentProcess];
   const zone = (await first.post("/api/v1/zone", { name: "bench" })).json.data.id as number;
   const [node] = (await first.get("/api/v1/registry/nodes/new")).json.data as { uuid: string }[];
   const uuid = node?.uuid ?? "";
-  const made = await first.post("/api/v1/registry/node", { zone_id: zone, uuid, uri: "bench:3301", cfg: {} });
-  if (made.status !== 200) throw new Error(made.text);
+  const response = await first.post("/api/v1/registry/node", {
+    zone_id: zone,
+    uuid,
+    uri: "bench:3301",
+    cfg: {},
+  });
+  if (response.status !== 200) throw new Error(response.text);
   const body = JSON.stringify({ cfg: { value: "x".repeat(100) } });
   return (agent) => ({
     url: `${agent.plainUrl}/api/v1/registry/node/${uuid}`,

@@ -7,7 +7,7 @@ import { Journal } from "#agent/store/journal.ts";
 // Child process that performs synced 1 KiB writes. Run as `disk-writer.ts DIR`. Receives the kind and number of writes
 // and responds with the duration of each in milliseconds.
 
-export interface Order {
+export interface WriteBatch {
   readonly kind: "level" | "journal";
   readonly count: number;
 }
@@ -20,18 +20,21 @@ await journal.begin({ number: 1, key: "00".repeat(8) }, 0);
 const value = Buffer.alloc(1024, 7);
 let number = 0;
 
-async function samples({ kind, count }: Order): Promise<number[]> {
-  const taken: number[] = [];
+async function timeWrites({ kind, count }: WriteBatch): Promise<number[]> {
+  const durations: number[] = [];
   for (let i = 0; i < count; i += 1) {
     number += 1;
     const key = `k${number}`;
     const start = performance.now();
     if (kind === "level") await level.put(key, value, { sync: true });
     else await journal.append(number, [{ type: "put", key, value }]);
-    taken.push(performance.now() - start);
+    durations.push(performance.now() - start);
   }
-  return taken;
+  return durations;
 }
 
-process.on("message", (order: Order) => void samples(order).then((taken) => process.send?.(taken)));
+process.on(
+  "message",
+  (batch: WriteBatch) => void timeWrites(batch).then((durations) => process.send?.(durations)),
+);
 process.send?.("ready");

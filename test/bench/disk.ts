@@ -4,7 +4,7 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
-import type { Order } from "#test/bench/disk-writer.ts";
+import type { WriteBatch } from "#test/bench/disk-writer.ts";
 import type { Report } from "#test/bench/report.ts";
 import { median, percentile } from "#test/bench/statistics.ts";
 
@@ -18,7 +18,7 @@ const KINDS = [
  * Measures the minimum cost of a commit, a synced 1 KiB write: from one process, and from three at once, as with three
  * agents on one machine.
  */
-export async function syncedWrites(report: Report, runs: number): Promise<void> {
+export async function benchSyncedWrites(report: Report, runs: number): Promise<void> {
   report.chapter(`the disk, ${runs} runs of ${WRITES} writes in turns`);
   const root = await mkdtemp(join(tmpdir(), "muster-bench-"));
   const program = join(import.meta.dirname, "disk-writer.ts");
@@ -29,8 +29,8 @@ export async function syncedWrites(report: Report, runs: number): Promise<void> 
       const samples = { level: [] as number[], journal: [] as number[] };
       for (let run = 0; run < runs; run += 1) {
         for (const { kind } of KINDS) {
-          const taken = await Promise.all(some.map((writer) => write(writer, { kind, count: WRITES })));
-          samples[kind].push(...taken.flat());
+          const durations = await Promise.all(some.map((writer) => write(writer, { kind, count: WRITES })));
+          samples[kind].push(...durations.flat());
         }
       }
       const by = some.length === 1 ? "one process" : "each of three";
@@ -45,9 +45,9 @@ export async function syncedWrites(report: Report, runs: number): Promise<void> 
   }
 }
 
-async function write(writer: ChildProcess, order: Order): Promise<number[]> {
-  const answer = once(writer, "message");
-  writer.send(order);
-  const [taken] = (await answer) as [number[]];
-  return taken;
+async function write(writer: ChildProcess, batch: WriteBatch): Promise<number[]> {
+  const response = once(writer, "message");
+  writer.send(batch);
+  const [durations] = (await response) as [number[]];
+  return durations;
 }

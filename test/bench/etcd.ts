@@ -4,18 +4,18 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
-import type { Shot } from "./load.ts";
+import type { LoadRequest } from "./load.ts";
 
 /** etcd listens below the ephemeral port range, which agents of earlier runs have used heavily. */
 const FIRST_PORT = 22_379;
 /** The secured cluster has its own ports so that both etcd clusters can run at once. */
-const CLOSED_FIRST_PORT = FIRST_PORT + 20;
+const SECURED_FIRST_PORT = FIRST_PORT + 20;
 /** etcd requires its first user to be named `root`. */
 const ROOT = { name: "root", password: "bench" } as const;
 
 interface EtcdOptions {
   /** Encrypts peer traffic and authenticates every request, as muster always does. */
-  readonly closed?: boolean;
+  readonly secured?: boolean;
 }
 
 /** A three-member etcd cluster on loopback, started as etcd documents it, on the same disk as the agents. */
@@ -23,7 +23,7 @@ export class EtcdCluster implements AsyncDisposable {
   readonly #root: string;
   readonly #children: ChildProcess[];
   readonly #firstPort: number;
-  #login: readonly string[] = [];
+  #authHeaders: readonly string[] = [];
 
   private constructor(root: string, children: ChildProcess[], firstPort: number) {
     this.#root = root;
@@ -31,12 +31,12 @@ export class EtcdCluster implements AsyncDisposable {
     this.#firstPort = firstPort;
   }
 
-  static async start({ closed = false }: EtcdOptions = {}): Promise<EtcdCluster> {
+  static async start({ secured = false }: EtcdOptions = {}): Promise<EtcdCluster> {
     const root = await mkdtemp(join(tmpdir(), "muster-bench-etcd-"));
     const numbers = [0, 1, 2];
-    const firstPort = closed ? CLOSED_FIRST_PORT : FIRST_PORT;
+    const firstPort = secured ? SECURED_FIRST_PORT : FIRST_PORT;
     const clientUrl = (n: number): string => urlOf(firstPort + n);
-    const peerUrl = (n: number): string => `http${closed ? "s" : ""}://127.0.0.1:${firstPort + 10 + n}`;
+    const peerUrl = (n: number): string => `http${secured ? "s" : ""}://127.0.0.1:${firstPort + 10 + n}`;
     const all = numbers.map((n) => `e${n}=${peerUrl(n)}`).join(",");
     const children = numbers.map((n) =>
       spawn(
@@ -50,7 +50,7 @@ export class EtcdCluster implements AsyncDisposable {
           ["--initial-advertise-peer-urls", peerUrl(n)],
           ["--initial-cluster", all],
           ["--initial-cluster-token", String(firstPort)],
-          closed ? ["--peer-auto-tls"] : [],
+          secured ? ["--peer-auto-tls"] : [],
         ].flat(),
         { stdio: "ignore" },
       ),
@@ -64,7 +64,7 @@ export class EtcdCluster implements AsyncDisposable {
         throw new Error("a member of etcd has ended; is another one left over on its ports?");
       }
       if (leader !== null) {
-        if (closed) await cluster.#close();
+        if (secured) await cluster.#enableAuth();
         return cluster;
       }
       if (attempt > 200) throw new Error("etcd elects no leader");
@@ -79,7 +79,7 @@ export class EtcdCluster implements AsyncDisposable {
   async leaderUrl(): Promise<string> {
     for (const n of [0, 1, 2]) {
       const url = urlOf(this.#firstPort + n);
-      const status = await ask<{ header?: { member_id?: string }; leader?: string }>(
+      const status = await post<{ header?: { member_id?: string }; leader?: string }>(
         url,
         "maintenance/status",
       );
@@ -88,25 +88,25 @@ export class EtcdCluster implements AsyncDisposable {
     throw new Error("no member of etcd leads");
   }
 
-  async #close(): Promise<void> {
+  async #enableAuth(): Promise<void> {
     const url = await this.leaderUrl();
-    await ask(url, "auth/user/add", ROOT);
-    await ask(url, "auth/role/add", { name: ROOT.name });
-    await ask(url, "auth/user/grant", { user: ROOT.name, role: ROOT.name });
-    await ask(url, "auth/enable");
-    const { token } = await ask<{ token: string }>(url, "auth/authenticate", ROOT);
-    this.#login = [`token: ${token}`];
+    await post(url, "auth/user/add", ROOT);
+    await post(url, "auth/role/add", { name: ROOT.name });
+    await post(url, "auth/user/grant", { user: ROOT.name, role: ROOT.name });
+    await post(url, "auth/enable");
+    const { token } = await post<{ token: string }>(url, "auth/authenticate", ROOT);
+    this.#authHeaders = [`token: ${token}`];
   }
 
   /** Builds a gRPC put request as etcd's own clients send it (etcdserverpb.KV/Put). */
-  async put(key: string, value: string): Promise<Shot> {
+  async put(key: string, value: string): Promise<LoadRequest> {
     const message = Buffer.concat([field(1, key), field(2, value)]);
     const frame = Buffer.alloc(5);
     frame.writeUInt32BE(message.length, 1);
     return {
       url: `${await this.leaderUrl()}/etcdserverpb.KV/Put`,
       http1: false,
-      headers: ["content-type: application/grpc", "te: trailers", ...this.#login],
+      headers: ["content-type: application/grpc", "te: trailers", ...this.#authHeaders],
       body: Buffer.concat([frame, message]),
     };
   }
@@ -127,10 +127,10 @@ function urlOf(port: number): string {
   return `http://127.0.0.1:${port}`;
 }
 
-async function ask<T>(url: string, path: string, body: object = {}): Promise<T> {
-  const answer = await fetch(`${url}/v3/${path}`, { method: "POST", body: JSON.stringify(body) });
-  if (!answer.ok) throw new Error(`etcd answered ${answer.status} to ${path}`);
-  return (await answer.json()) as T;
+async function post<T>(url: string, path: string, body: object = {}): Promise<T> {
+  const response = await fetch(`${url}/v3/${path}`, { method: "POST", body: JSON.stringify(body) });
+  if (!response.ok) throw new Error(`etcd answered ${response.status} to ${path}`);
+  return (await response.json()) as T;
 }
 
 /** Encodes a length-delimited protobuf field of up to 127 bytes. */

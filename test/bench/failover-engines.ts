@@ -7,9 +7,9 @@ import { AUTH, formCluster, type AgentProcess, type TestFleet } from "#test/supp
 import { APPLICATION } from "#test/support/application.ts";
 import {
   addDatabaseHost,
-  detected,
+  waitForDetection,
   killDatabase,
-  killWithGuard,
+  killWithWatchdog,
   KINDS,
   stageSet,
   type Database,
@@ -17,9 +17,9 @@ import {
 } from "#test/support/databases.ts";
 
 /** Interval between write attempts while clients search for the new primary. */
-const TRY_MS = 10;
+const RETRY_INTERVAL_MS = 10;
 /** Time for the replica set to recover and for the last failover to stop counting as recent. */
-const REST_MS = 1000;
+const RECOVERY_MS = 1000;
 
 type Clients = Readonly<Record<Kind, TestClient>>;
 
@@ -27,7 +27,7 @@ type Clients = Readonly<Record<Kind, TestClient>>;
  * Measures the time from killing a primary, or its whole host, until another node accepts a write. Three hosts each run
  * Tarantool and Redis. The killed-process case is compared with Redis Sentinel.
  */
-export async function failoversOfEngines(report: Report, fleet: TestFleet, rounds: number): Promise<void> {
+export async function benchDatabaseFailover(report: Report, fleet: TestFleet, rounds: number): Promise<void> {
   await using stack = new AsyncDisposableStack();
   const clients: Clients = {
     tarantool: stack.use(await TarantoolClient.start(APPLICATION)),
@@ -37,67 +37,67 @@ export async function failoversOfEngines(report: Report, fleet: TestFleet, round
   const databases = await startDatabases(fleet);
   stack.defer(async () => {
     await Promise.all(fleet.agents.map((agent) => agent.stop("SIGKILL")));
-    for (const database of databases) await killWithGuard(database);
+    for (const database of databases) await killWithWatchdog(database);
   });
 
   for (const kind of KINDS) {
     const own = databases.filter((database) => database.kind === kind);
     const gaps: number[] = [];
     for (let round = 0; round < rounds; round += 1) {
-      await lead(fleet.agents, round);
-      const master = await untilWhole(clients[kind], own);
-      gaps.push(await gapAfter(clients[kind], own, master, () => killDatabase(master)));
+      await rotateLeader(fleet.agents, round);
+      const primary = await waitForReplication(clients[kind], own);
+      gaps.push(await gapAfter(clients[kind], own, primary, () => killDatabase(primary)));
     }
-    tell(report, `${kind}, kill -9 of its process`, gaps);
+    reportGaps(report, `${kind}, kill -9 of its process`, gaps);
   }
   for (const kind of KINDS) {
     const own = databases.filter((database) => database.kind === kind);
     const gaps: number[] = [];
     for (let round = 0; round < rounds; round += 1) {
-      await lead(fleet.agents, round);
-      const master = await untilWhole(clients[kind], own);
-      const { host } = master;
+      await rotateLeader(fleet.agents, round);
+      const primary = await waitForReplication(clients[kind], own);
+      const { host } = primary;
       const onHost = databases.filter((database) => database.host === host);
       const kill = async (): Promise<void> => {
         host.signal("SIGKILL");
-        await Promise.all(onHost.map(killWithGuard));
+        await Promise.all(onHost.map(killWithWatchdog));
       };
-      gaps.push(await gapAfter(clients[kind], own, master, kill));
+      gaps.push(await gapAfter(clients[kind], own, primary, kill));
       await host.stop("SIGKILL");
       await host.start();
     }
-    tell(report, `${kind}, kill -9 of all on its host`, gaps);
+    reportGaps(report, `${kind}, kill -9 of all on its host`, gaps);
   }
-  await sentinel(report, rounds);
+  await measureSentinel(report, rounds);
 }
 
 /**
  * Makes a different agent the leader in each round, including the primary's own. A leader that has performed many
  * failovers waits increasingly long before the next one.
  */
-async function lead(agents: readonly AgentProcess[], round: number): Promise<void> {
+async function rotateLeader(agents: readonly AgentProcess[], round: number): Promise<void> {
   const next = agents[round % agents.length] as AgentProcess;
   await next.until("it leads", async () => {
-    const answer = await next.post("/muster/v1/leader", { to: next.name });
-    return answer.status === 200;
+    const response = await next.post("/muster/v1/leader", { to: next.name });
+    return response.status === 200;
   });
 }
 
-async function sentinel(report: Report, rounds: number): Promise<void> {
+async function measureSentinel(report: Report, rounds: number): Promise<void> {
   await using set = await SentinelSet.start();
   await using client = new RedisClient(null);
   const own = set.addresses.map((address) => ({ address }));
   const gaps: number[] = [];
   for (let round = 0; round < rounds; round += 1) {
     const address = await set.settled();
-    const master = own.find((one) => one.address === address) ?? { address };
-    gaps.push(await gapAfter(client, own, master, () => set.kill(address)));
+    const primary = own.find((one) => one.address === address) ?? { address };
+    gaps.push(await gapAfter(client, own, primary, () => set.kill(address)));
     set.restart(address);
   }
-  tell(report, `Redis Sentinel, kill -9 of the master, down after ${ENGINE_LEASE_MS} ms`, gaps);
+  reportGaps(report, `Redis Sentinel, kill -9 of the master, down after ${ENGINE_LEASE_MS} ms`, gaps);
 }
 
-function tell(report: Report, what: string, gaps: readonly number[]): void {
+function reportGaps(report: Report, what: string, gaps: readonly number[]): void {
   report.row(`${what}, p50`, median(gaps), "ms");
   report.row(`${what}, slowest`, Math.max(...gaps), "ms");
 }
@@ -111,33 +111,33 @@ async function startDatabases(fleet: TestFleet): Promise<readonly Database[]> {
   await agent.call("/api/v1/zone", { method: "POST", body: { name: "zone" }, auth: AUTH });
   for (const kind of KINDS) {
     const own = hosts.flat().filter((database) => database.kind === kind);
-    await stageSet(agent, own, await detected(agent, own));
+    await stageSet(agent, own, await waitForDetection(agent, own));
   }
   await agent.call("/api/v1/version", { method: "POST", auth: AUTH });
   return hosts.flat();
 }
 
 /** Waits until a write to the primary is readable on every node, and returns the primary. */
-async function untilWhole(client: TestClient, databases: readonly Database[]): Promise<Database> {
+async function waitForReplication(client: TestClient, databases: readonly Database[]): Promise<Database> {
   const key = `whole ${performance.now()}`;
-  const master = await firstToWrite(client, databases, key);
+  const primary = await firstToWrite(client, databases, key);
   for (const { address } of databases) {
-    while ((await client.read(address, key).catch(() => null)) !== "x") await pause(TRY_MS);
+    while ((await client.read(address, key).catch(() => null)) !== "x") await pause(RETRY_INTERVAL_MS);
   }
-  await pause(REST_MS);
-  return master;
+  await pause(RECOVERY_MS);
+  return primary;
 }
 
 /** Returns the milliseconds from killing the primary until another node accepts a write. */
 async function gapAfter<D extends { readonly address: string }>(
   client: TestClient,
   databases: readonly D[],
-  master: D,
+  primary: D,
   kill: () => Promise<void>,
 ): Promise<number> {
   const killedMs = performance.now();
   await kill();
-  const others = databases.filter((database) => database !== master);
+  const others = databases.filter((database) => database !== primary);
   await firstToWrite(client, others, `after ${killedMs}`);
   return performance.now() - killedMs;
 }
@@ -155,7 +155,7 @@ async function firstToWrite<D extends { readonly address: string }>(
       );
       if (await takes) return database;
     }
-    await pause(TRY_MS);
+    await pause(RETRY_INTERVAL_MS);
   }
 }
 

@@ -4,22 +4,22 @@ import type { Report } from "#test/bench/report.ts";
 import { median, percentile } from "#test/bench/statistics.ts";
 
 /** Interval between the client's write attempts while the cluster is unavailable. */
-const TRY_MS = 20;
+const RETRY_INTERVAL_MS = 20;
 
 /**
  * Measures the time from `kill -9` of the leader until another agent acknowledges a write. Finally checks that no
  * acknowledged write was lost.
  */
-export async function failovers(report: Report, fleet: TestFleet, kills: number): Promise<void> {
+export async function benchLeaderFailover(report: Report, fleet: TestFleet, kills: number): Promise<void> {
   report.chapter(`failover: kill -9 of the leader of three, ${kills} times`);
-  const agents = await fleet.formed(3);
+  const agents = await fleet.startCluster(3);
   const gaps: number[] = [];
   const acknowledged: string[] = [];
   for (let kill = 0; kill < kills; kill += 1) {
     await untilVoters(agents, 3);
     const leader = await leaderOf(agents);
     const survivor = agents.find((agent) => agent !== leader) as AgentProcess;
-    const write = await writer(survivor, acknowledged, `kill${kill}`);
+    const write = await createWriter(survivor, acknowledged, `kill${kill}`);
     await write();
     const killed = performance.now();
     await leader.stop("SIGKILL");
@@ -38,7 +38,7 @@ export async function failovers(report: Report, fleet: TestFleet, kills: number)
 }
 
 /** Returns a function that creates a zone, retrying with one idempotency key until acknowledged. */
-async function writer(
+async function createWriter(
   agent: AgentProcess,
   acknowledged: string[],
   prefix: string,
@@ -56,7 +56,7 @@ async function writer(
       } catch {
         connection = await RawConnection.open(agent.plainUrl);
       }
-      await new Promise((resolve) => setTimeout(resolve, TRY_MS));
+      await new Promise((resolve) => setTimeout(resolve, RETRY_INTERVAL_MS));
     }
     acknowledged.push(name);
   };

@@ -6,7 +6,7 @@ import { read } from "#test/tidy/files.ts";
  *
  * @param compiled Directory of Node's compile cache.
  */
-export function asTheUnit(compiled: string): Record<string, string> {
+export function systemdUnitEnv(compiled: string): Record<string, string> {
   return { ...environmentOf(read("systemd/muster.service")), NODE_COMPILE_CACHE: compiled };
 }
 
@@ -22,25 +22,25 @@ function environmentOf(unit: string): Record<string, string> {
 }
 
 /** Number of agents started in parallel. More would only compete for CPU cores. */
-const AT_ONCE = 4;
+const START_CONCURRENCY = 4;
 
 /** Starts `size` agents in small batches, without forming a cluster. */
-export async function startedIn(fleet: TestFleet, size: number): Promise<AgentProcess[]> {
+export async function startAgents(fleet: TestFleet, size: number): Promise<AgentProcess[]> {
   const agents: AgentProcess[] = [];
   for (let n = 0; n < size; n += 1) agents.push(await fleet.add());
-  for (let n = 0; n < size; n += AT_ONCE) {
-    await Promise.all(agents.slice(n, n + AT_ONCE).map((agent) => agent.start()));
+  for (let n = 0; n < size; n += START_CONCURRENCY) {
+    await Promise.all(agents.slice(n, n + START_CONCURRENCY).map((agent) => agent.start()));
   }
   return agents;
 }
 
 /** Starts `size` agents and joins them into one cluster. */
-export async function largeCluster(fleet: TestFleet, size: number): Promise<AgentProcess[]> {
-  const agents = await startedIn(fleet, size);
+export async function formLargeCluster(fleet: TestFleet, size: number): Promise<AgentProcess[]> {
+  const agents = await startAgents(fleet, size);
   const first = agents.slice(0, 5);
   await formCluster(first);
-  for (let n = first.length; n < size; n += AT_ONCE) {
-    const some = agents.slice(n, n + AT_ONCE);
+  for (let n = first.length; n < size; n += START_CONCURRENCY) {
+    const some = agents.slice(n, n + START_CONCURRENCY);
     await Promise.all(some.map((agent) => agent.join(first)));
     await Promise.all(some.map((agent) => agent.untilState("completed")));
   }

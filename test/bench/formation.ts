@@ -3,7 +3,7 @@ import type { Report } from "#test/bench/report.ts";
 import { median } from "#test/bench/statistics.ts";
 
 /** Measures the time for three idle agents to reach bootstrap state `completed`, polling every 10 ms. */
-export async function formation(
+export async function benchBootstrap(
   report: Report,
   runs: number,
   withFleet: (measure: (fleet: TestFleet) => Promise<void>) => Promise<void>,
@@ -17,16 +17,16 @@ export async function formation(
       const [first, ...others] = agents as [AgentProcess, ...AgentProcess[]];
       const start = performance.now();
       await first.create();
-      await completed(first);
+      await waitForCompleted(first);
       await Promise.all(others.map((agent) => agent.join([first])));
-      await Promise.all(others.map((agent) => completed(agent)));
+      await Promise.all(others.map((agent) => waitForCompleted(agent)));
       samples.push(performance.now() - start);
     });
   }
   report.row("three idle agents → three completed", median(samples), "ms");
 }
 
-async function completed(agent: AgentProcess): Promise<void> {
+async function waitForCompleted(agent: AgentProcess): Promise<void> {
   for (;;) {
     const state = await agent.bootstrapState();
     if (state === "completed") return;

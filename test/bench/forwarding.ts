@@ -5,7 +5,7 @@ import { connect, type Socket } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
-import type { Orders, Route } from "#shared/forwarding/messages.ts";
+import type { ProxyConfig, Route } from "#shared/forwarding/messages.ts";
 import { cpuSeconds, residentMegabytes } from "#test/bench/processes.ts";
 import type { Report } from "#test/bench/report.ts";
 import { median, percentile } from "#test/bench/statistics.ts";
@@ -19,34 +19,34 @@ const BYTES = 100;
 
 const bulk = (...words: readonly string[]): string =>
   `*${words.length}\r\n${words.map((word) => `$${word.length}\r\n${word}\r\n`).join("")}`;
-const SET = { sent: bulk("SET", "key", "x".repeat(BYTES)), answer: 5 };
-const GET = { sent: bulk("GET", "key"), answer: `$${BYTES}\r\n`.length + BYTES + 2 };
-const SET_AND_WAIT = { sent: SET.sent + bulk("WAIT", String(REPLICAS), "0"), answer: SET.answer + 4 };
+const SET = { sent: bulk("SET", "key", "x".repeat(BYTES)), response: 5 };
+const GET = { sent: bulk("GET", "key"), response: `$${BYTES}\r\n`.length + BYTES + 2 };
+const SET_AND_WAIT = { sent: SET.sent + bulk("WAIT", String(REPLICAS), "0"), response: SET.response + 4 };
 
 /** Measures the overhead of muster's Redis proxy against HAProxy and a direct connection. */
-export async function forwarding(report: Report, runs: number, seconds: number): Promise<void> {
-  await using stage = await Stage.open();
-  const { direct, haproxy, plain, safe } = stage.ports;
+export async function benchRedisProxy(report: Report, runs: number, seconds: number): Promise<void> {
+  await using fixture = await ProxyFixture.open();
+  const { direct, haproxy, plain, safe } = fixture.ports;
   for (const clients of [1, 50]) {
     report.chapter(
       `a Redis with two replicas, ${clients} client${clients === 1 ? "" : "s"}, ${runs} runs of ${seconds} s`,
     );
     const measured = [
       ["GET, directly", direct, GET, null],
-      ["GET, through HAProxy (TCP)", haproxy, GET, stage.haproxy],
-      ["GET, through muster", plain, GET, stage.forwarder],
-      ["GET, through muster, safe", safe, GET, stage.forwarder],
+      ["GET, through HAProxy (TCP)", haproxy, GET, fixture.haproxy],
+      ["GET, through muster", plain, GET, fixture.proxy],
+      ["GET, through muster, safe", safe, GET, fixture.proxy],
       ["SET, directly", direct, SET, null],
-      ["SET, through HAProxy (TCP)", haproxy, SET, stage.haproxy],
-      ["SET, through muster", plain, SET, stage.forwarder],
+      ["SET, through HAProxy (TCP)", haproxy, SET, fixture.haproxy],
+      ["SET, through muster", plain, SET, fixture.proxy],
       ["SET and WAIT, directly", direct, SET_AND_WAIT, null],
-      ["SET, through muster, safe", safe, SET, stage.forwarder],
+      ["SET, through muster, safe", safe, SET, fixture.proxy],
     ] as const;
     for (const [what, port, exchange, through] of measured) {
       const [rates, p50s, p99s, cpus]: number[][] = [[], [], [], []];
       for (let run = 0; run < runs; run += 1) {
         const before = through === null ? 0 : cpuSeconds(through.pid ?? 0);
-        const latencies = await keepAsking(port, exchange, clients, seconds);
+        const latencies = await generateLoad(port, exchange, clients, seconds);
         rates?.push(latencies.length / seconds);
         p50s?.push(percentile(latencies, 0.5));
         p99s?.push(percentile(latencies, 0.99));
@@ -58,17 +58,17 @@ export async function forwarding(report: Report, runs: number, seconds: number):
       if (through !== null) report.row(`${what}: processor`, median(cpus ?? []), "cores");
     }
   }
-  report.row("memory of the forwarder", residentMegabytes(stage.forwarder.pid ?? 0), "MB");
+  report.row("memory of the forwarder", residentMegabytes(fixture.proxy.pid ?? 0), "MB");
 }
 
 /** Repeats one request on every connection and returns each round-trip time in milliseconds. */
-async function keepAsking(
+async function generateLoad(
   port: number,
-  { sent, answer }: { readonly sent: string; readonly answer: number },
+  { sent, response }: { readonly sent: string; readonly response: number },
   clients: number,
   seconds: number,
 ): Promise<readonly number[]> {
-  const sockets = await Promise.all(Array.from({ length: clients }, () => opened(port)));
+  const sockets = await Promise.all(Array.from({ length: clients }, () => openSocket(port)));
   const latencies: number[] = [];
   const untilMs = performance.now() + seconds * 1000;
   await Promise.all(
@@ -80,8 +80,8 @@ async function keepAsking(
           socket.on("close", () => reject(new Error("a connection has ended")));
           socket.on("data", (bytes) => {
             got += bytes.length;
-            if (got < answer) return;
-            if (got > answer) return reject(new Error(`another answer than expected: ${String(bytes)}`));
+            if (got < response) return;
+            if (got > response) return reject(new Error(`another answer than expected: ${String(bytes)}`));
             const nowMs = performance.now();
             latencies.push(nowMs - fromMs);
             if (nowMs > untilMs) return resolve();
@@ -96,23 +96,23 @@ async function keepAsking(
   return latencies;
 }
 
-async function opened(port: number): Promise<Socket> {
+async function openSocket(port: number): Promise<Socket> {
   const socket = connect({ host: HOST, port, noDelay: true });
   await once(socket, "connect");
   return socket;
 }
 
 /** A Redis primary with two replicas, HAProxy, and muster's proxy from the release bundle. */
-class Stage implements AsyncDisposable {
+class ProxyFixture implements AsyncDisposable {
   readonly ports = { direct: 0, haproxy: 0, plain: 0, safe: 0 };
   readonly #stack = new AsyncDisposableStack();
   haproxy = null as unknown as ChildProcess;
-  forwarder = null as unknown as ChildProcess;
+  proxy = null as unknown as ChildProcess;
 
-  static async open(): Promise<Stage> {
-    const stage = new Stage();
-    await stage.#open();
-    return stage;
+  static async open(): Promise<ProxyFixture> {
+    const fixture = new ProxyFixture();
+    await fixture.#open();
+    return fixture;
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -127,9 +127,9 @@ class Stage implements AsyncDisposable {
     const replicates = ["--replicaof", HOST, String(ports.direct)];
     for (const port of [ports.direct, await freePort(), await freePort()]) {
       const own = ["--port", String(port), "--bind", HOST, "--save", "", "--repl-diskless-sync-delay", "0"];
-      const folder = join(root, String(port));
-      await mkdir(folder);
-      this.#run("redis-server", [...own, ...(port === ports.direct ? [] : replicates)], folder);
+      const directory = join(root, String(port));
+      await mkdir(directory);
+      this.#run("redis-server", [...own, ...(port === ports.direct ? [] : replicates)], directory);
     }
     const config = join(root, "haproxy.cfg");
     await writeFile(
@@ -138,7 +138,7 @@ class Stage implements AsyncDisposable {
     );
     this.haproxy = this.#run("haproxy", ["-db", "-f", config], root);
     const bundle = this.#stack.use(await Bundle.make());
-    this.forwarder = this.#run(process.execPath, [join(bundle.dir, "forwarder-child.js")], root);
+    this.proxy = this.#run(process.execPath, [join(bundle.dir, "forwarder-child.js")], root);
     const control = await this.#control(join(root, "control.sock"));
     this.#stack.defer(() => void control.destroy());
     const route = { target: { host: HOST, port: ports.direct }, term: 1 };
@@ -146,16 +146,16 @@ class Stage implements AsyncDisposable {
       { ...route, replicaset: "plain", port: ports.plain, safe: null },
       { ...route, replicaset: "safe", port: ports.safe, safe: { replicas: REPLICAS, login: null } },
     ];
-    control.write(`${JSON.stringify({ listen: [HOST], routes } satisfies Orders)}\n`);
+    control.write(`${JSON.stringify({ listen: [HOST], routes } satisfies ProxyConfig)}\n`);
     // A write in `safe` mode verifies the proxy, the primary and replication together.
-    const { length } = await keepAsking(await this.#listening(ports.safe), SET, 1, 1);
+    const { length } = await generateLoad(await this.#listening(ports.safe), SET, 1, 1);
     if (length === 0) throw new Error("nothing goes through the forwarder");
   }
 
   async #listening(port: number): Promise<number> {
     for (;;) {
       try {
-        (await opened(port)).destroy();
+        (await openSocket(port)).destroy();
         return port;
       } catch {
         await new Promise((resolve) => setTimeout(resolve, 50));

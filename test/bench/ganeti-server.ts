@@ -1,6 +1,6 @@
-import { manyMember, serveUntilParentEnds } from "#test/bench/many.ts";
+import { syntheticMember, serveUntilParentEnds } from "#test/bench/many.ts";
 import { FakeApi, seedFacts } from "#test/support/fake-api.ts";
-import { wantInstance } from "#test/support/instances.ts";
+import { makeInstanceSpec } from "#test/support/instances.ts";
 
 // Serves the real API over a single-node registry filled with the numbers of nodes and instances given as arguments.
 // All instances are reported as running. Prints its URL and exits with its parent.
@@ -15,18 +15,18 @@ const { registry, membership } = api;
 const submit = registry.submit.bind(registry);
 const by = { by: "agent" };
 for (let i = 2; i <= nodes; i += 1) {
-  const member = manyMember(i);
+  const member = syntheticMember(i);
   await submit({ type: "member.add", member }, by);
   await submit({ type: "member.activate", peer: member.peer }, by);
 }
 await submit({ type: "level.raise", to: 2 }, by);
 const members = [...registry.state.members.values()];
 for (let i = 0; i < instances; i += 1) {
-  const { nics, ...wish } = wantInstance(i);
+  const { nics, ...spec } = makeInstanceSpec(i);
   const mac = `aa:00:${(i >> 16).toString(16).padStart(2, "0")}:00:${((i >> 8) & 255).toString(16).padStart(2, "0")}:${(i & 255).toString(16).padStart(2, "0")}`;
-  const cards = nics.map((nic) => ({ ...nic, mac }));
+  const nicsWithMac = nics.map((nic) => ({ ...nic, mac }));
   const host = members[i % members.length]?.peer ?? null;
-  await submit({ type: "instance.create", ...wish, nics: cards, host }, by);
+  await submit({ type: "instance.create", ...spec, nics: nicsWithMac, host }, by);
 }
 const placed = Map.groupBy(registry.state.instances.values(), ({ host }) => host);
 for (const { peer, name, api_urls: apiUrls, mesh_addrs: meshAddrs } of members) {
@@ -37,8 +37,8 @@ for (const { peer, name, api_urls: apiUrls, mesh_addrs: meshAddrs } of members) 
     shared: null,
     limits: "none" as const,
   };
-  const said = { ...offer, used: 0, instances: reports };
-  membership.hear({ peer, name, facts: seedFacts(), apiUrls, meshAddrs, instances: said });
+  const hostReport = { ...offer, used: 0, instances: reports };
+  membership.receive({ peer, name, facts: seedFacts(), apiUrls, meshAddrs, instances: hostReport });
 }
 if (registry.state.instances.size !== instances)
   throw new Error(`${registry.state.instances.size} instances made`);

@@ -1,4 +1,4 @@
-import { fire, type Shot } from "#test/bench/load.ts";
+import { runLoad, type LoadRequest } from "#test/bench/load.ts";
 import { withServer } from "#test/bench/reads.ts";
 import type { Report } from "#test/bench/report.ts";
 import { median } from "#test/bench/statistics.ts";
@@ -11,7 +11,12 @@ const NODES_MANY = 1000;
 const INSTANCES_MANY = 10_000;
 
 /** Measures common Ganeti API calls on a real cluster, then the reads on a registry with many hosts. */
-export async function ganeti(report: Report, fleet: TestFleet, runs: number, seconds: number): Promise<void> {
+export async function benchGanetiApi(
+  report: Report,
+  fleet: TestFleet,
+  runs: number,
+  seconds: number,
+): Promise<void> {
   const systems = JSON.stringify([{ name: "nothing", kind: "fake" }]);
   const agents = await Promise.all([1, 2, 3].map(() => fleet.add({ MUSTER_SYSTEMS: systems })));
   await Promise.all(agents.map((agent) => agent.start()));
@@ -19,7 +24,7 @@ export async function ganeti(report: Report, fleet: TestFleet, runs: number, sec
   const leader = await leaderOf(agents);
   await leader.until(
     "there can be jobs",
-    async () => (await job(leader, "PUT", "/2/tags?tag=first")) !== null,
+    async () => (await runJob(leader, "PUT", "/2/tags?tag=first")) !== null,
   );
 
   report.chapter(`Ganeti's API: ${INSTANCES} instances that run nothing, one after the other, three hosts`);
@@ -27,21 +32,24 @@ export async function ganeti(report: Report, fleet: TestFleet, runs: number, sec
   const took: number[] = [];
   for (let n = 0; n < INSTANCES; n += 1) {
     const at = performance.now();
-    await made(leader, `i${n}`);
+    await createInstance(leader, `i${n}`);
     took.push(performance.now() - at);
   }
   report.row("each, until its job has succeeded, p50", median(took), "ms");
   report.row("all", performance.now() - began, "ms");
 
   report.chapter(`Ganeti's API: three hosts, ${INSTANCES} instances, ${runs} runs of ${seconds} s`);
-  for (const path of READS) await read(report, leader.plainUrl, path, AUTH, runs, seconds);
-  const tag: Shot = { ...shotOf(leader.plainUrl, "/2/tags?tag=bench", AUTH, "PUT"), body: "null" };
+  for (const path of READS) await measureReads(report, leader.plainUrl, path, AUTH, runs, seconds);
+  const tag: LoadRequest = {
+    ...buildRequest(leader.plainUrl, "/2/tags?tag=bench", AUTH, "PUT"),
+    body: "null",
+  };
   for (const clients of CLIENTS) {
-    const fired = [];
-    for (let run = 0; run < runs; run += 1) fired.push(await fire(tag, clients, seconds));
+    const results = [];
+    for (let run = 0; run < runs; run += 1) results.push(await runLoad(tag, clients, seconds));
     const what = `a tag job until it has succeeded, ${clients === 1 ? "1 client" : `${clients} clients`}`;
-    report.row(`${what}, p50`, median(fired.map(({ latencies }) => median(latencies))), "ms");
-    report.row(what, median(fired.map(({ perSecond }) => perSecond)), "jobs/s");
+    report.row(`${what}, p50`, median(results.map(({ latencies }) => median(latencies))), "ms");
+    report.row(what, median(results.map(({ perSecond }) => perSecond)), "jobs/s");
   }
 
   await withServer(
@@ -55,13 +63,13 @@ export async function ganeti(report: Report, fleet: TestFleet, runs: number, sec
         const headers = { authorization: `Basic ${Buffer.from("admin:secret").toString("base64")}` };
         await (await fetch(`${plainUrl}${path}`, { headers })).arrayBuffer();
         report.row(`${path}, the first time`, performance.now() - at, "ms");
-        await read(report, plainUrl, path, "admin:secret", runs, seconds);
+        await measureReads(report, plainUrl, path, "admin:secret", runs, seconds);
       }
     },
   );
 }
 
-async function read(
+async function measureReads(
   report: Report,
   url: string,
   path: string,
@@ -70,21 +78,21 @@ async function read(
   seconds: number,
 ): Promise<void> {
   for (const clients of CLIENTS) {
-    const fired = [];
+    const results = [];
     for (let run = 0; run < runs; run += 1)
-      fired.push(await fire(shotOf(url, path, auth, "GET"), clients, seconds));
+      results.push(await runLoad(buildRequest(url, path, auth, "GET"), clients, seconds));
     const who = clients === 1 ? "1 client" : `${clients} clients`;
-    report.row(`${path}, ${who}`, median(fired.map(({ perSecond }) => perSecond)), "req/s");
+    report.row(`${path}, ${who}`, median(results.map(({ perSecond }) => perSecond)), "req/s");
   }
 }
 
-function shotOf(url: string, path: string, auth: string, method: string): Shot {
+function buildRequest(url: string, path: string, auth: string, method: string): LoadRequest {
   const login = `authorization: Basic ${Buffer.from(auth).toString("base64")}`;
   const headers = [`:method: ${method}`, login, "content-type: application/json"];
   return { url: `${url}${path}`, http1: true, headers, body: "" };
 }
 
-async function made(agent: AgentProcess, name: string): Promise<void> {
+async function createInstance(agent: AgentProcess, name: string): Promise<void> {
   const body = {
     __version__: 1,
     mode: "create",
@@ -94,12 +102,17 @@ async function made(agent: AgentProcess, name: string): Promise<void> {
     nics: [{}],
     beparams: { memory: 128 },
   };
-  const status = await job(agent, "POST", "/2/instances", body);
+  const status = await runJob(agent, "POST", "/2/instances", body);
   if (status !== "success") throw new Error(`${name}: ${status}`);
 }
 
 /** Runs a job and returns its final status, or null if the cluster does not accept jobs yet. */
-async function job(agent: AgentProcess, method: string, path: string, body?: object): Promise<string | null> {
+async function runJob(
+  agent: AgentProcess,
+  method: string,
+  path: string,
+  body?: object,
+): Promise<string | null> {
   const { status, text } = await agent.call(path, {
     method,
     auth: AUTH,

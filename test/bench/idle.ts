@@ -1,6 +1,6 @@
 import { AUTH, leaderOf, type AgentProcess, type TestFleet } from "#test/support/agents.ts";
 import { EtcdCluster } from "#test/bench/etcd.ts";
-import { largeCluster } from "#test/bench/fleets.ts";
+import { formLargeCluster } from "#test/bench/fleets.ts";
 import { cpuSeconds, residentMegabytes, sentBetween, sentBytes } from "#test/bench/processes.ts";
 import { RawConnection, requestText } from "#test/bench/raw-client.ts";
 import type { Report } from "#test/bench/report.ts";
@@ -8,7 +8,7 @@ import { median } from "#test/bench/statistics.ts";
 
 /** Time for startup work to finish: inventory gossip, voter selection and V8's slow JIT compilation. */
 const SETTLE_MS = 90_000;
-const WATCH_S = 30;
+const SAMPLE_S = 30;
 /** Write rate while the leader's traffic is measured. */
 const WRITES_PER_S = 50;
 
@@ -16,14 +16,14 @@ const WRITES_PER_S = 50;
  * Measures the resource usage of idle agents against etcd, a reference for a process that wakes about ten times a
  * second. Then measures leader and followers under a low, steady write rate.
  */
-export async function idle(report: Report, fleet: TestFleet): Promise<void> {
-  const agents = await largeCluster(fleet, 3);
+export async function benchIdleUsage(report: Report, fleet: TestFleet): Promise<void> {
+  const agents = await formLargeCluster(fleet, 3);
   {
     await using etcd = await EtcdCluster.start();
     await pause(SETTLE_MS);
-    report.chapter(`three agents and three members of etcd, idle for ${WATCH_S} s`);
+    report.chapter(`three agents and three members of etcd, idle for ${SAMPLE_S} s`);
     const members = etcd.pids.map((pid) => ({ pid }));
-    const quiet = await watch([...agents, ...members], WATCH_S);
+    const quiet = await sampleUsage([...agents, ...members], SAMPLE_S);
     for (const [who, from, all] of [
       ["muster", 0, agents],
       ["etcd", agents.length, members],
@@ -35,12 +35,12 @@ export async function idle(report: Report, fleet: TestFleet): Promise<void> {
       report.row(who, Math.max(...own(quiet.sent)), "bytes/s sent, most");
     }
   }
-  report.chapter(`the three agents with ${WRITES_PER_S} writes/s at the leader, for ${WATCH_S} s`);
+  report.chapter(`the three agents with ${WRITES_PER_S} writes/s at the leader, for ${SAMPLE_S} s`);
   const leader = await leaderOf(agents);
   const at = agents.indexOf(leader);
   const stop = new AbortController();
-  const writing = trickle(leader, stop.signal);
-  const busy = await watch(agents, WATCH_S);
+  const writing = writeSteadily(leader, stop.signal);
+  const busy = await sampleUsage(agents, SAMPLE_S);
   stop.abort();
   await writing;
   report.row("CPU of the leader", busy.cpu[at] ?? Number.NaN, "% of a core");
@@ -48,7 +48,7 @@ export async function idle(report: Report, fleet: TestFleet): Promise<void> {
   report.row("sent by another agent", median(busy.sent.filter((_, n) => n !== at)), "bytes/s");
 }
 
-async function watch(
+async function sampleUsage(
   agents: readonly { readonly pid: number }[],
   seconds: number,
 ): Promise<{ cpu: number[]; sent: number[] }> {
@@ -62,7 +62,7 @@ async function watch(
   };
 }
 
-async function trickle(leader: AgentProcess, signal: AbortSignal): Promise<void> {
+async function writeSteadily(leader: AgentProcess, signal: AbortSignal): Promise<void> {
   const zone = (await leader.post("/api/v1/zone", { name: "trickle" })).json.data.id as number;
   const connection = await RawConnection.open(leader.plainUrl);
   for (let n = 0; !signal.aborted; n += 1) {

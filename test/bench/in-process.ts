@@ -1,5 +1,5 @@
 import { SystemClock } from "#agent/clock/system-clock.ts";
-import { Replica } from "#agent/registry/replica.ts";
+import { RegistryNode } from "#agent/registry/replica.ts";
 import { RaftCore } from "#shared/consensus/core.ts";
 import { FakeMesh } from "#test/support/fake-mesh.ts";
 import { openMemoryStores, MemoryDisk } from "#test/support/memory-store.ts";
@@ -17,13 +17,13 @@ const LATENCY_MS = 1;
  * Measures how replication latency grows with cluster sizes too large to run as separate processes. Runs real registry
  * nodes in one process over an in-memory mesh with link delays.
  */
-export async function inProcess(report: Report, sizes: readonly number[]): Promise<void> {
+export async function benchReplicationInProcess(report: Report, sizes: readonly number[]): Promise<void> {
   report.chapter(`a write → applied on all, in one process, ${LATENCY_MS} ms one way, ${WRITES} writes`);
   // The agent's own timers do not keep the process alive.
   const alive = setInterval(() => undefined, 1000);
   for (const size of sizes) {
     const agents = await agentsInMemory(size);
-    const [leader] = agents as [Replica];
+    const [leader] = agents as [RegistryNode];
     const samples: number[] = [];
     for (let n = 0; n < WRITES; n += 1) {
       const start = performance.now();
@@ -39,14 +39,14 @@ export async function inProcess(report: Report, sizes: readonly number[]): Promi
   clearInterval(alive);
 }
 
-async function agentsInMemory(size: number): Promise<Replica[]> {
+async function agentsInMemory(size: number): Promise<RegistryNode[]> {
   const clock = new SystemClock();
   const mesh = new FakeMesh({ clock });
   mesh.latencyMs = LATENCY_MS;
-  const agents: Replica[] = [];
+  const agents: RegistryNode[] = [];
   for (let n = 1; n <= size; n += 1) {
     const member = makeMember(n);
-    const replica = new Replica({
+    const replica = new RegistryNode({
       transport: mesh.join(member.peer),
       stores: openMemoryStores(new MemoryDisk()),
       clock,
@@ -59,7 +59,7 @@ async function agentsInMemory(size: number): Promise<Replica[]> {
     const identity = { clusterId: "bench", incarnation: 1, uid: n, contacts: [] };
     const [leader] = agents;
     if (leader === undefined) {
-      await replica.found(identity);
+      await replica.create(identity);
       await replica.submit(makeCluster(member), { by: "bench" });
     } else {
       await leader.submit({ type: "member.add", member }, { by: "bench" });
@@ -68,13 +68,13 @@ async function agentsInMemory(size: number): Promise<Replica[]> {
     }
     agents.push(replica);
   }
-  const [leader] = agents as [Replica];
+  const [leader] = agents as [RegistryNode];
   while (leader.status().config.voters.length !== 5 || leader.status().config.outgoing.length > 0) {
     await new Promise((resolve) => setTimeout(resolve, 50));
   }
   return agents.toSorted((a, b) => rank(a) - rank(b));
 }
 
-function rank(replica: Replica): number {
+function rank(replica: RegistryNode): number {
   return replica.status().role === "leader" ? 0 : 1;
 }

@@ -1,106 +1,112 @@
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { asTheUnit, startedIn } from "#test/bench/fleets.ts";
+import { systemdUnitEnv, startAgents } from "#test/bench/fleets.ts";
 import { cpuSeconds } from "#test/bench/processes.ts";
 import type { Report } from "#test/bench/report.ts";
 import { SerfCluster } from "#test/bench/serf.ts";
 import { run } from "#test/netns/commands.ts";
-import { guardEnd } from "#test/netns/leftovers.ts";
+import { cleanUpOnExit } from "#test/netns/leftovers.ts";
 import { Network } from "#test/netns/network.ts";
-import { whyNot } from "#test/netns/requirements.ts";
+import { netnsSkipReason } from "#test/netns/requirements.ts";
 import { TestFleet, type AgentProcess } from "#test/support/agents.ts";
 import { Bundle } from "#test/support/bundle.ts";
 
 const JOINS_AT_ONCE = 20;
 /** Time for the activity caused by joins to subside. */
 const SETTLE_MS = 10_000;
-const WATCH_S = 15;
-const PATIENCE_MS = 120_000;
+const SAMPLE_S = 15;
+const CONVERGENCE_TIMEOUT_MS = 120_000;
 
 /** Agents of one product, numbered from 0. */
-interface Crowd extends AsyncDisposable {
-  readonly who: string;
+interface BenchCluster extends AsyncDisposable {
+  readonly label: string;
   readonly pids: readonly number[];
   /** Joins agent `n` to the cluster of agent 0. Must be called for agent 0 first. */
   join(n: number): Promise<void>;
   /** Kills agent `n` and waits for it to exit. */
-  hurt(n: number, signal: "SIGKILL"): Promise<void>;
+  kill(n: number, signal: "SIGKILL"): Promise<void>;
   /** Restarts a killed agent. */
-  mend(n: number): Promise<void>;
+  restore(n: number): Promise<void>;
   /** Returns whether every agent considers all agents alive. */
-  whole(): Promise<boolean>;
+  allAlive(): Promise<boolean>;
 }
 
 /**
  * Compares muster and Serf at several cluster sizes: joins, idle cost, recovery from a cluster-wide power failure, and
  * the restart of one agent.
  */
-export async function largeClusters(report: Report, sizes: readonly number[]): Promise<void> {
+export async function benchLargeClusters(report: Report, sizes: readonly number[]): Promise<void> {
   report.chapter(`many agents on one machine; ${JOINS_AT_ONCE} join at a time`);
-  const reason = whyNot();
+  const reason = netnsSkipReason();
   if (reason !== null) return console.log(`  left out: ${reason}`);
-  guardEnd();
+  cleanUpOnExit();
   await using bundle = await Bundle.make();
   for (const size of sizes) {
     // Use a separate network namespace so that other traffic on this machine is not counted.
     await using network = new Network();
     await network.start();
     await network.addHost(1);
-    const there = network.onHost(1);
+    const launcher = network.onHost(1);
     {
-      await using serf = new SerfCluster(size, there);
-      await measure(report, serf, size, there);
+      await using serf = new SerfCluster(size, launcher);
+      await measure(report, serf, size, launcher);
     }
-    await using muster = await MusterCrowd.start(size, bundle, there);
-    await measure(report, muster, size, there);
+    await using muster = await MusterCluster.start(size, bundle, launcher);
+    await measure(report, muster, size, launcher);
   }
 }
 
-async function measure(report: Report, crowd: Crowd, size: number, there: readonly string[]): Promise<void> {
-  const row = (value: number, unit: string): void => report.row(`${crowd.who}, ${size} agents`, value, unit);
+async function measure(
+  report: Report,
+  cluster: BenchCluster,
+  size: number,
+  launcher: readonly string[],
+): Promise<void> {
+  const row = (value: number, unit: string): void =>
+    report.row(`${cluster.label}, ${size} agents`, value, unit);
   const [first = 0, ...others] = Array.from({ length: size }, (_, n) => n);
   const all = [first, ...others];
 
-  await crowd.join(first);
+  await cluster.join(first);
   let began = performance.now();
   const waiting = [...others];
   const joinNext = async (): Promise<void> => {
-    for (let n = waiting.shift(); n !== undefined; n = waiting.shift()) await crowd.join(n);
+    for (let n = waiting.shift(); n !== undefined; n = waiting.shift()) await cluster.join(n);
   };
   await Promise.all(Array.from({ length: JOINS_AT_ONCE }, joinNext));
-  row(await secondsUntilWhole(crowd, began), "s to join");
+  row(await secondsUntilAllAlive(cluster, began), "s to join");
 
   await sleep(SETTLE_MS);
-  const [cpu, sent] = [cpuOf(crowd), (await trafficOf(there)).sent];
-  await sleep(WATCH_S * 1000);
-  row(((cpuOf(crowd) - cpu) / WATCH_S / size) * 100, "% of a core, idle");
-  row(((await trafficOf(there)).sent - sent) / WATCH_S / size, "bytes/s, idle");
+  const [cpu, sent] = [cpuOf(cluster), (await trafficOf(launcher)).sent];
+  await sleep(SAMPLE_S * 1000);
+  row(((cpuOf(cluster) - cpu) / SAMPLE_S / size) * 100, "% of a core, idle");
+  row(((await trafficOf(launcher)).sent - sent) / SAMPLE_S / size, "bytes/s, idle");
 
-  await Promise.all(all.map((n) => crowd.hurt(n, "SIGKILL")));
-  const { opened } = await trafficOf(there);
+  await Promise.all(all.map((n) => cluster.kill(n, "SIGKILL")));
+  const { opened } = await trafficOf(launcher);
   began = performance.now();
-  await Promise.all(all.map((n) => crowd.mend(n)));
-  row(await secondsUntilWhole(crowd, began), "s after a power cut");
-  const now = await trafficOf(there);
+  await Promise.all(all.map((n) => cluster.restore(n)));
+  row(await secondsUntilAllAlive(cluster, began), "s after a power cut");
+  const now = await trafficOf(launcher);
   row(now.opened - opened, "connections opened for it");
   row(now.open, "open afterwards");
 
   const last = size - 1;
-  await crowd.hurt(last, "SIGKILL");
+  await cluster.kill(last, "SIGKILL");
   began = performance.now();
-  await crowd.mend(last);
-  row(await secondsUntilWhole(crowd, began), "s after one restart");
+  await cluster.restore(last);
+  row(await secondsUntilAllAlive(cluster, began), "s after one restart");
 }
 
-async function secondsUntilWhole(crowd: Crowd, began: number): Promise<number> {
-  while (!(await crowd.whole())) {
-    if (performance.now() - began > PATIENCE_MS) return Number.NaN;
+async function secondsUntilAllAlive(cluster: BenchCluster, began: number): Promise<number> {
+  while (!(await cluster.allAlive())) {
+    if (performance.now() - began > CONVERGENCE_TIMEOUT_MS) return Number.NaN;
     await sleep(50);
   }
   return (performance.now() - began) / 1000;
 }
 
-function cpuOf({ pids }: Crowd): number {
+function cpuOf({ pids }: BenchCluster): number {
   return pids.reduce((sum, pid) => sum + cpuSeconds(pid), 0);
 }
 
@@ -108,8 +114,10 @@ function cpuOf({ pids }: Crowd): number {
 const [UDP_HEADERS, TCP_HEADERS] = [28, 52];
 
 /** Returns a test host's loopback counters: TCP connections opened and still open, and payload bytes. */
-async function trafficOf(there: readonly string[]): Promise<{ opened: number; open: number; sent: number }> {
-  const [program, ...args] = [...there, "cat", "/proc/net/snmp", "/proc/net/netstat"];
+async function trafficOf(
+  launcher: readonly string[],
+): Promise<{ opened: number; open: number; sent: number }> {
+  const [program, ...args] = [...launcher, "cat", "/proc/net/snmp", "/proc/net/netstat"];
   const lines = (await run(program, ...args)).split("\n").map((line) => line.split(" "));
   const count = (group: string, name: string): number => {
     const [names = [], values = []] = lines.filter(([first]) => first === `${group}:`);
@@ -125,11 +133,11 @@ async function trafficOf(there: readonly string[]): Promise<{ opened: number; op
 }
 
 /** Muster agents controlled over their Unix sockets, which need no password and add no TCP connections to the count. */
-class MusterCrowd implements Crowd {
-  readonly who = "muster";
+class MusterCluster implements BenchCluster {
+  readonly label = "muster";
   readonly #fleet: TestFleet;
   /** Index of the agent to poll next: the last one that did not list all members as alive. */
-  #asked = 0;
+  #nextToPoll = 0;
 
   private constructor(fleet: TestFleet) {
     this.#fleet = fleet;
@@ -138,11 +146,11 @@ class MusterCrowd implements Crowd {
   static async start(
     size: number,
     { main, compiled }: Bundle,
-    elsewhere: readonly string[],
-  ): Promise<MusterCrowd> {
-    const fleet = await TestFleet.create({ main, env: asTheUnit(compiled), elsewhere });
-    await startedIn(fleet, size);
-    return new MusterCrowd(fleet);
+    launcher: readonly string[],
+  ): Promise<MusterCluster> {
+    const fleet = await TestFleet.create({ main, env: systemdUnitEnv(compiled), launcher });
+    await startAgents(fleet, size);
+    return new MusterCluster(fleet);
   }
 
   get pids(): readonly number[] {
@@ -161,24 +169,24 @@ class MusterCrowd implements Crowd {
     }
   }
 
-  async hurt(n: number): Promise<void> {
-    this.#asked = n;
+  async kill(n: number): Promise<void> {
+    this.#nextToPoll = n;
     await this.#at(n).stop("SIGKILL");
   }
 
-  mend(n: number): Promise<void> {
+  restore(n: number): Promise<void> {
     return this.#at(n).launch();
   }
 
-  async whole(): Promise<boolean> {
+  async allAlive(): Promise<boolean> {
     const { length } = this.#fleet.agents;
-    for (let well = 0; well < length; well += 1) {
-      const answer = await this.#at(this.#asked)
+    for (let healthy = 0; healthy < length; healthy += 1) {
+      const response = await this.#at(this.#nextToPoll)
         .call("/muster/v1/members")
         .catch(() => null);
-      const members = (answer?.json?.members ?? []) as { liveness: string }[];
+      const members = (response?.json?.members ?? []) as { liveness: string }[];
       if (members.length !== length || members.some(({ liveness }) => liveness !== "alive")) return false;
-      this.#asked = (this.#asked + 1) % length;
+      this.#nextToPoll = (this.#nextToPoll + 1) % length;
     }
     return true;
   }

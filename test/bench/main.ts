@@ -4,30 +4,30 @@ import { parseArgs } from "node:util";
 
 import { TestFleet } from "#test/support/agents.ts";
 import { Bundle } from "#test/support/bundle.ts";
-import { burnt } from "#test/bench/burnt.ts";
-import { clientsOfRedis } from "#test/bench/clients.ts";
-import { commits } from "#test/bench/commit.ts";
-import { deaths } from "#test/bench/deaths.ts";
-import { failovers } from "#test/bench/failover.ts";
-import { failoversOfEngines } from "#test/bench/failover-engines.ts";
-import { syncedWrites } from "#test/bench/disk.ts";
-import { forwarding } from "#test/bench/forwarding.ts";
-import { formation } from "#test/bench/formation.ts";
-import { ganeti } from "#test/bench/ganeti.ts";
-import { idle } from "#test/bench/idle.ts";
-import { asTheUnit, largeCluster } from "#test/bench/fleets.ts";
-import { inProcess } from "#test/bench/in-process.ts";
-import { jobs } from "#test/bench/jobs.ts";
-import { manyInstances } from "#test/bench/instances.ts";
-import { largeClusters } from "#test/bench/large-clusters.ts";
-import { machines } from "#test/bench/machines.ts";
-import { reads } from "#test/bench/reads.ts";
-import { records } from "#test/bench/records.ts";
+import { benchCpuContention } from "#test/bench/burnt.ts";
+import { benchRedisClientFailover } from "#test/bench/clients.ts";
+import { benchCommits } from "#test/bench/commit.ts";
+import { benchFailureDetection } from "#test/bench/deaths.ts";
+import { benchLeaderFailover } from "#test/bench/failover.ts";
+import { benchDatabaseFailover } from "#test/bench/failover-engines.ts";
+import { benchSyncedWrites } from "#test/bench/disk.ts";
+import { benchRedisProxy } from "#test/bench/forwarding.ts";
+import { benchBootstrap } from "#test/bench/formation.ts";
+import { benchGanetiApi } from "#test/bench/ganeti.ts";
+import { benchIdleUsage } from "#test/bench/idle.ts";
+import { systemdUnitEnv, formLargeCluster } from "#test/bench/fleets.ts";
+import { benchReplicationInProcess } from "#test/bench/in-process.ts";
+import { benchJobs } from "#test/bench/jobs.ts";
+import { benchInstanceMemory } from "#test/bench/instances.ts";
+import { benchLargeClusters } from "#test/bench/large-clusters.ts";
+import { benchVms } from "#test/bench/machines.ts";
+import { benchReads } from "#test/bench/reads.ts";
+import { benchLargeRegistry } from "#test/bench/records.ts";
 import { machine, Report } from "#test/bench/report.ts";
-import { senlin } from "#test/bench/senlin.ts";
-import { starts } from "#test/bench/start.ts";
-import { spread } from "#test/bench/spread.ts";
-import { virtualSpread } from "#test/bench/virtual-spread.ts";
+import { benchSenlinApi } from "#test/bench/senlin.ts";
+import { benchStartup } from "#test/bench/start.ts";
+import { benchReplicationLatency } from "#test/bench/spread.ts";
+import { benchReplicationVirtualTime } from "#test/bench/virtual-spread.ts";
 
 // `npm run bench`: benchmarks bundled agents as processes on loopback against etcd and Serf, without assertions.
 // Regenerates docs/results/bench.md in about 25 minutes. `npm run bench -- --only commit,many` runs only the named
@@ -51,43 +51,44 @@ const report = new Report();
 
 async function withFleet(measure: (fleet: TestFleet) => Promise<void>): Promise<void> {
   await using bundle = await Bundle.make();
-  await using fleet = await TestFleet.create({ main: bundle.main, env: asTheUnit(bundle.compiled) });
+  await using fleet = await TestFleet.create({ main: bundle.main, env: systemdUnitEnv(bundle.compiled) });
   await measure(fleet);
 }
 
 const CHAPTERS: Readonly<Record<string, () => Promise<void>>> = {
-  disk: () => syncedWrites(report, runs),
-  start: () => starts(report, runs),
+  disk: () => benchSyncedWrites(report, runs),
+  start: () => benchStartup(report, runs),
   formation: async () => {
-    await formation(report, runs, withFleet);
+    await benchBootstrap(report, runs, withFleet);
   },
-  commit: () => withFleet((fleet) => commits(report, fleet, runs, seconds)),
-  jobs: () => withFleet((fleet) => jobs(report, fleet, runs, seconds)),
-  ganeti: () => withFleet((fleet) => ganeti(report, fleet, runs, Math.ceil(seconds / 2))),
-  instances: () => withFleet((fleet) => manyInstances(report, fleet)),
-  machines: () => withFleet((fleet) => machines(report, fleet)),
-  senlin: () => withFleet((fleet) => senlin(report, fleet, runs, Math.ceil(seconds / 2))),
-  reads: () => withFleet((fleet) => reads(report, fleet, runs, seconds)),
+  commit: () => withFleet((fleet) => benchCommits(report, fleet, runs, seconds)),
+  jobs: () => withFleet((fleet) => benchJobs(report, fleet, runs, seconds)),
+  ganeti: () => withFleet((fleet) => benchGanetiApi(report, fleet, runs, Math.ceil(seconds / 2))),
+  instances: () => withFleet((fleet) => benchInstanceMemory(report, fleet)),
+  machines: () => withFleet((fleet) => benchVms(report, fleet)),
+  senlin: () => withFleet((fleet) => benchSenlinApi(report, fleet, runs, Math.ceil(seconds / 2))),
+  reads: () => withFleet((fleet) => benchReads(report, fleet, runs, seconds)),
   records: async () => {
-    for (const count of [10_000, 100_000]) await withFleet((fleet) => records(report, fleet, count));
+    for (const count of [10_000, 100_000])
+      await withFleet((fleet) => benchLargeRegistry(report, fleet, count));
   },
-  failover: () => withFleet((fleet) => failovers(report, fleet, 5 * runs)),
-  "failover-engines": () => withFleet((fleet) => failoversOfEngines(report, fleet, Number(values.rounds))),
-  forwarding: () => forwarding(report, runs, seconds),
-  clients: () => withFleet((fleet) => clientsOfRedis(report, fleet, Number(values.rounds))),
+  failover: () => withFleet((fleet) => benchLeaderFailover(report, fleet, 5 * runs)),
+  "failover-engines": () => withFleet((fleet) => benchDatabaseFailover(report, fleet, Number(values.rounds))),
+  forwarding: () => benchRedisProxy(report, runs, seconds),
+  clients: () => withFleet((fleet) => benchRedisClientFailover(report, fleet, Number(values.rounds))),
   twenty: () =>
     withFleet(async (fleet) => {
-      const agents = await largeCluster(fleet, 20);
-      await deaths(report, agents, runs);
-      await spread(report, agents);
-      await burnt(report, agents, Number(values.minutes));
+      const agents = await formLargeCluster(fleet, 20);
+      await benchFailureDetection(report, agents, runs);
+      await benchReplicationLatency(report, agents);
+      await benchCpuContention(report, agents, Number(values.minutes));
     }),
-  many: () => largeClusters(report, values.sizes.split(",").map(Number)),
+  many: () => benchLargeClusters(report, values.sizes.split(",").map(Number)),
   "in-process": async () => {
-    await inProcess(report, [20, 50]);
-    await virtualSpread(report, [20, 50, 200]);
+    await benchReplicationInProcess(report, [20, 50]);
+    await benchReplicationVirtualTime(report, [20, 50, 200]);
   },
-  idle: () => withFleet((fleet) => idle(report, fleet)),
+  idle: () => withFleet((fleet) => benchIdleUsage(report, fleet)),
 };
 
 if (values.help) {

@@ -7,7 +7,7 @@ import type { NewMember } from "#shared/registry/records/member.ts";
 import type { FakeApi } from "#test/support/fake-api.ts";
 
 /** Returns a member record for a host that exists only in the registry. */
-export function manyMember(number: number): NewMember {
+export function syntheticMember(number: number): NewMember {
   const address = `10.0.${number >> 8}.${number & 255}`;
   return {
     peer: `12D3KooWBench${number}`,

@@ -1,4 +1,4 @@
-import { short } from "#test/bench/statistics.ts";
+import { formatFigure } from "#test/bench/statistics.ts";
 
 /** One measurement, whose `value` is null if unavailable. `what` may end with `, p50`, `, p99` or `, slowest`. */
 export type Figure = readonly [chapter: string, what: string, value: number | null, unit: string];
@@ -15,7 +15,7 @@ export interface Part {
 }
 
 /** Renders the contents of `bench.jsonl` as a Markdown page. */
-export function pageOf(parts: readonly Part[]): string {
+export function renderBenchPage(parts: readonly Part[]): string {
   const head = `<!-- Written by \`npm run bench\`; not to be edited. -->
 
 # Measured
@@ -23,14 +23,14 @@ export function pageOf(parts: readonly Part[]): string {
 Real agents as processes on loopback, installed as the package has them, beside other products on the same machine. \`npm run bench\` measures all of it anew, \`-- --only PART\` one part.
 Figures are medians over the runs that a table names.
 `;
-  return head + parts.map(sectionOf).join("");
+  return head + parts.map(renderSection).join("");
 }
 
-function sectionOf({ part, date, version, machine, figures }: Part): string {
+function renderSection({ part, date, version, machine, figures }: Part): string {
   const chapters = [...new Set(figures.map(([chapter]) => chapter))];
   const tables = chapters.map((chapter) => {
     const own = figures.filter(([of]) => of === chapter);
-    return `\n**${chapter}**\n\n${tablesOf(own)}`;
+    return `\n**${chapter}**\n\n${renderTables(own)}`;
   });
   return `\n## ${part}\n\n${date}, muster ${version}; ${machine}\n${tables.join("")}`;
 }
@@ -39,8 +39,8 @@ function sectionOf({ part, date, version, machine, figures }: Part): string {
  * Renders one table for subjects with several figures, with a column per figure, and a second table for subjects with
  * one.
  */
-function tablesOf(figures: readonly Figure[]): string {
-  const lines = Map.groupBy(figures, ([, what]) => partsOf(what).subject);
+function renderTables(figures: readonly Figure[]): string {
+  const lines = Map.groupBy(figures, ([, what]) => splitLabel(what).subject);
   const wide = [...lines].filter(([, own]) => own.length > 1);
   const single = [...lines.values()].filter((own) => own.length === 1).flat();
   const columns = [...new Set(wide.flatMap(([, own]) => own.map(columnOf)))];
@@ -56,18 +56,18 @@ function tablesOf(figures: readonly Figure[]): string {
 }
 
 /** Splits a label such as `1 client, p99` into subject and statistic. */
-function partsOf(what: string): { readonly subject: string; readonly statistic: string | null } {
+function splitLabel(what: string): { readonly subject: string; readonly statistic: string | null } {
   const [, subject = what, statistic = null] = /^(.*), (p50|p99|slowest)$/.exec(what) ?? [];
   return { subject, statistic };
 }
 
 function columnOf([, what, , unit]: Figure): string {
-  const { statistic } = partsOf(what);
+  const { statistic } = splitLabel(what);
   return statistic === null ? unit : `${statistic}, ${unit}`;
 }
 
 function valueOf([, , value]: Figure): string {
-  return value === null ? "–" : short(value);
+  return value === null ? "–" : formatFigure(value);
 }
 
 function table(head: readonly string[], rows: readonly (readonly string[])[]): string {

@@ -10,7 +10,7 @@ export function cpuSeconds(pid: number): number {
 }
 
 /** Returns the user and system CPU time of the process's exited children. */
-export function childrenSeconds(pid: number): number {
+export function childCpuSeconds(pid: number): number {
   const fields = statOf(pid);
   return (Number(fields[13]) + Number(fields[14])) / 100;
 }

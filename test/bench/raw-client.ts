@@ -9,7 +9,7 @@ export class RawConnection {
   private constructor(socket: Socket) {
     this.#socket = socket;
     socket.setNoDelay(true);
-    socket.on("data", (chunk) => this.#take(chunk));
+    socket.on("data", (chunk) => this.#onData(chunk));
     const fail = (error?: Error): void => {
       const waiting = this.#waiting;
       this.#waiting = null;
@@ -39,7 +39,7 @@ export class RawConnection {
     this.#socket.destroy();
   }
 
-  #take(chunk: Buffer): void {
+  #onData(chunk: Buffer): void {
     this.#buffer = this.#buffer.length === 0 ? chunk : Buffer.concat([this.#buffer, chunk]);
     const end = this.#buffer.indexOf("\r\n\r\n");
     if (end < 0) return;

@@ -10,12 +10,17 @@ import { median } from "#test/bench/statistics.ts";
 const CLIENTS = 32;
 
 /** Measures listing all registered nodes: three in a real cluster, then many in a synthetic registry. */
-export async function reads(report: Report, fleet: TestFleet, runs: number, seconds: number): Promise<void> {
+export async function benchReads(
+  report: Report,
+  fleet: TestFleet,
+  runs: number,
+  seconds: number,
+): Promise<void> {
   report.chapter(`reads of all registered nodes, ${CLIENTS} clients, ${runs} runs of ${seconds} s`);
-  const agents = await fleet.formed(3);
+  const agents = await fleet.startCluster(3);
   await registerOwnNodes(agents);
   await measure(report, agents[0] as AgentProcess, 3, AUTH, runs, seconds);
-  await ofMany(report, 1000, runs, seconds);
+  await measureLargeRegistry(report, 1000, runs, seconds);
 }
 
 /** Reports requests per second, and per second of agent CPU time as the throughput of one core. */
@@ -32,33 +37,38 @@ async function measure(
   const perCore: number[] = [];
   for (let run = 0; run < runs; run += 1) {
     const before = cpuSeconds(agent.pid);
-    const answers = await keepAsking(agent.plainUrl, request, seconds);
-    rate.push(answers / seconds);
-    perCore.push(answers / (cpuSeconds(agent.pid) - before));
+    const responses = await generateLoad(agent.plainUrl, request, seconds);
+    rate.push(responses / seconds);
+    perCore.push(responses / (cpuSeconds(agent.pid) - before));
   }
   report.row(`${nodes} nodes`, median(rate), "req/s");
   report.row(`${nodes} nodes, per core-second of the agent`, median(perCore), "req");
 }
 
-async function keepAsking(url: string, request: string, seconds: number): Promise<number> {
+async function generateLoad(url: string, request: string, seconds: number): Promise<number> {
   const connections = await Promise.all(Array.from({ length: CLIENTS }, () => RawConnection.open(url)));
   const until = performance.now() + seconds * 1000;
-  let answers = 0;
+  let responses = 0;
   await Promise.all(
     connections.map(async (connection) => {
       while (performance.now() < until) {
         const status = await connection.exchange(request);
         if (status !== 200) throw new Error(`status ${status}`);
-        answers += 1;
+        responses += 1;
       }
     }),
   );
   for (const connection of connections) connection.close();
-  return answers;
+  return responses;
 }
 
 /** Measures reads with more nodes than a three-host test cluster can register. */
-async function ofMany(report: Report, nodes: number, runs: number, seconds: number): Promise<void> {
+async function measureLargeRegistry(
+  report: Report,
+  nodes: number,
+  runs: number,
+  seconds: number,
+): Promise<void> {
   await withServer(new URL("registry-server.ts", import.meta.url), [nodes], (agent) =>
     measure(report, agent, nodes, "admin:secret", runs, seconds),
   );
@@ -75,9 +85,9 @@ export async function withServer(
   });
   const ended = once(server, "exit");
   try {
-    const [said] = (await Promise.race([once(server.stdout, "data"), ended])) as [unknown];
-    if (!Buffer.isBuffer(said)) throw new Error("the registry's server ended at start");
-    const agent = { plainUrl: said.toString().trim(), pid: server.pid ?? Number.NaN };
+    const [output] = (await Promise.race([once(server.stdout, "data"), ended])) as [unknown];
+    if (!Buffer.isBuffer(output)) throw new Error("the registry's server ended at start");
+    const agent = { plainUrl: output.toString().trim(), pid: server.pid ?? Number.NaN };
     await work(agent);
   } finally {
     server.stdin.end();
@@ -96,7 +106,7 @@ async function registerOwnNodes(agents: readonly AgentProcess[]): Promise<void> 
   for (const { uuid, hostname } of detected) {
     const uri = `${hostname}:3301`;
     const body = { zone_id: zone, uuid, uri, user: "user1:pass1", cfg: { listen: "0.0.0.0:3301" } };
-    const answer = await first.post("/api/v1/registry/node", body);
-    if (answer.status !== 200) throw new Error(answer.text);
+    const response = await first.post("/api/v1/registry/node", body);
+    if (response.status !== 200) throw new Error(response.text);
   }
 }

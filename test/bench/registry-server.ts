@@ -1,4 +1,4 @@
-import { manyMember, serveUntilParentEnds } from "#test/bench/many.ts";
+import { syntheticMember, serveUntilParentEnds } from "#test/bench/many.ts";
 import { FakeApi } from "#test/support/fake-api.ts";
 
 // Serves the real API over a single-node registry filled with the given number of registered nodes, to measure reads in
@@ -13,7 +13,7 @@ await api.createCluster();
 const submit = api.registry.submit.bind(api.registry);
 await submit({ type: "zone.create", name: "bench" }, { by: "bench" });
 for (let i = 2; i <= nodes; i += 1) {
-  await submit({ type: "member.add", member: manyMember(i) }, { by: "bench" });
+  await submit({ type: "member.add", member: syntheticMember(i) }, { by: "bench" });
 }
 for (const { uuid, name } of api.registry.state.members.values()) {
   const logins = { user: "user1:pass1", cfg: { listen: "0.0.0.0:3301" } };

@@ -4,10 +4,10 @@ import { cpus, loadavg, release, totalmem, tmpdir } from "node:os";
 import { join } from "node:path";
 
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
-import { pageOf, type Figure, type Part } from "#test/bench/page.ts";
-import { short } from "#test/bench/statistics.ts";
+import { renderBenchPage, type Figure, type Part } from "#test/bench/page.ts";
+import { formatFigure } from "#test/bench/statistics.ts";
 
-const FOLDER = join(import.meta.dirname, "../../docs/results");
+const RESULTS_DIRECTORY = join(import.meta.dirname, "../../docs/results");
 
 /** Collects benchmark results, prints each as it arrives and saves them at the end. Asserts nothing. */
 export class Report {
@@ -20,8 +20,13 @@ export class Report {
   }
 
   row(what: string, value: number, unit: string): void {
-    this.#figures.push([this.#chapter, what, Number.isFinite(value) ? Number(short(value)) : null, unit]);
-    console.log(`  ${what.padEnd(72)} ${short(value).padStart(8)} ${unit}`);
+    this.#figures.push([
+      this.#chapter,
+      what,
+      Number.isFinite(value) ? Number(formatFigure(value)) : null,
+      unit,
+    ]);
+    console.log(`  ${what.padEnd(72)} ${formatFigure(value).padStart(8)} ${unit}`);
   }
 
   /**
@@ -29,20 +34,20 @@ export class Report {
    *
    * @param parts Names of all parts, in output order.
    */
-  write(part: string, machine: string, parts: readonly string[], folder = FOLDER): void {
-    mkdirSync(folder, { recursive: true });
+  write(part: string, machine: string, parts: readonly string[], directory = RESULTS_DIRECTORY): void {
+    mkdirSync(directory, { recursive: true });
     const date = new Date().toISOString().slice(0, "2026-12-20".length);
     const now: Part = { part, date, version: SOFTWARE_VERSION, machine, figures: this.#figures };
     this.#figures = [];
-    const all = [...readParts(folder).filter((former) => former.part !== part), now];
+    const all = [...readParts(directory).filter((former) => former.part !== part), now];
     const ordered = parts.flatMap((name) => all.filter((one) => one.part === name));
-    writeFileSync(join(folder, "bench.jsonl"), ordered.map((one) => `${JSON.stringify(one)}\n`).join(""));
-    writeFileSync(join(folder, "bench.md"), pageOf(ordered));
+    writeFileSync(join(directory, "bench.jsonl"), ordered.map((one) => `${JSON.stringify(one)}\n`).join(""));
+    writeFileSync(join(directory, "bench.md"), renderBenchPage(ordered));
   }
 }
 
-export function readParts(folder = FOLDER): readonly Part[] {
-  const file = join(folder, "bench.jsonl");
+export function readParts(directory = RESULTS_DIRECTORY): readonly Part[] {
+  const file = join(directory, "bench.jsonl");
   if (!existsSync(file)) return [];
   const lines = readFileSync(file, "utf8").trim().split("\n");
   return lines.map((line) => JSON.parse(line) as Part);

@@ -1,4 +1,4 @@
-import { fire, type Shot } from "#test/bench/load.ts";
+import { runLoad, type LoadRequest } from "#test/bench/load.ts";
 import { residentMegabytes } from "#test/bench/processes.ts";
 import type { Report } from "#test/bench/report.ts";
 import { median, percentile } from "#test/bench/statistics.ts";
@@ -9,14 +9,19 @@ const CLUSTERS = [10, 1000];
 const NODES = 5;
 const NODES_MANY = 500;
 /** Number of elastic clusters whose creation is timed. */
-const MADE = 20;
+const TIMED_CREATES = 20;
 const API = "/clustering/v1";
 
 /**
  * Repeats the measurements taken of a real Senlin 14 on three agents: lists, creates and scales elastic clusters of
  * fake nodes.
  */
-export async function senlin(report: Report, fleet: TestFleet, runs: number, seconds: number): Promise<void> {
+export async function benchSenlinApi(
+  report: Report,
+  fleet: TestFleet,
+  runs: number,
+  seconds: number,
+): Promise<void> {
   const systems = JSON.stringify([{ name: "nothing", kind: "fake" }]);
   const agents = await Promise.all([1, 2, 3].map(() => fleet.add({ MUSTER_SYSTEMS: systems })));
   await Promise.all(agents.map((agent) => agent.start()));
@@ -33,9 +38,9 @@ export async function senlin(report: Report, fleet: TestFleet, runs: number, sec
 
   report.chapter(`Senlin's API: three hosts, nodes that run nothing`);
   const took: number[] = [];
-  for (let n = 0; n < MADE; n += 1) {
+  for (let n = 0; n < TIMED_CREATES; n += 1) {
     const startMs = performance.now();
-    const { json } = await make(leader, `made-${n}`, NODES);
+    const { json } = await createCluster(leader, `made-${n}`, NODES);
     await untilActive(leader, String(json.cluster.id), NODES);
     took.push(performance.now() - startMs);
     await post(leader, `/clusters/made-${n}/actions`, {
@@ -46,23 +51,25 @@ export async function senlin(report: Report, fleet: TestFleet, runs: number, sec
   report.row(`a cluster of ${NODES} nodes until it is ACTIVE, p50`, median(took), "ms");
   report.row(`a cluster of ${NODES} nodes until it is ACTIVE, p99`, percentile(took, 0.99), "ms");
 
-  for (let there = MADE; there > 10; there -= 1) await gone(leader, `made-${there - 1}`);
-  let there = 10;
+  for (let existing = TIMED_CREATES; existing > 10; existing -= 1)
+    await deleteCluster(leader, `made-${existing - 1}`);
+  let existing = 10;
   for (const count of CLUSTERS) {
-    for (; there < count; there += 1) await make(leader, `c-${there}`, 0);
+    for (; existing < count; existing += 1) await createCluster(leader, `c-${existing}`, 0);
     for (const clients of CLIENTS) {
-      const fired = [];
-      for (let run = 0; run < runs; run += 1) fired.push(await fire(listing(leader), clients, seconds));
+      const results = [];
+      for (let run = 0; run < runs; run += 1)
+        results.push(await runLoad(listRequest(leader), clients, seconds));
       const who = clients === 1 ? "1 client" : `${clients} clients`;
       report.row(
         `GET /v1/clusters, ${count} clusters, ${who}`,
-        median(fired.map(({ perSecond }) => perSecond)),
+        median(results.map(({ perSecond }) => perSecond)),
         "req/s",
       );
     }
   }
 
-  const many = await make(leader, "many", 0);
+  const many = await createCluster(leader, "many", 0);
   const startMs = performance.now();
   await post(leader, "/clusters/many/actions", { scale_out: { count: NODES_MANY } });
   await untilActive(leader, String(many.json.cluster.id), NODES_MANY);
@@ -75,10 +82,10 @@ function post(agent: AgentProcess, path: string, body: object) {
   return agent.call(API + path, { method: "POST", auth: AUTH, body });
 }
 
-async function make(agent: AgentProcess, name: string, desired_capacity: number) {
-  const answer = await post(agent, "/clusters", { cluster: { name, profile_id: "p", desired_capacity } });
-  if (answer.status !== 202) throw new Error(`${name}: ${answer.text}`);
-  return answer;
+async function createCluster(agent: AgentProcess, name: string, desired_capacity: number) {
+  const response = await post(agent, "/clusters", { cluster: { name, profile_id: "p", desired_capacity } });
+  if (response.status !== 202) throw new Error(`${name}: ${response.text}`);
+  return response;
 }
 
 /** Waits until the elastic cluster is `ACTIVE` with the given number of nodes. */
@@ -92,7 +99,7 @@ async function untilActive(agent: AgentProcess, id: string, nodes: number): Prom
   }
 }
 
-async function gone(agent: AgentProcess, name: string): Promise<void> {
+async function deleteCluster(agent: AgentProcess, name: string): Promise<void> {
   await agent.call(`${API}/clusters/${name}`, { method: "DELETE", auth: AUTH });
   await agent.until(
     `${name} is gone`,
@@ -100,7 +107,7 @@ async function gone(agent: AgentProcess, name: string): Promise<void> {
   );
 }
 
-function listing({ plainUrl }: AgentProcess): Shot {
+function listRequest({ plainUrl }: AgentProcess): LoadRequest {
   const login = `authorization: Basic ${Buffer.from(AUTH).toString("base64")}`;
   return { url: `${plainUrl}${API}/clusters`, http1: true, headers: [":method: GET", login], body: "" };
 }

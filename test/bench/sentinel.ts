@@ -30,24 +30,24 @@ export class SentinelSet implements AsyncDisposable {
   static async start(login: Login | null = null): Promise<SentinelSet> {
     const set = new SentinelSet(await mkdtemp(join(tmpdir(), "muster-bench-sentinel-")));
     const ports = [await freePort(), await freePort(), await freePort()];
-    const [master = 0] = ports;
+    const [primary = 0] = ports;
     const user = login === null ? "" : `user ${login.name} on >${login.password} ~* &* +@all\n`;
     for (const port of ports) {
-      const replicates = port === master ? "" : `replicaof 127.0.0.1 ${master}\n`;
-      await set.#write(port, `${replicates}${user}repl-diskless-sync-delay 0\nsave ""\n`);
+      const replicates = port === primary ? "" : `replicaof 127.0.0.1 ${primary}\n`;
+      await set.#writeConfig(port, `${replicates}${user}repl-diskless-sync-delay 0\nsave ""\n`);
       set.#run(port);
     }
     for (let n = 0; n < 3; n += 1) {
       const port = await freePort();
       const options = {
-        monitor: `127.0.0.1 ${master} 2`,
+        monitor: `127.0.0.1 ${primary} 2`,
         "down-after-milliseconds": ENGINE_LEASE_MS,
         "failover-timeout": 2000,
       };
       const lines = Object.entries(options).map(
         ([option, value]) => `sentinel ${option} ${SentinelSet.NAME} ${value}\n`,
       );
-      const file = await set.#write(port, lines.join(""));
+      const file = await set.#writeConfig(port, lines.join(""));
       set.#sentinels.set(port, spawn("redis-server", [file, "--sentinel"], { stdio: "ignore" }));
     }
     return set;
@@ -69,7 +69,7 @@ export class SentinelSet implements AsyncDisposable {
   /** Waits until all Sentinels and replicas are discovered and healthy. Returns the primary's address. */
   async settled(): Promise<string> {
     for (;;) {
-      const known = await this.#ask().catch(() => null);
+      const known = await this.#queryPrimary().catch(() => null);
       if (known !== null) return known;
       await new Promise((resolve) => setTimeout(resolve, 100));
     }
@@ -97,11 +97,11 @@ export class SentinelSet implements AsyncDisposable {
     await rm(this.#root, { recursive: true });
   }
 
-  async #write(port: number, lines: string): Promise<string> {
-    const folder = join(this.#root, String(port));
-    await mkdir(folder, { recursive: true });
-    const file = join(folder, "redis.conf");
-    await writeFile(file, `port ${port}\nbind 127.0.0.1\ndir ${folder}\n${lines}`);
+  async #writeConfig(port: number, lines: string): Promise<string> {
+    const directory = join(this.#root, String(port));
+    await mkdir(directory, { recursive: true });
+    const file = join(directory, "redis.conf");
+    await writeFile(file, `port ${port}\nbind 127.0.0.1\ndir ${directory}\n${lines}`);
     return file;
   }
 
@@ -111,26 +111,26 @@ export class SentinelSet implements AsyncDisposable {
   }
 
   /** Returns the primary's address, or null while a Redis server or Sentinel is missing. */
-  async #ask(): Promise<string | null> {
+  async #queryPrimary(): Promise<string | null> {
     const fields = (list: readonly string[]) =>
       new Map(list.flatMap((name, at) => (at % 2 === 0 ? [[name, list[at + 1] ?? ""] as const] : [])));
-    const master = fields(await this.#command<string[]>(["SENTINEL", "MASTER", SentinelSet.NAME]));
+    const primary = fields(await this.#command<string[]>(["SENTINEL", "MASTER", SentinelSet.NAME]));
     const replicas = await this.#command<string[][]>(["SENTINEL", "REPLICAS", SentinelSet.NAME]);
-    const well = replicas
+    const healthy = replicas
       .map(fields)
       .filter((one) => one.get("flags") === "slave" && one.get("master-link-status") === "ok");
-    const isWhole =
-      well.length === 2 && master.get("num-other-sentinels") === "2" && master.get("flags") === "master";
-    return isWhole ? `127.0.0.1:${master.get("port")}` : null;
+    const isComplete =
+      healthy.length === 2 && primary.get("num-other-sentinels") === "2" && primary.get("flags") === "master";
+    return isComplete ? `127.0.0.1:${primary.get("port")}` : null;
   }
 
   #command<T>(words: readonly string[]): Promise<T> {
-    return askSentinelAt<T>(this.sentinels.at(-1) ?? "", words);
+    return querySentinel<T>(this.sentinels.at(-1) ?? "", words);
   }
 }
 
 /** Sends a command to one Sentinel and returns the reply. */
-export async function askSentinelAt<T>(address: string, words: readonly string[]): Promise<T> {
+export async function querySentinel<T>(address: string, words: readonly string[]): Promise<T> {
   const [host = "", port] = address.split(":");
   const socket = { host, port: Number(port), reconnectStrategy: false } as const;
   const client = createClient({ RESP: 2, socket, disableClientInfo: true }).on("error", () => {});

@@ -3,31 +3,31 @@ import { once } from "node:events";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 
-import type { Mortals } from "#test/bench/deaths.ts";
+import type { KillableCluster } from "#test/bench/deaths.ts";
 
 const PORT = 17_946;
 const RPC_PORT = 17_373;
 
 /** Serf agents on 127.0.1.x with the default LAN profile. */
-export class SerfCluster implements Mortals, AsyncDisposable {
-  readonly who = "Serf, LAN defaults";
+export class SerfCluster implements KillableCluster, AsyncDisposable {
+  readonly label = "Serf, LAN defaults";
   readonly size: number;
-  readonly #elsewhere: readonly string[];
+  readonly #launcher: readonly string[];
   readonly #children: ChildProcess[] = [];
   /** For each agent, the members that it has logged as alive. */
   readonly #alive: Set<number>[] = [];
   readonly #listeners = new Set<(from: number, line: string) => void>();
 
   /** @param launcher Command prefix that runs the agents on a test host. Empty to run them directly. */
-  constructor(size: number, elsewhere: readonly string[] = []) {
+  constructor(size: number, launcher: readonly string[] = []) {
     this.size = size;
-    this.#elsewhere = elsewhere;
+    this.#launcher = launcher;
   }
 
   static async start(size: number): Promise<SerfCluster> {
     const cluster = new SerfCluster(size);
     for (let n = 0; n < size; n += 1) cluster.#spawn(n);
-    while (!(await cluster.whole())) await sleep(200);
+    while (!(await cluster.allAlive())) await sleep(200);
     return cluster;
   }
 
@@ -42,14 +42,14 @@ export class SerfCluster implements Mortals, AsyncDisposable {
     while ((this.#alive[n]?.size ?? 0) < 2) await sleep(20);
   }
 
-  async hurt(n: number, signal: "SIGKILL" | "SIGSTOP"): Promise<void> {
+  async kill(n: number, signal: "SIGKILL" | "SIGSTOP"): Promise<void> {
     const child = this.#children[n] as ChildProcess;
     const ended = signal === "SIGKILL" ? once(child, "exit") : null;
     child.kill(signal);
     await ended;
   }
 
-  async mend(n: number): Promise<void> {
+  async restore(n: number): Promise<void> {
     const child = this.#children[n];
     child?.kill("SIGCONT");
     if (child?.signalCode !== null || child.exitCode !== null) this.#spawn(n);
@@ -60,26 +60,26 @@ export class SerfCluster implements Mortals, AsyncDisposable {
     return { [Symbol.dispose]: () => this.#listeners.delete(listener) };
   }
 
-  deathIn(line: string): number | null {
+  parseDeadMember(line: string): number | null {
     const name = /EventMemberFailed: n(\d+) /.exec(line)?.[1];
     return name === undefined ? null : Number(name);
   }
 
-  async whole(): Promise<boolean> {
+  async allAlive(): Promise<boolean> {
     return this.#alive.length === this.size && this.#alive.every(({ size }) => size === this.size);
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
     await Promise.all(
       this.#children.map(async (child, n) => {
-        if (child.exitCode === null && child.signalCode === null) await this.hurt(n, "SIGKILL");
+        if (child.exitCode === null && child.signalCode === null) await this.kill(n, "SIGKILL");
       }),
     );
   }
 
   #spawn(n: number): void {
     const [program, ...args] = [
-      ...this.#elsewhere,
+      ...this.#launcher,
       "serf",
       "agent",
       `-node=n${n}`,

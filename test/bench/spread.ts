@@ -6,17 +6,20 @@ const WRITES = 200;
 const PAUSE_MS = 20;
 
 /** Measures how long each sequential write at the leader takes to appear in every agent's event stream. */
-export async function spread(report: Report, agents: readonly AgentProcess[]): Promise<void> {
+export async function benchReplicationLatency(
+  report: Report,
+  agents: readonly AgentProcess[],
+): Promise<void> {
   const size = agents.length;
   report.chapter(`a write → visible on all of ${size} agents, as processes, ${WRITES} writes`);
   const arrivals = new Map<number, number[]>();
-  let told: () => void = () => undefined;
+  let notifyArrival: () => void = () => undefined;
   const stop = new AbortController();
   await Promise.all(
     agents.map((agent) =>
-      follow(agent, stop.signal, (index) => {
+      subscribeToEvents(agent, stop.signal, (index) => {
         arrivals.set(index, [...(arrivals.get(index) ?? []), performance.now()]);
-        told();
+        notifyArrival();
       }),
     ),
   );
@@ -25,12 +28,12 @@ export async function spread(report: Report, agents: readonly AgentProcess[]): P
   const everywhere: number[] = [];
   for (let n = 0; n < WRITES; n += 1) {
     const start = performance.now();
-    const answer = await leader.post("/api/v1/zone", { name: `spread ${n}` });
+    const response = await leader.post("/api/v1/zone", { name: `spread ${n}` });
     acknowledged.push(performance.now() - start);
-    const index = Number(answer.headers["x-muster-index"]);
+    const index = Number(response.headers["x-muster-index"]);
     while ((arrivals.get(index)?.length ?? 0) < size) {
       await new Promise<void>((resolve) => {
-        told = resolve;
+        notifyArrival = resolve;
       });
     }
     everywhere.push(Math.max(...(arrivals.get(index) ?? [])) - start);
@@ -43,15 +46,15 @@ export async function spread(report: Report, agents: readonly AgentProcess[]): P
 }
 
 /** Reads an agent's event stream in the background. Resolves once the stream is open. */
-async function follow(
+async function subscribeToEvents(
   agent: AgentProcess,
   signal: AbortSignal,
   onIndex: (index: number) => void,
 ): Promise<void> {
   const authorization = `Basic ${Buffer.from(AUTH).toString("base64")}`;
-  const answer = await fetch(`${agent.plainUrl}/muster/v1/events`, { headers: { authorization }, signal });
-  const { body } = answer;
-  if (!answer.ok || body === null) throw new Error(`events: ${answer.status}`);
+  const response = await fetch(`${agent.plainUrl}/muster/v1/events`, { headers: { authorization }, signal });
+  const { body } = response;
+  if (!response.ok || body === null) throw new Error(`events: ${response.status}`);
   const read = async (): Promise<void> => {
     let rest = "";
     for await (const chunk of body.pipeThrough(new TextDecoderStream())) {

@@ -10,7 +10,7 @@ export function median(samples: readonly number[]): number {
 }
 
 /** Formats a number to three significant digits, or as an integer from 100 upwards. */
-export function short(value: number): string {
+export function formatFigure(value: number): string {
   if (Number.isNaN(value)) return "–";
   if (Math.abs(value) >= 100) return String(Math.round(value));
   return String(Number(value.toPrecision(3)));

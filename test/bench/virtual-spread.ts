@@ -1,4 +1,4 @@
-import { Replicas } from "#test/unit/agent/registry/replicas.ts";
+import { RegistryCluster } from "#test/unit/agent/registry/replicas.ts";
 import type { Report } from "#test/bench/report.ts";
 import { median } from "#test/bench/statistics.ts";
 
@@ -10,10 +10,10 @@ const LATENCY_MS = 1;
  * Measures replication latency in virtual time, where computation is free. The result shows how many sequential
  * messages a write needs to reach all agents at each cluster size.
  */
-export async function virtualSpread(report: Report, sizes: readonly number[]): Promise<void> {
+export async function benchReplicationVirtualTime(report: Report, sizes: readonly number[]): Promise<void> {
   report.chapter(`a write → applied on all, in virtual time, ${LATENCY_MS} ms one way, ${WRITES} writes`);
   for (const size of sizes) {
-    const replicas = await Replicas.form(size);
+    const replicas = await RegistryCluster.form(size);
     replicas.mesh.latencyMs = LATENCY_MS;
     await replicas.clock.advance(5000);
     const { leader, clock, hosts } = replicas;

@@ -6,13 +6,13 @@ import { toNativeError } from "#agent/api/native/errors.ts";
 import { toFailure } from "#shared/bootstrap/failure.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { ErrorKind } from "#shared/errors/kinds.ts";
-import { PROMISED_ERRORS } from "#test/contract/promised-errors.ts";
+import { STABLE_ERROR_CODES } from "#test/contract/promised-errors.ts";
 import { ERROR_EXAMPLES } from "#test/support/error-examples.ts";
 
-const KINDS = Object.keys(PROMISED_ERRORS) as (keyof typeof PROMISED_ERRORS)[];
+const KINDS = Object.keys(STABLE_ERROR_CODES) as (keyof typeof STABLE_ERROR_CODES)[];
 
 /** Returns an error's statuses and codes in each API, as a row of `STABLE_ERROR_CODES`. */
-function said(kind: ErrorKind): unknown[] {
+function codesOf(kind: ErrorKind): unknown[] {
   const error = new AppError(kind, ERROR_EXAMPLES[kind]);
   const native = toNativeError(error);
   expect(native.body).toMatchObject({ error: { code: kind } });
@@ -26,12 +26,12 @@ function said(kind: ErrorKind): unknown[] {
 
 test("an error kind without its own codes uses those of its class", () => {
   const unavailable = [503, 503, 1503, 503, "upgrade_required", "node_config_mismatch"];
-  expect(said("upgrade_required")).toEqual(unavailable);
-  expect(said("group_exists")).toEqual([409, 409, 1409, 409, "group_exists", "internal_error"]);
-  expect(said("group_not_found")).toEqual([404, 404, 1404, 404, "group_not_found", "internal_error"]);
-  expect(said("group_in_use")).toEqual([409, 409, 1409, 409, "group_in_use", "internal_error"]);
+  expect(codesOf("upgrade_required")).toEqual(unavailable);
+  expect(codesOf("group_exists")).toEqual([409, 409, 1409, 409, "group_exists", "internal_error"]);
+  expect(codesOf("group_not_found")).toEqual([404, 404, 1404, 404, "group_not_found", "internal_error"]);
+  expect(codesOf("group_in_use")).toEqual([409, 409, 1409, 409, "group_in_use", "internal_error"]);
 });
 
 test.each(KINDS)("%s keeps its statuses, codes and numbers", (kind) => {
-  expect(said(kind)).toEqual(PROMISED_ERRORS[kind]);
+  expect(codesOf(kind)).toEqual(STABLE_ERROR_CODES[kind]);
 });

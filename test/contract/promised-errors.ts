@@ -2,7 +2,7 @@ import type { BootstrapErrorCode } from "#shared/bootstrap/machine.ts";
 import type { ErrorKind } from "#shared/errors/kinds.ts";
 
 /** The statuses and codes that clients see for one error, in each API and in a failed bootstrap. */
-type Promised = readonly [
+type ErrorCodes = readonly [
   nativeStatus: number,
   orchestratorStatus: number,
   orchestratorCode: number,
@@ -15,7 +15,7 @@ type Promised = readonly [
  * Error statuses and codes guaranteed to clients. Rows must never change. A new error kind needs no row, because its
  * class determines its codes.
  */
-export const PROMISED_ERRORS = {
+export const STABLE_ERROR_CODES = {
   bad_request: [400, 400, 1, 400, "config_error", "config_error"],
   not_found: [404, 404, 2, 404, "not_found", "internal_error"],
   method_not_allowed: [405, 405, 3, 405, "method_not_allowed", "internal_error"],
@@ -73,4 +73,4 @@ export const PROMISED_ERRORS = {
   socket_directory_mismatch: [409, 409, 312, 406, "socket_directory_mismatch", "socket_directory_mismatch"],
   node_config_mismatch: [409, 409, 313, 406, "node_config_mismatch", "node_config_mismatch"],
   path_error: [400, 409, 314, 406, "path_error", "path_error"],
-} as const satisfies Partial<Record<ErrorKind, Promised>>;
+} as const satisfies Partial<Record<ErrorKind, ErrorCodes>>;

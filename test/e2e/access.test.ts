@@ -1,15 +1,15 @@
 import { expect, test } from "vitest";
 
-import { LEVEL_KNOWN } from "#shared/registry/level.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/level.ts";
 import { TestFleet, type AgentProcess } from "#test/support/agents.ts";
 import { call } from "#test/support/http.ts";
 
 test("a login token issued on one host works on another, and both hosts audit its use", async () => {
   await using fleet = await TestFleet.create();
-  const [first, second] = (await fleet.formed(2)) as [AgentProcess, AgentProcess];
+  const [first, second] = (await fleet.startCluster(2)) as [AgentProcess, AgentProcess];
   for (const agent of [first, second])
     await agent.until("goes by the newest rules", async () => {
-      return (await agent.get("/muster/v1/status")).json.cluster.level === LEVEL_KNOWN;
+      return (await agent.get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL;
     });
   await first.post("/v1/users", { email: "otto", password: "a long password", role: "operator" });
   const onSocket = (body: object) =>
@@ -33,7 +33,7 @@ test("a login token issued on one host works on another, and both hosts audit it
       { user: "otto", token: id, host: "host-2", api: "ganeti", request: "POST /2/nodes/host-2/modify" },
     ]);
   }
-  await first.untilSaid('"user":"admin@example.com","action":"user.create","objects":"users/otto"');
+  await first.untilLogged('"user":"admin@example.com","action":"user.create","objects":"users/otto"');
   await first.post("/muster/v1/leader", { to: "host-1" });
   await second.until("has audited the transfer", async () => {
     return (await second.get("/muster/v1/audit?about=leader.transfer")).json.entries.length === 1;

@@ -11,7 +11,7 @@ import { validityFrom } from "#shared/model/api-certificate.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import { ADMIN, formCluster, MUSTER, TestFleet, type AgentProcess } from "#test/support/agents.ts";
 import { mentioned } from "#test/support/manual.ts";
-import { typedOn } from "#test/support/typed.ts";
+import { runShellOn } from "#test/support/typed.ts";
 
 // Tests the cluster CA with three agents: a new one, one with a self-signed certificate from an older version, and one
 // with an operator-supplied certificate. Tests run in order.
@@ -21,20 +21,20 @@ const SOON = { timeout: 60_000, interval: 100 };
 let fleet: TestFleet;
 let [fresh, older, operated] = [] as unknown as [AgentProcess, AgentProcess, AgentProcess];
 
-const at = (name: string) => join(fleet.root, name);
+const pathOf = (name: string) => join(fleet.root, name);
 const muster = async (agent: AgentProcess, ...args: string[]) =>
   (await run(process.execPath, [MUSTER, ...args, "--url", `unix:${agent.socketPath}`])).stdout;
 /** Rejects unless OpenSSL in strict mode accepts the agent's certificate for the agent's address. */
-const proves = ({ address, apiPort }: AgentProcess, ca: string) => {
-  const checks = ["-verify_return_error", "-x509_strict", "-verify_ip", address, "-CAfile", at(ca)];
-  const asked = run("openssl", ["s_client", "-connect", `${address}:${apiPort}`, ...checks]);
-  asked.child.stdin?.end();
-  return asked;
+const verifyCertificate = ({ address, apiPort }: AgentProcess, ca: string) => {
+  const checks = ["-verify_return_error", "-x509_strict", "-verify_ip", address, "-CAfile", pathOf(ca)];
+  const verification = run("openssl", ["s_client", "-connect", `${address}:${apiPort}`, ...checks]);
+  verification.child.stdin?.end();
+  return verification;
 };
-const untilProven = (ca: string, ...agents: AgentProcess[]) =>
-  vi.waitFor(() => Promise.all(agents.map((agent) => proves(agent, ca))), SOON);
+const untilVerified = (ca: string, ...agents: AgentProcess[]) =>
+  vi.waitFor(() => Promise.all(agents.map((agent) => verifyCertificate(agent, ca))), SOON);
 
-async function give(
+async function installCertificate(
   agent: AgentProcess,
   copy: string,
   more: { readonly notAfter?: Date } = {},
@@ -50,40 +50,45 @@ async function give(
     ...more,
   });
   await mkdir(agent.dir, { recursive: true, mode: 0o700 });
-  for (const path of [at(copy), join(agent.dir, "api-certificate.pem")]) await writeFile(path, certificate);
+  for (const path of [pathOf(copy), join(agent.dir, "api-certificate.pem")])
+    await writeFile(path, certificate);
   await writeFile(join(agent.dir, "api-key.pem"), key, { mode: 0o600 });
 }
 
 beforeAll(async () => {
   fleet = await TestFleet.create();
   [fresh, older, operated] = [await fleet.add(), await fleet.add(), await fleet.add()];
-  await give(older, "older.pem");
-  await give(operated, "operated.pem", { notAfter: new Date(Date.now() + 1e10) });
+  await installCertificate(older, "older.pem");
+  await installCertificate(operated, "operated.pem", { notAfter: new Date(Date.now() + 1e10) });
   await Promise.all([fresh, older, operated].map((agent) => agent.start()));
   await formCluster([fresh, older, operated]);
 });
 afterAll(() => fleet[Symbol.asyncDispose]());
 
 test("a new cluster has a CA, and keeps self-signed certificates until `muster authority extend`", async () => {
-  await writeFile(at("ca.pem"), await muster(operated, "authority"));
-  await untilProven("ca.pem", fresh);
-  await untilProven("older.pem", older);
-  await expect(proves(older, "ca.pem")).rejects.toThrow();
+  await writeFile(pathOf("ca.pem"), await muster(operated, "authority"));
+  await untilVerified("ca.pem", fresh);
+  await untilVerified("older.pem", older);
+  await expect(verifyCertificate(older, "ca.pem")).rejects.toThrow();
   const listed = async () =>
     ((await fresh.get("/muster/v1/issues")).json as IssueList).issues.filter(({ kind }) =>
       /^(?:certificate|authority)_/.test(kind),
     );
-  const told = { kind: "certificate_self_signed", hosts: [older.name], command: "muster authority extend" };
-  await expect.poll(listed, SOON).toMatchObject([told]);
-  expect(await typedOn(older, mentioned("muster authority extend"))).toContain("issues to all hosts");
-  await untilProven("ca.pem", older);
+  const expectedIssue = {
+    kind: "certificate_self_signed",
+    hosts: [older.name],
+    command: "muster authority extend",
+  };
+  await expect.poll(listed, SOON).toMatchObject([expectedIssue]);
+  expect(await runShellOn(older, mentioned("muster authority extend"))).toContain("issues to all hosts");
+  await untilVerified("ca.pem", older);
   await expect.poll(listed, SOON).toEqual([]);
 });
 
 test("the remote CLI needs only the CA file and a login token", async () => {
-  await writeFile(at("password"), ADMIN.password);
-  const remote = [MUSTER, "--url", older.url, "--ca", at("ca.pem")];
-  const login = ["--user", ADMIN.username, "--password-file", at("password")];
+  await writeFile(pathOf("password"), ADMIN.password);
+  const remote = [MUSTER, "--url", older.url, "--ca", pathOf("ca.pem")];
+  const login = ["--user", ADMIN.username, "--password-file", pathOf("password")];
   const { stdout } = await run(process.execPath, [
     ...remote,
     "users",
@@ -94,8 +99,8 @@ test("the remote CLI needs only the CA file and a login token", async () => {
     "test",
     ...login,
   ]);
-  await writeFile(at("token"), stdout);
-  const env = { ...process.env, MUSTER_LOGIN_TOKEN_FILE: at("token") };
+  await writeFile(pathOf("token"), stdout);
+  const env = { ...process.env, MUSTER_LOGIN_TOKEN_FILE: pathOf("token") };
   expect((await run(process.execPath, [...remote, "members"], { env })).stdout).toContain(fresh.name);
 });
 
@@ -107,15 +112,15 @@ test("a custom CA with a chain and name constraints replaces the default, and it
     cat root.pem own.pem >chain.pem`;
   await run("sh", ["-ec", script], { cwd: fleet.root });
   const set = (certificate: string, key: string) =>
-    muster(older, "authority", "set", at(certificate), at(key));
+    muster(older, "authority", "set", pathOf(certificate), pathOf(key));
   await expect(set("own.pem", "root.key")).rejects.toThrow("is not that of the certificate");
   await expect(set("operated.pem", join(operated.name, "api-key.pem"))).rejects.toThrow(
     "none of an authority",
   );
   await set("chain.pem", "saved.key");
-  await untilProven("root.pem", fresh, older);
-  await proves(operated, "operated.pem");
-  const [, , line = "?"] = (await readFile(at("own.key"), "utf8")).split("\n");
+  await untilVerified("root.pem", fresh, older);
+  await verifyCertificate(operated, "operated.pem");
+  const [, , line = "?"] = (await readFile(pathOf("own.key"), "utf8")).split("\n");
   for (const path of ["authority", "audit", "cluster"])
     expect((await fresh.get(`/muster/v1/${path}`)).text).not.toContain(line);
   const found = await run("grep", ["-rlF", "-e", line, fresh.dir, older.dir]).catch(() => ({ stdout: "" }));

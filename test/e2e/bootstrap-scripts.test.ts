@@ -26,7 +26,7 @@ afterEach(async () => {
 });
 
 /** Adds an agent to the fleet without starting it. */
-function machine(env: Record<string, string> = {}): AgentProcess {
+function addAgent(env: Record<string, string> = {}): AgentProcess {
   const number = fleet.agents.length + 1;
   const agent = new AgentProcess({
     name: `node-${number}`,
@@ -41,8 +41,8 @@ function machine(env: Record<string, string> = {}): AgentProcess {
   return agent;
 }
 
-async function machines(count: number, env: Record<string, string> = {}): Promise<AgentProcess[]> {
-  const agents = Array.from({ length: count }, () => machine(env));
+async function startAgents(count: number, env: Record<string, string> = {}): Promise<AgentProcess[]> {
+  const agents = Array.from({ length: count }, () => addAgent(env));
   await Promise.all(agents.map((agent) => agent.start()));
   return agents;
 }
@@ -56,7 +56,7 @@ const post = (body: object): string[] => [
   "-d",
   JSON.stringify(body),
 ];
-const names = (agents: readonly AgentProcess[]): string[] => agents.map(({ address }) => address);
+const addressesOf = (agents: readonly AgentProcess[]): string[] => agents.map(({ address }) => address);
 
 /** Returns the sorted member names, queried as the administrator. */
 async function membersAt(agent: AgentProcess): Promise<string[]> {
@@ -66,7 +66,7 @@ async function membersAt(agent: AgentProcess): Promise<string[]> {
 
 describe("Terraform install script that retries joins", () => {
   /** Polls without credentials until the bootstrap state is `completed` or `error`. */
-  const untilOver = (agent: AgentProcess): Promise<string> =>
+  const untilFinished = (agent: AgentProcess): Promise<string> =>
     poll(`${agent.name} is through`, async () => {
       const { out } = await curl(`${agent.url}/v1/bootstrap`);
       const state = jq(out, "bootstrap_status.state");
@@ -74,7 +74,7 @@ describe("Terraform install script that retries joins", () => {
     });
 
   test("forms three nodes in three racks, polling without credentials even after bootstrap", async () => {
-    const [first, ...others] = (await machines(3, { MUSTER_BOOTSTRAP_OPEN_STATUS: "local" })) as [
+    const [first, ...others] = (await startAgents(3, { MUSTER_BOOTSTRAP_OPEN_STATUS: "local" })) as [
       AgentProcess,
       AgentProcess,
       AgentProcess,
@@ -95,7 +95,7 @@ describe("Terraform install script that retries joins", () => {
           credentials,
         };
         expect(await httpCode(...post(body), `${agent.url}/v1/bootstrap/join_cluster`)).toBe("200");
-        if ((await untilOver(agent)) === "completed") return "completed";
+        if ((await untilFinished(agent)) === "completed") return "completed";
       }
       return "error";
     };
@@ -115,7 +115,7 @@ describe("Terraform install script that retries joins", () => {
     };
     const created = await curl(...post(body), `${first.url}/v1/bootstrap/create_cluster`);
     expect(created).toEqual({ code: 0, out: "" });
-    expect(await untilOver(first)).toBe("completed");
+    expect(await untilFinished(first)).toBe("completed");
     expect(await Promise.all([early, joins(others[1], "rack-3")])).toEqual(["completed", "completed"]);
     expect(tries).toBeGreaterThan(2);
 
@@ -134,7 +134,7 @@ describe("Terraform install script that retries joins", () => {
 
 describe("Terraform modules for two clouds", () => {
   test("waits for idle without credentials, creates with all options, then polls with credentials", async () => {
-    const agents = [machine(), machine()] as [AgentProcess, AgentProcess];
+    const agents = [addAgent(), addAgent()] as [AgentProcess, AgentProcess];
     const [first, second] = agents;
     // The script runs while the host is booting and treats a non-JSON response as "not ready".
     const idle = (agent: AgentProcess): Promise<true> =>
@@ -166,7 +166,7 @@ describe("Terraform modules for two clouds", () => {
       credentials,
       license: "",
     });
-    const through = (agent: AgentProcess): Promise<string> =>
+    const untilFinished = (agent: AgentProcess): Promise<string> =>
       poll(`${agent.name} is through`, async () => {
         const { out } = await curl("-u", LOGIN, `${agent.url}/v1/bootstrap`);
         const state = jq(out, "bootstrap_status.state");
@@ -182,10 +182,10 @@ describe("Terraform modules for two clouds", () => {
       "us-east1-b",
     );
     await curl(...post(create), `${first.url}/v1/bootstrap/create_cluster`);
-    expect(await through(first)).toBe("completed");
+    expect(await untilFinished(first)).toBe("completed");
     const join_ = body(second, { action: "join_cluster", cluster: { nodes: [first.address] } }, "us-east1-c");
     await curl(...post(join_), `${second.url}/v1/bootstrap/join_cluster`);
-    expect(await through(second)).toBe("completed");
+    expect(await untilFinished(second)).toBe("completed");
     expect(await membersAt(second)).toEqual(["node-1", "node-2"]);
     expect(await httpCode("-u", LOGIN, `${first.url}/v1/license`)).toBe("404");
   });
@@ -193,7 +193,7 @@ describe("Terraform modules for two clouds", () => {
 
 describe("VM image startup script", () => {
   test("always sends credentials, checks .error_code, and joins only a healthy cluster", async () => {
-    const [first, second] = (await machines(2)) as [AgentProcess, AgentProcess];
+    const [first, second] = (await startAgents(2)) as [AgentProcess, AgentProcess];
     const own = Object.values(networkInterfaces())
       .flatMap((list) => list ?? [])
       .find(({ internal, address }) => !internal && !address.startsWith("fe80"))?.address;
@@ -209,8 +209,8 @@ describe("VM image startup script", () => {
       // The script treats any output from jq as a failure.
       expect(jq(out, "error_code")).toBe("");
       await poll(`${agent.name} has completed`, async () => {
-        const answer = await curl("-u", LOGIN, `${agent.url}/v1/bootstrap`);
-        return jq(answer.out, "bootstrap_status.state") === "completed" ? true : undefined;
+        const response = await curl("-u", LOGIN, `${agent.url}/v1/bootstrap`);
+        return jq(response.out, "bootstrap_status.state") === "completed" ? true : undefined;
       });
     };
     await Promise.all([prepared(first), prepared(second)]);
@@ -303,7 +303,7 @@ describe("Ansible roles", () => {
   }
 
   test("idle nodes accept forced basic auth, and a second run changes nothing", async () => {
-    const agents = await machines(2);
+    const agents = await startAgents(2);
     expect(await playbook(agents)).toEqual(["create_cluster node-1", "join_cluster node-2"]);
     const before = await Promise.all(
       agents.map(async (agent) => (await uri(agent, "/v1/bootstrap")).bootstrap_status),
@@ -319,7 +319,7 @@ describe("Ansible roles", () => {
 
 describe("test and demo setups", () => {
   test("plugin setup script: waits for 200, posts with curl -f, then polls with credentials", async () => {
-    const node = machine();
+    const node = addAgent();
     const up = poll("200 on /v1/bootstrap", async () =>
       (await httpCode(`${node.url}/v1/bootstrap`)) === "200" ? true : undefined,
     );
@@ -341,7 +341,7 @@ describe("test and demo setups", () => {
   });
 
   test("demo script: retries the POST, then polls its endpoints while a health probe keeps passing", async () => {
-    const node = machine();
+    const node = addAgent();
     const probe = (): Promise<string> => httpCode("-u", LOGIN, `${node.plainUrl}/v1/bootstrap`);
     const body = {
       action: "create_cluster",
@@ -356,14 +356,14 @@ describe("test and demo setups", () => {
     await node.start();
     const seen = new Set<string>();
     await taken;
-    for (const [path, wanted] of [
+    for (const [path, expectedStatus] of [
       ["/v1/bootstrap", "200"],
       ["/v1/nodes", "200"],
       ["/v1/modules", "200"],
     ] as const) {
-      await poll(`${wanted} on ${path}`, async () => {
+      await poll(`${expectedStatus} on ${path}`, async () => {
         seen.add(await probe());
-        return (await httpCode("-u", LOGIN, `${node.url}${path}`)) === wanted ? true : undefined;
+        return (await httpCode("-u", LOGIN, `${node.url}${path}`)) === expectedStatus ? true : undefined;
       });
     }
     // The pod's health probe passes before, during and after bootstrap.
@@ -371,7 +371,7 @@ describe("test and demo setups", () => {
   });
 
   test("Java harness: polls until idle ignoring errors, then bootstraps with minimal bodies", async () => {
-    const agents = [machine(), machine()] as [AgentProcess, AgentProcess];
+    const agents = [addAgent(), addAgent()] as [AgentProcess, AgentProcess];
     const [first, second] = agents;
     const idle = agents.map((agent) =>
       poll("idle", async () => {
@@ -406,17 +406,17 @@ describe("test and demo setups", () => {
 });
 
 describe("rerunnable container lab", () => {
-  const CONTENT = /already|member|join.*progress/i;
+  const IGNORED_ERRORS = /already|member|join.*progress/i;
 
   async function lab(agents: readonly AgentProcess[]): Promise<void> {
     const [first, ...others] = agents as [AgentProcess, ...AgentProcess[]];
-    const ask = async (agent: AgentProcess, action: string, body: object): Promise<void> => {
+    const postAction = async (agent: AgentProcess, action: string, body: object): Promise<void> => {
       const { out } = await curl("-u", LOGIN, ...post(body), `${agent.url}/v1/bootstrap/${action}`);
-      if (jq(out, "error_code") !== "" && !CONTENT.test(out)) throw new Error(out);
+      if (jq(out, "error_code") !== "" && !IGNORED_ERRORS.test(out)) throw new Error(out);
     };
     // Create the cluster only if none exists yet.
     if ((await httpCode("-u", LOGIN, `${first.url}/v1/nodes`)) !== "200") {
-      await ask(first, "create_cluster", {
+      await postAction(first, "create_cluster", {
         action: "create_cluster",
         cluster: { name: "docker-cluster" },
         credentials,
@@ -426,7 +426,7 @@ describe("rerunnable container lab", () => {
       );
     }
     for (const agent of others) {
-      await ask(agent, "join_cluster", {
+      await postAction(agent, "join_cluster", {
         action: "join_cluster",
         cluster: { nodes: [first.address] },
         credentials,
@@ -440,7 +440,7 @@ describe("rerunnable container lab", () => {
   }
 
   test('checks for a cluster first, treats "already a member" as success, and waits for three active nodes', async () => {
-    const agents = await machines(3);
+    const agents = await startAgents(3);
     const all = ["node-1", "node-2", "node-3"];
     await lab(agents);
     for (const agent of agents) {
@@ -452,13 +452,13 @@ describe("rerunnable container lab", () => {
     expect(await membersAt(agents[1] as AgentProcess)).toEqual(all);
     const { out } = await curl("-u", LOGIN, `${(agents[2] as AgentProcess).url}/v1/nodes`);
     const nodes = JSON.parse(out) as { uid: number; addr: string }[];
-    expect(nodes.map(({ addr }) => addr).toSorted()).toEqual(names(agents).toSorted());
+    expect(nodes.map(({ addr }) => addr).toSorted()).toEqual(addressesOf(agents).toSorted());
   });
 });
 
 describe("racks", () => {
   test("an early join retries until the cluster exists, and a join without a rack fails listing the racks", async () => {
-    const [first, early, third, without] = (await machines(4)) as [
+    const [first, early, third, without] = (await startAgents(4)) as [
       AgentProcess,
       AgentProcess,
       AgentProcess,
@@ -469,7 +469,7 @@ describe("racks", () => {
       const body = { action: "join_cluster", cluster: { nodes: [first.address] }, credentials, ...more };
       return httpCode(...post(body), `${agent.url}/v1/bootstrap/join_cluster`);
     };
-    const over = (agent: AgentProcess): Promise<string> =>
+    const untilFinished = (agent: AgentProcess): Promise<string> =>
       poll(`${agent.name} is through`, async () => {
         const { out } = await curl("-u", LOGIN, `${agent.url}/v1/bootstrap`);
         return ["completed", "error"].includes(jq(out, "bootstrap_status.state")) ? out : undefined;
@@ -488,19 +488,19 @@ describe("racks", () => {
       ...identity("rack-a"),
     };
     expect(await httpCode(...post(create), `${first.url}/v1/bootstrap/create_cluster`)).toBe("200");
-    expect(jq(await over(early), "bootstrap_status.state")).toBe("completed");
+    expect(jq(await untilFinished(early), "bootstrap_status.state")).toBe("completed");
 
     expect(await joins(without, {})).toBe("200");
-    const refused = await over(without);
+    const refused = await untilFinished(without);
     expect(jq(refused, "bootstrap_status.error_code")).toBe("rack_id_required");
     expect(jq(refused, "bootstrap_status.error_details.current_rack_ids")).toBe('["rack-a","rack-b"]');
     // After a failed join, the node still requires no login and accepts a corrected request.
     expect(await httpCode(`${without.url}/v1/bootstrap`)).toBe("200");
 
     expect(await joins(third, identity("RACK-C"))).toBe("200");
-    expect(jq(await over(third), "bootstrap_status.state")).toBe("completed");
+    expect(jq(await untilFinished(third), "bootstrap_status.state")).toBe("completed");
     expect(await joins(without, identity("Rack-A"))).toBe("200");
-    expect(jq(await over(without), "bootstrap_status.state")).toBe("completed");
+    expect(jq(await untilFinished(without), "bootstrap_status.state")).toBe("completed");
     // Query the node that joined last, because its member list is complete.
     const { out } = await curl("-u", LOGIN, `${without.url}/v1/nodes`);
     const racks = (JSON.parse(out) as { uid: number; rack_id: string }[]).map(({ rack_id }) => rack_id);

@@ -26,7 +26,7 @@ export async function stepsOf(agent: AgentProcess): Promise<{ state: string; ste
 }
 
 /** Waits until the agent reports `size` live members, a leader, and the expected number of voters. */
-export async function untilWhole(agent: AgentProcess, size: number): Promise<void> {
+export async function untilClusterHealthy(agent: AgentProcess, size: number): Promise<void> {
   const voters = size >= 5 ? 5 : size >= 3 ? 3 : 1;
   await agent.until(`sees a whole cluster of ${size}`, async () => {
     const members = await membersOf(agent);
@@ -43,7 +43,7 @@ export async function untilWhole(agent: AgentProcess, size: number): Promise<voi
 const CREDENTIALS = { username: "admin@example.com", password: "correct horse battery" };
 
 /** Posts a bootstrap request with the administrator's credentials. Throws unless it is accepted. */
-export async function ask(
+export async function postBootstrap(
   agent: AgentProcess,
   action: "create_cluster" | "join_cluster" | "recover_cluster",
   body: object,
@@ -54,14 +54,14 @@ export async function ask(
 }
 
 /** Posts a bootstrap request, waits for it to complete or fail, and returns the final status. */
-export async function untilOver(
+export async function runBootstrap(
   agent: AgentProcess,
-  action: Parameters<typeof ask>[1],
+  action: Parameters<typeof postBootstrap>[1],
   body: object,
 ): Promise<BootstrapStatus> {
-  await ask(agent, action, body);
-  const over = (state: string): boolean => state === "completed" || state === "error";
-  await agent.until(`${action} is over`, async () => over(await agent.bootstrapState()));
+  await postBootstrap(agent, action, body);
+  const isFinished = (state: string): boolean => state === "completed" || state === "error";
+  await agent.until(`${action} is over`, async () => isFinished(await agent.bootstrapState()));
   return statusOf(agent);
 }
 
@@ -92,13 +92,13 @@ export async function configure(agent: AgentProcess, settings: object): Promise<
 }
 
 /** Simulates the loss of a host: kills the agent and deletes its data directory. */
-export async function burn(agent: AgentProcess): Promise<void> {
+export async function destroyHost(agent: AgentProcess): Promise<void> {
   await agent.stop("SIGKILL");
   await rm(agent.dir, { recursive: true, force: true });
 }
 
 /** Waits until the agent has left its cluster and is idle with a new peer id. Returns the reported reason. */
-export async function untilOut(agent: AgentProcess, formerPeer: string): Promise<string> {
+export async function untilRemoved(agent: AgentProcess, formerPeer: string): Promise<string> {
   let reason = "";
   await agent.until("is idle under another peer id", async () => {
     const { status, json } = await agent.call("/muster/v1/mesh");

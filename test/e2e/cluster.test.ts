@@ -17,7 +17,7 @@ const at = (index: number): AgentProcess => agents[index] as AgentProcess;
 
 beforeAll(async () => {
   fleet = await TestFleet.create();
-  agents = await fleet.formed(3);
+  agents = await fleet.startCluster(3);
 });
 
 afterAll(async () => {
@@ -88,11 +88,11 @@ describe("a new cluster of three", () => {
       expect(refused.status).toBe(409);
       expect(refused.json).toMatchObject({ status: false, error: { message: "zone_exists" } });
     }
-    const made = await Promise.all(
+    const created = await Promise.all(
       Array.from({ length: 30 }, (_, i) => at(i % 3).post("/api/v1/zone", { name: `parallel ${i}` })),
     );
-    expect(made.map(({ status }) => status)).toEqual(made.map(() => 200));
-    expect(new Set(made.map(({ json }) => json.data.id)).size).toBe(30);
+    expect(created.map(({ status }) => status)).toEqual(created.map(() => 200));
+    expect(new Set(created.map(({ json }) => json.data.id)).size).toBe(30);
   });
 
   test("a repeated idempotency key applies once and returns the same response", async () => {
@@ -114,7 +114,7 @@ describe("a new cluster of three", () => {
       [2, 0],
     ]) {
       const { headers } = await at(1).get(`${path}?consistency=linearizable`);
-      const answers = await Promise.all(
+      const responses = await Promise.all(
         rivals.map((index) =>
           at(index).call(path, {
             method: "PUT",
@@ -124,7 +124,7 @@ describe("a new cluster of three", () => {
           }),
         ),
       );
-      expect(answers.map(({ status }) => status).toSorted((a, b) => a - b)).toEqual([200, 412]);
+      expect(responses.map(({ status }) => status).toSorted((a, b) => a - b)).toEqual([200, 412]);
     }
   });
 
@@ -197,11 +197,11 @@ describe("joining", () => {
   test("an unreachable node fails with connect_error and the address tried", async () => {
     const lonely = await fleet.add();
     await lonely.start();
-    const nobody = await fleet.add();
-    expect((await lonely.join([nobody])).status).toBe(200);
+    const unstarted = await fleet.add();
+    expect((await lonely.join([unstarted])).status).toBe(200);
     const failed = await lonely.untilState("error");
     expect(failed.json.bootstrap_status.error_code).toBe("connect_error");
-    expect(failed.text).toContain(nobody.address);
+    expect(failed.text).toContain(unstarted.address);
     await lonely.stop();
   });
 
@@ -219,7 +219,7 @@ describe("joining", () => {
     const everywhere = await Promise.all(
       agents.map((agent) => agent.get(`/api/v1/zone/${written.json.data.id}?min_index=${index}`)),
     );
-    for (const answer of everywhere) expect(answer.json.data[0].name).toBe("by the fourth");
+    for (const response of everywhere) expect(response.json.data[0].name).toBe("by the fourth");
     const strict = await fourth.get("/api/v1/zone?consistency=linearizable");
     expect(strict.status).toBe(200);
     expect((await fourth.get("/muster/v1/status")).json.registry.role).toBe("learner");
@@ -231,7 +231,7 @@ describe("stop and start", () => {
     const leader = await leaderOf(agents);
     // A request with an unfinished body keeps the leader from exiting.
     const body = JSON.stringify({ name: "begun before the end" });
-    const begun = request(`${leader.plainUrl}/api/v1/zone`, {
+    const inFlight = request(`${leader.plainUrl}/api/v1/zone`, {
       method: "POST",
       headers: {
         authorization: basic(AUTH),
@@ -240,16 +240,16 @@ describe("stop and start", () => {
         expect: "100-continue",
       },
     });
-    begun.flushHeaders();
-    await once(begun, "continue");
-    const answered = once(begun, "response") as Promise<[IncomingMessage]>;
-    answered.catch(() => undefined); // The promise is awaited below.
+    inFlight.flushHeaders();
+    await once(inFlight, "continue");
+    const responded = once(inFlight, "response") as Promise<[IncomingMessage]>;
+    responded.catch(() => undefined); // The promise is awaited below.
     const code = leader.stop("SIGTERM");
     const rest = agents.filter((agent) => agent !== leader);
     const next = await leaderOf(rest);
     expect(leader.running).toBe(true);
-    begun.end(body);
-    const [{ statusCode }] = await answered;
+    inFlight.end(body);
+    const [{ statusCode }] = await responded;
     expect(statusCode).toBe(200);
     expect(await code).toBe(0);
     expect((await next.post("/api/v1/zone", { name: "while one is away" })).status).toBe(200);
@@ -267,8 +267,8 @@ describe("stop and start", () => {
     await leaderOf(agents);
     for (const agent of agents) {
       await agent.until("serves the registry again", async () => {
-        const answer = await agent.get("/api/v1/zone?consistency=linearizable");
-        return answer.status === 200 && JSON.stringify(answer.json.data) === JSON.stringify(before);
+        const response = await agent.get("/api/v1/zone?consistency=linearizable");
+        return response.status === 200 && JSON.stringify(response.json.data) === JSON.stringify(before);
       });
     }
     expect((await at(2).post("/api/v1/zone", { name: "after the power cut" })).status).toBe(200);
@@ -278,9 +278,11 @@ describe("stop and start", () => {
     const [alive, ...others] = agents as [AgentProcess, ...AgentProcess[]];
     await Promise.all(others.map((agent) => agent.stop("SIGKILL")));
     await alive.until("knows that the majority is gone", async () => {
-      const answer = await alive.post("/api/v1/zone", { name: `never ${Date.now()}` });
+      const response = await alive.post("/api/v1/zone", { name: `never ${Date.now()}` });
       return (
-        answer.status === 503 && answer.headers["retry-after"] !== undefined && /host-\d/.test(answer.text)
+        response.status === 503 &&
+        response.headers["retry-after"] !== undefined &&
+        /host-\d/.test(response.text)
       );
     });
     const read = await alive.get("/api/v1/zone");

@@ -6,9 +6,16 @@ import { text } from "node:stream/consumers";
 
 import { afterEach, beforeEach, expect, test } from "vitest";
 
-import { AUTH, COMPILED, MUSTER, TestFleet, untilVoters, type AgentProcess } from "#test/support/agents.ts";
+import {
+  AUTH,
+  COMPILE_CACHE_ENV,
+  MUSTER,
+  TestFleet,
+  untilVoters,
+  type AgentProcess,
+} from "#test/support/agents.ts";
 import { mentioned, printed } from "#test/support/manual.ts";
-import { typedOn } from "#test/support/typed.ts";
+import { runShellOn } from "#test/support/typed.ts";
 
 // Tests the cluster lifecycle through the CLI, following the manual: create, join by token and password, back up, lose
 // quorum, recover, rejoin, and restore from a file. Agents and CLI run from the release bundle.
@@ -21,18 +28,18 @@ afterEach(async () => {
   await fleet[Symbol.asyncDispose]();
 });
 
-interface Said {
+interface CliResult {
   readonly code: number;
   readonly out: string;
   readonly err: string;
 }
 
 /** Runs the CLI, connected to the agent's Unix socket unless `agent` is null. */
-async function muster(agent: AgentProcess | null, ...argv: string[]): Promise<Said> {
+async function muster(agent: AgentProcess | null, ...argv: string[]): Promise<CliResult> {
   const at = agent === null ? [] : ["--url", `unix:${agent.socketPath}`];
   const child = spawn(process.execPath, [MUSTER, ...argv, ...at], {
     stdio: ["ignore", "pipe", "pipe"],
-    env: { ...process.env, ...COMPILED },
+    env: { ...process.env, ...COMPILE_CACHE_ENV },
   });
   const [out, err, [code]] = await Promise.all([
     text(child.stdout),
@@ -43,7 +50,7 @@ async function muster(agent: AgentProcess | null, ...argv: string[]): Promise<Sa
 }
 
 /** Runs the CLI, expects success, and returns the last line of its output. */
-async function must(agent: AgentProcess, ...argv: string[]): Promise<string> {
+async function runOrFail(agent: AgentProcess, ...argv: string[]): Promise<string> {
   const { code, out, err } = await muster(agent, ...argv);
   expect({ argv, code, err }).toEqual({ argv, code: 0, err: "" });
   return out.trimEnd().split("\n").at(-1) ?? "";
@@ -54,20 +61,20 @@ function at({ address, apiPort }: AgentProcess): string {
 }
 
 /** Starts an agent with automatic backups disabled. */
-async function started(): Promise<AgentProcess> {
+async function startAgent(): Promise<AgentProcess> {
   const agent = await fleet.add({ MUSTER_BACKUP_INTERVAL_H: "0" });
   await agent.start();
   return agent;
 }
 
 /** Builds a replica set from detected nodes, applies the configuration version, and rolls it back. */
-async function makesReplicaSet(agent: AgentProcess): Promise<void> {
+async function exerciseReplicaSet(agent: AgentProcess): Promise<void> {
   await agent.until("goes by the newest rules", async () => {
     const { cluster } = (await agent.get("/muster/v1/status")).json;
     return cluster.next_level === null && cluster.level > 1;
   });
   const script = printed("DATABASES", "(umask 077; printf", { tnt: "host-", "10.0.0.": "127.0.0." });
-  expect(await typedOn(agent, script, fleet.root)).toContain("version 1 is applied");
+  expect(await runShellOn(agent, script, fleet.root)).toContain("version 1 is applied");
   const { out } = await muster(agent, "replicasets");
   expect(out.match(/ host-\d +\w+ +online /g)?.map((row) => row.trim().split(/ +/).slice(0, 2))).toEqual(
     expect.arrayContaining([
@@ -76,20 +83,20 @@ async function makesReplicaSet(agent: AgentProcess): Promise<void> {
       ["host-3", "replica"],
     ]),
   );
-  expect(await must(agent, "version", "rollback", "1")).toBe(
+  expect(await runOrFail(agent, "version", "rollback", "1")).toBe(
     "version 2 is applied, which is version 1 again",
   );
   const change = mentioned("muster nodes change NODE --login-file FILE --repl-login-file FILE", {
     NODE: "host-2",
     FILE: "newer",
   });
-  await typedOn(agent, `printf shop:NEWER > newer; ${change}`, fleet.root);
+  await runShellOn(agent, `printf shop:NEWER > newer; ${change}`, fleet.root);
   const nodes = Object.values((await agent.get("/api/v1/registry/node")).json.data);
   expect(nodes).toContainEqual(expect.objectContaining({ user: "shop:NEWER", repl_user: "shop:NEWER" }));
 }
 
 test("`muster up` and two `muster join` commands form a cluster of three hosts", async () => {
-  const [first, ...others] = [await started(), await started(), await started()];
+  const [first, ...others] = [await startAgent(), await startAgent(), await startAgent()];
   const up = await muster(first, "up", "my.cluster");
   expect([up.code, up.err, up.out]).toEqual([
     0,
@@ -99,7 +106,9 @@ test("`muster up` and two `muster join` commands form a cluster of three hosts",
   const tokens = [...up.out.matchAll(/^sudo muster join (\S+)$/gm)].map(([, token = ""]) => token);
   expect(tokens).toHaveLength(2);
   for (const [at, host] of others.entries()) {
-    expect(await must(host, "join", tokens[at] ?? "")).toBe(`this host is in the cluster as node ${at + 2}`);
+    expect(await runOrFail(host, "join", tokens[at] ?? "")).toBe(
+      `this host is in the cluster as node ${at + 2}`,
+    );
   }
   await first.until("three hosts are alive", async () => {
     const { out } = await muster(first, "members");
@@ -114,20 +123,24 @@ test("the CLI creates, joins, backs up and recovers a cluster", async () => {
   const secret = join(fleet.root, "password");
   await writeFile(secret, `${password}\n`);
   const admin = ["--admin", name, "--admin-password-file", secret];
-  const [first, second, third] = [await started(), await started(), await started()];
+  const [first, second, third] = [await startAgent(), await startAgent(), await startAgent()];
 
-  expect(await must(first, "create", "my.cluster", ...admin)).toBe("this host is in the cluster as node 1");
+  expect(await runOrFail(first, "create", "my.cluster", ...admin)).toBe(
+    "this host is in the cluster as node 1",
+  );
   const token = join(fleet.root, "token");
-  await writeFile(token, await must(first, "token", "create", "--ttl", "1h"));
-  expect(await must(second, "join", "--token-file", token)).toBe("this host is in the cluster as node 2");
+  await writeFile(token, await runOrFail(first, "token", "create", "--ttl", "1h"));
+  expect(await runOrFail(second, "join", "--token-file", token)).toBe(
+    "this host is in the cluster as node 2",
+  );
   const used = await muster(third, "join", "--token-file", token);
   expect([used.code, used.err]).toEqual([1, expect.stringMatching(/^muster: access_denied: /) as string]);
-  expect(await must(third, "join", at(first), ...admin)).toBe("this host is in the cluster as node 3");
+  expect(await runOrFail(third, "join", at(first), ...admin)).toBe("this host is in the cluster as node 3");
   await untilVoters([first, second, third], 3);
-  await makesReplicaSet(first);
+  await exerciseReplicaSet(first);
 
   const backup = join(fleet.root, "my.cluster.backup");
-  expect(await must(third, "backup", "save", backup, "--newest")).toMatch(
+  expect(await runOrFail(third, "backup", "save", backup, "--newest")).toMatch(
     /: my\.cluster as of index \d+, checked$/,
   );
   expect((await stat(backup)).mode & 0o777).toBe(0o600);
@@ -146,16 +159,16 @@ test("the CLI creates, joins, backs up and recovers a cluster", async () => {
     const { leader, quorum } = (await first.get("/muster/v1/status")).json.registry;
     return leader === null && quorum === false;
   });
-  const rehearsal = printed("OUTAGE", "muster recover", {
+  const dryRunScript = printed("OUTAGE", "muster recover", {
     "10.0.0.2": at(second),
     "--admin admin": admin.join(" "),
   });
-  const outline = await typedOn(first, rehearsal);
+  const outline = await runShellOn(first, dryRunScript);
   expect(outline).toContain(
     "This host would restart my.cluster as node 1, incarnation 2. Nothing has been changed.",
   );
   expect(outline).toContain("host-2 (--uid 2), host-3 (--uid 3)");
-  expect(await must(first, "recover")).toBe("this host is in the cluster as node 1");
+  expect(await runOrFail(first, "recover")).toBe("this host is in the cluster as node 1");
   expect(await readdir(join(first.dir, "persist", "backups"))).toEqual([
     expect.stringMatching(/^muster-my\.cluster-.*\.backup$/) as string,
   ]);
@@ -175,7 +188,7 @@ test("the CLI creates, joins, backs up and recovers a cluster", async () => {
     1,
     expect.stringMatching(/repair_required: .*\(here: --uid \d\)\n$/) as string,
   ]);
-  expect(await must(second, "join", at(first), ...admin, "--uid", "2")).toBe(
+  expect(await runOrFail(second, "join", at(first), ...admin, "--uid", "2")).toBe(
     "this host is in the cluster as node 2",
   );
   expect((await muster(first, "cluster", "get")).out).toMatch(/^incarnation +2, recovered /m);
@@ -190,9 +203,9 @@ test("the CLI creates, joins, backs up and recovers a cluster", async () => {
     expect.stringMatching(/^muster: config_error: recovery_filename/) as string,
   ]);
   const fromFile = printed("OUTAGE", "install", { "-o muster ": "", "/var/lib/muster": first.dir });
-  expect(await typedOn(first, fromFile, fleet.root)).toContain("this host is in the cluster as node 1");
+  expect(await runShellOn(first, fromFile, fleet.root)).toContain("this host is in the cluster as node 1");
   await second.start();
-  expect(await must(second, "join", at(first), ...admin, "--uid", "2")).toBe(
+  expect(await runOrFail(second, "join", at(first), ...admin, "--uid", "2")).toBe(
     "this host is in the cluster as node 2",
   );
   await second.until("lists who leads and who has failed", async () => {
@@ -202,7 +215,7 @@ test("the CLI creates, joins, backs up and recovers a cluster", async () => {
 });
 
 test("the bundle includes the scripts it spawns by path, so slow host facts are collected", async () => {
-  const agent = await started();
+  const agent = await startAgent();
   await agent.until("all facts are there", async () => {
     const { json } = await agent.get(`/muster/v1/hosts/${agent.name}`);
     return (json?.facts?.stale as string[] | undefined)?.length === 0;

@@ -10,20 +10,20 @@ import { TestFleet, untilVoters, type AgentProcess } from "#test/support/agents.
 
 let fleet: TestFleet;
 let agent: AgentProcess;
-let whole: string;
+let intactCopy: string;
 let peer: string;
 
 beforeAll(async () => {
   fleet = await TestFleet.create();
-  [agent] = (await fleet.formed(1)) as [AgentProcess];
+  [agent] = (await fleet.startCluster(1)) as [AgentProcess];
   for (let i = 1; i <= 20; i += 1) {
     expect((await agent.post("/api/v1/zone", { name: `zone ${i}` })).status).toBe(200);
   }
   peer = ((await agent.get("/muster/v1/members")).json.members as { peer: string }[])[0]?.peer ?? "";
   expect(peer).toMatch(/^12D3KooW/);
   await agent.stop("SIGKILL");
-  whole = join(fleet.root, "whole");
-  await cp(agent.dir, whole, { recursive: true, filter: (path) => !path.endsWith(".sock") });
+  intactCopy = join(fleet.root, "whole");
+  await cp(agent.dir, intactCopy, { recursive: true, filter: (path) => !path.endsWith(".sock") });
 });
 
 afterAll(async () => {
@@ -32,7 +32,7 @@ afterAll(async () => {
 
 async function restore(): Promise<void> {
   await rm(agent.dir, { recursive: true });
-  await cp(whole, agent.dir, { recursive: true });
+  await cp(intactCopy, agent.dir, { recursive: true });
 }
 
 const key = (): string => join(agent.dir, "peer-key.json");
@@ -43,10 +43,10 @@ test.each([
   [
     "with another agent's key",
     async () => {
-      const stranger = await fleet.add();
-      await stranger.start();
-      await stranger.stop();
-      await rename(join(stranger.dir, "peer-key.json"), key());
+      const otherAgent = await fleet.add();
+      await otherAgent.start();
+      await otherAgent.stop();
+      await rename(join(otherAgent.dir, "peer-key.json"), key());
     },
     () => `but this data folder belongs to peer ${peer}`,
   ],
@@ -62,19 +62,19 @@ test.each([
       await agent.start();
       await agent.stop("SIGKILL");
       await rm(store(""), { recursive: true });
-      await cp(join(whole, "store"), store(""), { recursive: true });
+      await cp(join(intactCopy, "store"), store(""), { recursive: true });
     },
     () => "lost writes that were on disk",
   ],
   ["without its journal", () => unlink(join(agent.dir, "store.journal")), () => "store.journal is missing"],
-])("a member %s refuses to start and prints a one-sentence error", async (_what, harm, sentence) => {
+])("a member %s refuses to start and prints a one-sentence error", async (_what, corrupt, sentence) => {
   await restore();
-  await harm();
+  await corrupt();
   const before = agent.output.length;
   await expect(agent.start()).rejects.toThrow("ended at start");
-  const said = agent.output.slice(before);
-  expect(said).toContain(sentence());
-  expect(said).not.toMatch(/^ +at /m); // The output has no stack trace.
+  const output = agent.output.slice(before);
+  expect(output).toContain(sentence());
+  expect(output).not.toMatch(/^ +at /m); // The output has no stack trace.
 });
 
 test("a flipped byte in the store's log file is repaired from the journal", async () => {

@@ -3,9 +3,9 @@ import { createClient } from "redis";
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from "vitest";
 
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
-import { LEVEL_KNOWN } from "#shared/registry/level.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/level.ts";
 import { ADMIN, TestFleet, type AgentProcess } from "#test/support/agents.ts";
-import { CHROMIUM, see, TestBrowser } from "#test/support/browser.ts";
+import { CHROMIUM, waitForText, TestBrowser } from "#test/support/browser.ts";
 import { MusterCommand } from "#test/support/muster-command.ts";
 
 // Tests that idle dashboard pages update without making requests, with more tabs open than the browser's connection
@@ -47,11 +47,11 @@ beforeAll(async () => {
   if (CHROMIUM === null) return;
   // Disable scheduled backups: a job would make the database page refetch its backup list.
   const fleet = stack.use(await TestFleet.create({ env: { MUSTER_DATABASE_BACKUP_INTERVAL_H: "0" } }));
-  const formed = fleet.formed(2);
+  const formed = fleet.startCluster(2);
   browser = stack.use(await TestBrowser.start());
   [near, far] = (await formed) as [AgentProcess, AgentProcess];
   await near.until("goes by the newest rules", async () => {
-    return (await near.get("/muster/v1/status")).json.cluster.level === LEVEL_KNOWN;
+    return (await near.get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL;
   });
   shop = await new MusterCommand(near).databases("create", "shop", "--copies", "2");
   if (shop.nodes[0]?.host === near.name) [near, far] = [far, near];
@@ -60,20 +60,20 @@ beforeAll(async () => {
   await first.getByLabel("User").fill(ADMIN.username);
   await first.getByLabel("Password").fill(ADMIN.password);
   await first.keyboard.press("Enter");
-  await see(first, "2 of 2");
+  await waitForText(first, "2 of 2");
   for (let n = 0; n < SPARE_TABS; n += 1) await openTab(first, "services");
   const host = await openTab(first, `hosts/${far.name}`);
   tabs = { first, host, database: await openTab(first, "databases/shop") };
 });
 afterAll(() => stack.disposeAsync());
 beforeEach(({ skip }) => skip(CHROMIUM === null, "needs Chromium, which .ci/setup installs"));
-afterEach(() => expect(browser?.faults.splice(0) ?? []).toEqual([]));
+afterEach(() => expect(browser?.errors.splice(0) ?? []).toEqual([]));
 
 test("idle pages make no requests while lag, logs and charts update", async () => {
   const { host, database } = tabs;
   await logOf(host).filter({ hasText: " INFO " }).waitFor();
   await logOf(database).filter({ hasText: "Ready to accept connections" }).waitFor();
-  await see(database, "no lag");
+  await waitForText(database, "no lag");
   for (const page of [host, database])
     await page.locator("[aria-busy]").first().waitFor({ state: "detached" });
   await host.getByRole("img", { name: /^Load over time: \d/ }).waitFor();
@@ -97,9 +97,9 @@ test("idle pages make no requests while lag, logs and charts update", async () =
     while (!seen.signal.aborted) await client.incr("busy");
   };
   const writing = write();
-  await see(database, /B lag/).finally(() => seen.abort());
+  await waitForText(database, /B lag/).finally(() => seen.abort());
   await writing;
-  await see(database, "no lag");
+  await waitForText(database, "no lag");
 
   await near.until("has the curve drawn anew", async () => (await host.evaluate(curve)) !== drawn);
   expect(requests).toEqual([]);

@@ -12,11 +12,11 @@ import { GanetiCluster } from "#test/contract/ganeti/recorded.ts";
 import {
   CHROMIUM,
   focused,
-  inspect,
+  auditPage,
   nextNotice,
   press,
-  see,
-  show,
+  waitForText,
+  setViewport,
   tabTo,
   TestBrowser,
 } from "#test/support/browser.ts";
@@ -61,17 +61,22 @@ beforeAll(async () => {
   );
   await app.ready();
   url = await app.listen({ host: "127.0.0.1", port: 0 });
-  const wish = { __version__: 1, mode: "create", name: "web", os: "dummy+one", pnode: "node1", nics: [{}] };
-  const body = { ...wish, disk_template: "diskless", disks: [] };
-  const { answer } = await cluster.ask({ method: "POST", path: "/2/instances", user: "writer", body });
-  const ended = await cluster.job(answer);
+  const spec = { __version__: 1, mode: "create", name: "web", os: "dummy+one", pnode: "node1", nics: [{}] };
+  const body = { ...spec, disk_template: "diskless", disks: [] };
+  const { answer: response } = await cluster.request({
+    method: "POST",
+    path: "/2/instances",
+    user: "writer",
+    body,
+  });
+  const ended = await cluster.job(response);
   expect(ended.answer, ended.text).toMatchObject({ status: "success" });
   browser = stack.use(await TestBrowser.start());
   page = await logIn("admin", "secret");
 });
 afterAll(() => stack.disposeAsync());
 beforeEach(({ skip }) => skip(CHROMIUM === null, "needs Chromium, which .ci/setup installs"));
-afterEach(() => expect(browser?.faults.splice(0) ?? []).toEqual([]));
+afterEach(() => expect(browser?.errors.splice(0) ?? []).toEqual([]));
 
 async function logIn(user: string, password: string): Promise<Page> {
   const at = await browser.open(url);
@@ -83,7 +88,7 @@ async function logIn(user: string, password: string): Promise<Page> {
 }
 
 const web = () => [...cluster.api.registry.state.instances.values()][0] as Instance;
-const wrong = (at = page) => at.getByRole("region", { name: "What is wrong" });
+const issuesRegion = (at = page) => at.getByRole("region", { name: "What is wrong" });
 
 describe("an issue's remedy", () => {
   const jobs = () => [...cluster.api.registry.state.jobs.values()].map(({ ops }) => ops[0]?.name);
@@ -92,14 +97,14 @@ describe("an issue's remedy", () => {
     const { membership } = cluster.api;
     const report = membership.view(SELF_PEER).report as Required<HostReport>;
     const instances = report.instances.instances.map((one) => ({ ...one, lost: ["disk"] }));
-    membership.hear({ ...report, instances: { ...report.instances, instances } });
+    membership.receive({ ...report, instances: { ...report.instances, instances } });
   }
 
   test("is shown as a command to all users, and as a button to authorized users", async () => {
     loseDisks();
     await cluster.api.addViewer();
-    await wrong().getByText("What to do").click();
-    const tree = await wrong().ariaSnapshot();
+    await issuesRegion().getByText("What to do").click();
+    const tree = await issuesRegion().ariaSnapshot();
     expect(tree.replace(/time: .*/, "time")).toMatchInlineSnapshot(`
       "- region "What is wrong":
         - list:
@@ -120,17 +125,17 @@ describe("an issue's remedy", () => {
             - button "Give it empty disks""
     `);
     const viewer = await logIn("eve", "look");
-    await wrong(viewer).getByText("What to do").click();
-    await see(wrong(viewer), "muster instances remake web");
-    expect(await wrong(viewer).getByRole("button").count()).toBe(1);
+    await issuesRegion(viewer).getByText("What to do").click();
+    await waitForText(issuesRegion(viewer), "muster instances remake web");
+    expect(await issuesRegion(viewer).getByRole("button").count()).toBe(1);
     await viewer.close();
   });
 
   test("requires confirmation if it loses data, then runs its jobs in order", async () => {
     const before = jobs();
     await press(page, "Give it empty disks");
-    await see(page.getByRole("dialog"), "Their data is lost for good");
-    await inspect(page, "remedy");
+    await waitForText(page.getByRole("dialog"), "Their data is lost for good");
+    await auditPage(page, "remedy");
     await page.keyboard.press("Enter");
     await page.getByRole("dialog").waitFor({ state: "detached" });
     expect(jobs()).toEqual(before);
@@ -143,7 +148,7 @@ describe("an issue's remedy", () => {
       "OP_INSTANCE_RECREATE_DISKS",
       "OP_INSTANCE_STARTUP",
     ]);
-    await wrong().waitFor({ state: "detached" });
+    await issuesRegion().waitFor({ state: "detached" });
     await focused(page.getByRole("main")).waitFor();
   });
 
@@ -154,14 +159,14 @@ describe("an issue's remedy", () => {
     await page.route(`${url}/2/**/shutdown`, (route) => route.fulfill({ json: 1 }), { times: 1 });
     await press(page, "Give it empty disks");
     await press(page.getByRole("dialog"), "Give it empty disks");
-    await see(page.getByRole("dialog").getByRole("alert"), /recreate disks/);
+    await waitForText(page.getByRole("dialog").getByRole("alert"), /recreate disks/);
     expect(jobs().slice(before.length)).toEqual(["OP_INSTANCE_RECREATE_DISKS"]);
     await press(page, "Cancel");
   });
 
   test("reports a failure even after its issue has left the list", async () => {
     await page.route(`${url}/2/**/recreate-disks`, async (route) => {
-      await wrong().waitFor({ state: "detached" });
+      await issuesRegion().waitFor({ state: "detached" });
       await route.fulfill({ status: 502, json: { message: "no room" } });
     });
     await press(page, "Give it empty disks");
@@ -224,10 +229,10 @@ test("a user can log in on a VM's serial console", async () => {
   await line("ready> echo ended by $?");
   await line("ended by 0");
   await prompt();
-  await inspect(page, "console", ["dark-360"]);
+  await auditPage(page, "console", ["dark-360"]);
 
   await keyboard.press("Control+d");
-  await see(page.getByRole("alert"), "The instance has ended");
+  await waitForText(page.getByRole("alert"), "The instance has ended");
   await tabTo(page.getByRole("button", { name: "Close console" }), "Shift+Tab");
 });
 
@@ -248,13 +253,20 @@ describe("with 300 hosts", () => {
       const addr = `10.1.${uid >> 8}.${uid & 255}`;
       members.set(peer, { ...like, peer, name, uid, uuid: `u-${uid}`, addr, rack_id, ...drained });
       const memory_free = Math.round(facts.static.memory_total * (0.25 + ((uid * uid * 37) % 61) / 100));
-      const troubles = uid === 50 ? [{ kind: "behind", of: "", why: "", since: 0 }] : [];
+      const hostIssues = uid === 50 ? [{ kind: "behind", of: "", why: "", since: 0 }] : [];
       const live = { ...facts.live, memory_free };
-      membership.hear({ peer, name, facts: { ...facts, live }, apiUrls: [], meshAddrs: [], troubles });
-      if (uid > 240 && uid <= 260) membership.find(peer, "dead");
+      membership.receive({
+        peer,
+        name,
+        facts: { ...facts, live },
+        apiUrls: [],
+        meshAddrs: [],
+        troubles: hostIssues,
+      });
+      if (uid > 240 && uid <= 260) membership.setLiveness(peer, "dead");
     }
     await page.getByRole("navigation").getByRole("link", { name: "Overview" }).click();
-    await see(page, "280 of 300");
+    await waitForText(page, "280 of 300");
   });
 
   const zone = (name: string) => page.getByRole("toolbar", { name: `Hosts: ${name}`, exact: true });
@@ -269,27 +281,27 @@ describe("with 300 hosts", () => {
       "hall-10",
       "In no zone",
     ]);
-    await see(page.getByRole("banner").getByRole("status"), "20 hosts in hall-3 do not answer");
+    await waitForText(page.getByRole("banner").getByRole("status"), "20 hosts in hall-3 do not answer");
     expect(await page.locator(".cells > a").count()).toBe(300);
     expect(await zone("hall-3").getByRole("link", { name: /Down$/ }).count()).toBe(20);
-    await see(page, "h50.dc.example.com · Needs attention");
-    await inspect(page, "crowd", ["light-360", "dark-2560"]);
-    await show(page, "dark-2560");
+    await waitForText(page, "h50.dc.example.com · Needs attention");
+    await auditPage(page, "crowd", ["light-360", "dark-2560"]);
+    await setViewport(page, "dark-2560");
     expect(await height()).toBe(1);
-    await show(page, "light-360");
+    await setViewport(page, "light-360");
     expect(await height()).toBeLessThan(5);
-    await show(page, "light");
+    await setViewport(page, "light");
   });
 
   test("issues of one kind are collapsed so that other kinds stay visible", async () => {
-    const summaries = () => wrong().getByRole("link").allTextContents();
+    const summaries = () => issuesRegion().getByRole("link").allTextContents();
     expect(await summaries()).toEqual([
       "h241.dc.example.com does not answer",
       "h50.dc.example.com does not keep up with the registry",
       "h130.dc.example.com is drained",
     ]);
     await press(page, "19 more like it");
-    await see(wrong(), "h260.dc.example.com does not answer");
+    await waitForText(issuesRegion(), "h260.dc.example.com does not answer");
     await press(page, "19 more like it");
   });
 
@@ -303,7 +315,7 @@ describe("with 300 hosts", () => {
     );
     await tabTo(search, "Shift+Tab");
     await keyboard.type("HALL-1 drained");
-    await see(page.getByRole("main").getByRole("status"), "1 of 300 hosts");
+    await waitForText(page.getByRole("main").getByRole("status"), "1 of 300 hosts");
     await keyboard.press("Tab");
     await keyboard.press("Enter");
     await focused(page.getByRole("main", { name: "h130.dc.example.com" })).waitFor();

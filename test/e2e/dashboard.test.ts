@@ -3,15 +3,15 @@ import { join } from "node:path";
 import type { Page } from "playwright-core";
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from "vitest";
 
-import { LEVEL_KNOWN } from "#shared/registry/level.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/level.ts";
 import { ADMIN, TestFleet, untilVoters, type AgentProcess } from "#test/support/agents.ts";
 import {
   CHROMIUM,
   focused,
-  inspect,
+  auditPage,
   nextNotice,
   press,
-  see,
+  waitForText,
   tabTo,
   TestBrowser,
 } from "#test/support/browser.ts";
@@ -20,7 +20,7 @@ import { MusterCommand } from "#test/support/muster-command.ts";
 // Tests the dashboard in a browser: creating a cluster from idle agents, operating it, observing failures, and
 // recovering it. Each test depends on the previous one.
 
-const BOTH = ["light", "dark-360"] as const;
+const VIEW_VARIANTS = ["light", "dark-360"] as const;
 const MARKUP = "<img src=x onerror=alert(1)>";
 const ENV = {
   MUSTER_SYSTEMS: JSON.stringify([
@@ -47,14 +47,14 @@ beforeAll(async () => {
 });
 afterAll(() => stack.disposeAsync());
 beforeEach(({ skip }) => skip(CHROMIUM === null, "needs Chromium, which .ci/setup installs"));
-afterEach(() => expect(browser?.faults.splice(0) ?? []).toEqual([]));
+afterEach(() => expect(browser?.errors.splice(0) ?? []).toEqual([]));
 
 const heading = (at: Page, name: string | RegExp) => at.getByRole("heading", { level: 1, name }).waitFor();
 const go = (name: string) => page.getByRole("navigation").getByRole("link", { name }).click();
 const follow = (name: string | RegExp) => page.getByRole("main").getByRole("link", { name }).first().click();
 const confirm = (name: string) => press(page.getByRole("dialog"), name);
 
-const told = async (text: string) => expect(await nextNotice(page)).toBe(text);
+const expectNotice = async (text: string) => expect(await nextNotice(page)).toBe(text);
 
 async function logIn(
   at: Page,
@@ -67,7 +67,7 @@ async function logIn(
 
 async function copyJoinCommand(button: string): Promise<string> {
   await press(page, button);
-  await told("The join command is ready");
+  await expectNotice("The join command is ready");
   await press(page, "Copy the join command");
   await page.getByRole("button", { name: "Copied the join command" }).waitFor();
   return page.evaluate<string>("navigator.clipboard.readText()");
@@ -78,11 +78,11 @@ test("three idle agents become a cluster in the browser", async () => {
   await page.getByLabel("Name of the cluster").fill("prod.example.com");
   await page.getByLabel("Password").fill(ADMIN.password);
   await page.getByLabel("Administrator").fill("ad:min");
-  await see(page, /none of & < >/);
-  await inspect(page, "first-run", BOTH);
+  await waitForText(page, /none of & < >/);
+  await auditPage(page, "first-run", VIEW_VARIANTS);
   await page.getByLabel("Administrator").fill(ADMIN.username);
   await page.getByLabel("Zone").fill("hall-a");
-  await see(page, "All checks pass.");
+  await waitForText(page, "All checks pass.");
   await press(page, "Create the cluster");
   await follow("Add hosts");
 
@@ -98,7 +98,7 @@ test("three idle agents become a cluster in the browser", async () => {
     await press(other, "Join the cluster");
     await heading(other, "Log in to muster");
     await other.close();
-    await see(page, `${agent.name} has joined.`);
+    await waitForText(page, `${agent.name} has joined.`);
   }
   await untilVoters(agents.slice(0, 3), 3);
 });
@@ -106,14 +106,14 @@ test("three idle agents become a cluster in the browser", async () => {
 test("a host joins with the copied join command", async () => {
   const [sudo, muster, ...argv] = (await copyJoinCommand("Make another")).split(" ");
   expect([sudo, muster]).toEqual(["sudo", "muster"]);
-  await inspect(page, "add-hosts");
-  await new MusterCommand(agents[3]).must(...argv);
-  await see(page, "host-4 has joined.");
+  await auditPage(page, "add-hosts");
+  await new MusterCommand(agents[3]).runJson(...argv);
+  await waitForText(page, "host-4 has joined.");
   await go("Overview");
-  await see(page, "4 of 4");
-  await see(page, "The cluster survives the loss of any one.");
+  await waitForText(page, "4 of 4");
+  await waitForText(page, "The cluster survives the loss of any one.");
   await agents[0].until("goes by the newest rules", async () => {
-    return (await agents[0].get("/muster/v1/status")).json.cluster.level === LEVEL_KNOWN;
+    return (await agents[0].get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL;
   });
 });
 
@@ -121,24 +121,24 @@ test("a database can be created, backed up and switched over", async () => {
   await go("Databases");
   await press(page, "Create database");
   await page.getByLabel("Name").fill("shop");
-  await inspect(page, "dialog");
+  await auditPage(page, "dialog");
   await confirm("Create database");
-  await told("The database is ready");
-  await see(page, "Serving");
-  await inspect(page, "databases");
+  await expectNotice("The database is ready");
+  await waitForText(page, "Serving");
+  await auditPage(page, "databases");
   await follow(/^shop/);
-  await see(page, "3 of 3");
+  await waitForText(page, "3 of 3");
   await press(page, "Back up now");
-  await told("shop is backed up");
+  await expectNotice("shop is backed up");
 
   const access = async () => (await agents[0].get("/muster/v1/databases/sets/shop")).json;
   const { nodes, urls, password } = await access();
   bystander = nodes[2].host;
-  const heir = page.getByRole("group", { name: `Copy on ${nodes[1].host}` });
-  await press(heir, "Switch here");
+  const candidate = page.getByRole("group", { name: `Copy on ${nodes[1].host}` });
+  await press(candidate, "Switch here");
   await confirm("Switch here");
-  await told(`${nodes[1].host} takes the writes of shop`);
-  await see(heir, "Takes writes");
+  await expectNotice(`${nodes[1].host} takes the writes of shop`);
+  await waitForText(candidate, "Takes writes");
   await agents[0].until("tells of the new master", async () => {
     const [{ host, takes_writes }] = (await access()).nodes;
     return host === nodes[1].host && takes_writes === true;
@@ -148,8 +148,8 @@ test("a database can be created, backed up and switched over", async () => {
   await page.getByRole("button", { name: "Copied connection string 1" }).waitFor();
   expect(urls).toContain(await page.evaluate("navigator.clipboard.readText()"));
   expect(await page.locator(".copy").allTextContents()).not.toContainEqual(expect.stringContaining(password));
-  await see(page, "3 of 3");
-  await inspect(page, "database", BOTH);
+  await waitForText(page, "3 of 3");
+  await auditPage(page, "database", VIEW_VARIANTS);
 });
 
 test("login, navigation and switchover work with the keyboard alone", async () => {
@@ -179,7 +179,7 @@ test("login, navigation and switchover work with the keyboard alone", async () =
   expect(await at.title()).toBe("shop · muster");
   expect(await at.locator("[aria-current=page]").textContent()).toBe("Databases");
 
-  await see(at, "3 of 3");
+  await waitForText(at, "3 of 3");
   const host = bystander;
   const copy = at.getByRole("group", { name: `Copy on ${host}` });
   const opener = copy.getByRole("button", { name: "Switch here" }).first();
@@ -209,7 +209,7 @@ test("login, navigation and switchover work with the keyboard alone", async () =
   await tabTo(dialog.getByRole("button", { name: "Switch here" }));
   await keyboard.press("Enter");
   expect(await nextNotice(at)).toBe(`${host} takes the writes of shop`);
-  await see(copy, "Takes writes");
+  await waitForText(copy, "Takes writes");
   // The "Switch here" button has disappeared, so focus moves to the main region.
   await arrived("shop");
 
@@ -224,12 +224,12 @@ test("a version can be applied and rolled back, and user-supplied markup is esca
   const before = (await agents[0].get("/api/v1/version")).json.data.version as number;
   await go("Configuration");
   expect((await agents[1].post("/api/v1/zone", { name: MARKUP })).json.status).toBe(true);
-  await see(page, `Zone ${MARKUP}`);
-  await inspect(page, "configuration");
+  await waitForText(page, `Zone ${MARKUP}`);
+  await auditPage(page, "configuration");
   await press(page, "Apply");
   await confirm("Apply");
-  await told("The changes are applied");
-  await see(page, `Version ${before + 1}`);
+  await expectNotice("The changes are applied");
+  await waitForText(page, `Version ${before + 1}`);
   expect(await zones()).toContain(MARKUP);
 
   await press(
@@ -237,8 +237,8 @@ test("a version can be applied and rolled back, and user-supplied markup is esca
     "Roll back",
   );
   await confirm("Roll back");
-  await told(`Version ${before} is back`);
-  await see(page, `brings back version ${before}`);
+  await expectNotice(`Version ${before} is back`);
+  await waitForText(page, `brings back version ${before}`);
   expect(await zones()).not.toContain(MARKUP);
 });
 
@@ -248,8 +248,8 @@ test("applying a version that removes a database requires accepting the data los
   await go("Configuration");
   await press(page, "Apply");
   const dialog = page.getByRole("dialog");
-  await see(dialog, "Database shop is removed without a backup");
-  await inspect(page, "loss");
+  await waitForText(dialog, "Database shop is removed without a backup");
+  await auditPage(page, "loss");
   await confirm("Apply");
   await focused(dialog.getByLabel("I accept this loss")).waitFor();
   await confirm("Cancel");
@@ -258,7 +258,7 @@ test("applying a version that removes a database requires accepting the data los
 });
 
 test("an elastic cluster can be resized, and an instance's console shows its output", async () => {
-  await new MusterCommand(agents[0]).must(
+  await new MusterCommand(agents[0]).runJson(
     "elastic",
     "create",
     "web",
@@ -270,49 +270,49 @@ test("an elastic cluster can be resized, and an instance's console shows its out
     "6",
   );
   await go("Instances");
-  await see(page, "2 of 2 running");
-  await inspect(page, "instances");
+  await waitForText(page, "2 of 2 running");
+  await auditPage(page, "instances");
   await follow(/^web Active/);
   await page.getByRole("img", { name: /^Nodes over time: \d to 2/ }).waitFor();
   await press(page, "Resize");
   await page.getByRole("dialog").getByLabel("Nodes").fill("1");
-  await see(page.getByRole("dialog"), /^Instance .* is deleted with its directory/);
+  await waitForText(page.getByRole("dialog"), /^Instance .* is deleted with its directory/);
   await page.getByRole("dialog").getByLabel("Nodes").fill("3");
   await confirm("Resize");
-  await told("web is being resized");
+  await expectNotice("web is being resized");
   await page.getByRole("img", { name: /^Nodes over time: \d to 3/ }).waitFor();
-  await inspect(page, "elastic-cluster");
+  await auditPage(page, "elastic-cluster");
   await page.getByRole("listitem").filter({ hasText: "Active" }).getByRole("link").first().click();
   await press(page, "Open console");
-  await see(page.getByRole("log", { name: /^Console of/ }), MARKUP);
-  await inspect(page, "instance");
+  await waitForText(page.getByRole("log", { name: /^Console of/ }), MARKUP);
+  await auditPage(page, "instance");
 });
 
 test("a remote host's page shows charts and round-trip times, and a drain is undone with one click", async () => {
   await go("Overview");
-  await see(page, "4 of 4");
-  await inspect(page, "overview", BOTH);
+  await waitForText(page, "4 of 4");
+  await auditPage(page, "overview", VIEW_VARIANTS);
   const { leader } = (await agents[0].get("/muster/v1/status")).json.registry;
   const { name } = leader === agents[1].name ? agents[2] : agents[1];
   await follow(new RegExp(`^${name}`));
   await page.getByRole("img", { name: /^Memory in use over time: \d+%/ }).waitFor();
-  await see(page.getByRole("table"), /\d ms/);
-  await inspect(page, "host", BOTH);
+  await waitForText(page.getByRole("table"), /\d ms/);
+  await auditPage(page, "host", VIEW_VARIANTS);
   await press(page, "Take out of service");
   await confirm("Take out of service");
-  await told(`${name} is drained`);
+  await expectNotice(`${name} is drained`);
   await go("Overview");
-  await see(page, `${name} is drained`);
+  await waitForText(page, `${name} is drained`);
   await press(page, "Put back in service");
-  await told(`${name} is back in service`);
+  await expectNotice(`${name} is back in service`);
   await page.getByText(`${name} is drained`).waitFor({ state: "detached" });
 });
 
 test("the services, jobs, audit and backups pages work", async () => {
   await go("Services");
-  await see(page, "4 of 4 up");
-  await inspect(page, "services");
-  await new MusterCommand(agents[0]).must(
+  await waitForText(page, "4 of 4 up");
+  await auditPage(page, "services");
+  await new MusterCommand(agents[0]).runJson(
     "services",
     "disable",
     "prod.example.com",
@@ -321,23 +321,23 @@ test("the services, jobs, audit and backups pages work", async () => {
   );
   await go("Overview");
   await press(page, "Put back in use");
-  await told("prod.example.com is back in use");
+  await expectNotice("prod.example.com is back in use");
   await page.getByText("are out of use").waitFor({ state: "detached" });
   await go("Jobs");
-  await see(page, /^Create database/);
-  await inspect(page, "jobs");
+  await waitForText(page, /^Create database/);
+  await auditPage(page, "jobs");
   await follow(/^Create database/);
-  await see(page, /^Job \d+, by/);
-  await inspect(page, "job");
+  await waitForText(page, /^Job \d+, by/);
+  await auditPage(page, "job");
   await go("Audit");
-  await see(page, `${ADMIN.username} through host-1`);
-  await inspect(page, "audit");
+  await waitForText(page, `${ADMIN.username} through host-1`);
+  await auditPage(page, "audit");
   await go("Backups");
-  await see(page, /\d backups?/);
-  await inspect(page, "backups");
+  await waitForText(page, /\d backups?/);
+  await auditPage(page, "backups");
   const [download] = await Promise.all([page.waitForEvent("download"), press(page, "Download")]);
   await download.saveAs(join(fleet.root, "registry.backup"));
-  await told("The backup is downloaded; keep it secret");
+  await expectNotice("The backup is downloaded; keep it secret");
 });
 
 test("a viewer gets no action buttons, and is logged out when deleted", async () => {
@@ -347,42 +347,42 @@ test("a viewer gets no action buttons, and is logged out when deleted", async ()
   await page.getByLabel("Name").fill(eve.username);
   await page.getByLabel("Password").fill(eve.password);
   await confirm("Add user");
-  await told("The user is added");
-  await see(page, "Viewers");
-  await inspect(page, "users");
+  await expectNotice("The user is added");
+  await waitForText(page, "Viewers");
+  await auditPage(page, "users");
 
   const other = await browser.open(`${agents[1].url}/#/users`);
   await logIn(other, { ...eve, password: "wrong" });
-  await see(other, "The name or the password is wrong.");
-  await inspect(other, "login");
+  await waitForText(other, "The name or the password is wrong.");
+  await auditPage(other, "login");
   await logIn(other, eve);
-  await see(other, "Viewers");
+  await waitForText(other, "Viewers");
   expect(await other.getByRole("main").getByRole("button").count()).toBe(0);
   await press(page, "Delete");
   await confirm("Delete");
-  await told("eve is deleted");
+  await expectNotice("eve is deleted");
   await heading(other, "Log in to muster");
   await other.close();
 });
 
 test("a killed host is reported, and login works without a quorum", async () => {
   await go("Overview");
-  await see(page, "4 of 4");
+  await waitForText(page, "4 of 4");
   const { voters } = (await agents[0].get("/muster/v1/status")).json.registry as { voters: string[] };
   const first = agents.slice(1).find(({ name }) => voters.includes(name));
   const killedMs = performance.now();
   await first?.stop("SIGKILL");
   await heading(page, new RegExp(`${first?.name}.* not answer`));
   console.log(`the page said so after ${Math.round(performance.now() - killedMs)} ms`);
-  await see(page.getByRole("banner").getByRole("status"), new RegExp(`${first?.name}.* not answer`));
+  await waitForText(page.getByRole("banner").getByRole("status"), new RegExp(`${first?.name}.* not answer`));
   const lost = page
     .getByRole("listitem")
     .filter({ has: page.getByText(`${first?.name} does not answer`, { exact: true }) });
   await lost.getByText(`What to do on ${first?.name}`).click();
   await press(lost, "Copy the command");
-  await see(lost.getByRole("status"), "Copied");
+  await waitForText(lost.getByRole("status"), "Copied");
   expect(await page.evaluate("navigator.clipboard.readText()")).toBe("systemctl restart muster");
-  await inspect(page, "overview-trouble", BOTH);
+  await auditPage(page, "overview-trouble", VIEW_VARIANTS);
 
   await Promise.all(agents.slice(1).map((agent) => agent.stop("SIGKILL")));
   await heading(page, "The cluster has no majority");
@@ -390,7 +390,7 @@ test("a killed host is reported, and login works without a quorum", async () => 
   await logIn(page, ADMIN);
   await heading(page, "The cluster has no majority");
   await agents[0].stop("SIGKILL");
-  await see(page.getByRole("alert"), "host-1 has not answered since");
+  await waitForText(page.getByRole("alert"), "host-1 has not answered since");
 });
 
 test("a new host recovers the cluster from the downloaded backup", async () => {
@@ -399,10 +399,10 @@ test("a new host recovers the cluster from the downloaded backup", async () => {
   const other = await browser.open(agent.url);
   await other.getByRole("radio", { name: "Recover" }).check();
   await other.getByLabel("Backup file").fill(join(fleet.root, "registry.backup"));
-  await see(other, "prod.example.com comes back as it was");
-  await inspect(other, "recover");
+  await waitForText(other, "prod.example.com comes back as it was");
+  await auditPage(other, "recover");
   await press(other, "Recover the cluster");
   await heading(other, "Log in to muster");
   await logIn(other, ADMIN);
-  await see(other.getByRole("banner"), "prod.example.com");
+  await waitForText(other.getByRole("banner"), "prod.example.com");
 });

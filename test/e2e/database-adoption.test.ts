@@ -2,17 +2,17 @@ import { join } from "node:path";
 
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 
-import { LEVEL_KNOWN } from "#shared/registry/level.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/level.ts";
 import { RedisClient, TarantoolClient, type TestClient } from "#test/engines/clients.ts";
-import { OthersRedis } from "#test/engines/others-redis.ts";
+import { UnmanagedRedis } from "#test/engines/others-redis.ts";
 import { AUTH, formCluster, TestFleet, type AgentProcess } from "#test/support/agents.ts";
 import { APPLICATION } from "#test/support/application.ts";
-import { issue } from "#test/support/certificates.ts";
+import { issueTestCertificate } from "#test/support/certificates.ts";
 import { MusterCommand } from "#test/support/muster-command.ts";
 import {
   addDatabaseHost,
-  detected,
-  killWithGuard,
+  waitForDetection,
+  killWithWatchdog,
   KINDS,
   stageSet,
   type Database,
@@ -26,19 +26,19 @@ const OWN_PASSWORD = "Old-pass-1";
 const stack = new AsyncDisposableStack();
 let agents: readonly AgentProcess[];
 let declared: readonly Database[];
-let line: MusterCommand;
+let cli: MusterCommand;
 
 beforeAll(async () => {
   const fleet = stack.use(await TestFleet.create());
   stack.defer(async () => {
     await Promise.all(agents.map((agent) => agent.stop("SIGKILL")));
-    for (const database of declared) await killWithGuard(database);
+    for (const database of declared) await killWithWatchdog(database);
   });
   const hosts = [await addDatabaseHost(fleet), await addDatabaseHost(fleet)];
   declared = hosts.flat();
   agents = hosts.flatMap(([database]) => database?.host ?? []);
   // Each host also runs two unmanaged, password-protected Redis servers, one of them TLS-only.
-  const own = await issue({ name: "redis", hosts: ["redis.example.com"] });
+  const own = await issueTestCertificate({ name: "redis", hosts: ["redis.example.com"] });
   const files = { login: `default:${OWN_PASSWORD}`, "redis.crt": own.certificate, "redis.key": own.key };
   const plain = [`requirepass ${OWN_PASSWORD}`, "appendonly yes"];
   const secure = [
@@ -49,44 +49,44 @@ beforeAll(async () => {
     "tls-cert-file FOLDER/redis.crt",
     "tls-key-file FOLDER/redis.key",
   ];
-  const others: Database[] = [];
+  const unmanaged: Database[] = [];
   for (const host of agents)
     for (const prefix of ["old", "secure"]) {
       const lines = prefix === "old" ? plain : [...plain, ...secure];
-      const redis = stack.use(await OthersRedis.start(lines, { files }));
+      const redis = stack.use(await UnmanagedRedis.start(lines, { files }));
       const [name, address] = [`${prefix}-${host.name}`, `127.0.0.1:${redis.port}`];
       const engines = JSON.parse(host.env["MUSTER_ENGINES"] ?? "[]") as object[];
       const found = {
         engine: "redis",
         name,
-        work_dir: redis.folder,
+        work_dir: redis.directory,
         listen: address,
         managed: false,
-        login_file: join(redis.folder, "login"),
-        ...(prefix === "old" ? {} : { tls_ca_file: join(redis.folder, "redis.crt") }),
+        login_file: join(redis.directory, "login"),
+        ...(prefix === "old" ? {} : { tls_ca_file: join(redis.directory, "redis.crt") }),
       };
       host.env["MUSTER_ENGINES"] = JSON.stringify([...engines, found]);
-      others.push({ host, kind: "redis", name, address, workDir: redis.folder });
+      unmanaged.push({ host, kind: "redis", name, address, workDir: redis.directory });
     }
   await Promise.all(agents.map((agent) => agent.start()));
   await formCluster(agents);
   const [first] = agents as [AgentProcess];
-  line = new MusterCommand(first);
+  cli = new MusterCommand(first);
   for (const agent of agents)
     await agent.until("goes by the newest rules", async () => {
-      return (await agent.get("/muster/v1/status")).json.cluster.level === LEVEL_KNOWN;
+      return (await agent.get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL;
     });
   await first.post("/api/v1/zone", { name: "zone" });
-  const sets = ["old", "secure"].map((prefix) => others.filter(({ name }) => name.startsWith(prefix)));
+  const sets = ["old", "secure"].map((prefix) => unmanaged.filter(({ name }) => name.startsWith(prefix)));
   for (const databases of [...KINDS.map((kind) => declared.filter((one) => one.kind === kind)), ...sets])
-    await stageSet(first, databases, await detected(first, databases));
+    await stageSet(first, databases, await waitForDetection(first, databases));
   expect((await first.call("/api/v1/version", { method: "POST", auth: AUTH })).status).toBe(200);
 });
 afterAll(() => stack.disposeAsync());
 
 /** Returns the replica set uuid of the first database whose name starts with `prefix`. */
 async function setOf(prefix: string): Promise<string> {
-  const { databases } = (await line.must("databases")) as {
+  const { databases } = (await cli.runJson("databases")) as {
     databases: { name: string; replicaset: string | null }[];
   };
   return databases.find(({ name }) => name.startsWith(prefix))?.replicaset ?? "";
@@ -97,11 +97,11 @@ test.each(["tarantool", "redis", "old"])(
   async (prefix) => {
     const uuid = await setOf(prefix);
     await vi.waitFor(
-      async () => expect((await line.databases("show", uuid)).nodes[0]?.takes_writes).toBe(true),
+      async () => expect((await cli.databases("show", uuid)).nodes[0]?.takes_writes).toBe(true),
       LONG,
     );
     const name = `shop-${prefix}`;
-    const before = await line.databases("change", uuid, "--name", name);
+    const before = await cli.databases("change", uuid, "--name", name);
     expect(before).toMatchObject({
       name,
       replicaset: uuid,
@@ -117,10 +117,10 @@ test.each(["tarantool", "redis", "old"])(
       await using client = await clientFor(APPLICATION.password);
       await client.write(before.nodes[0]?.address ?? "", "a", "x");
     }
-    const changed = await line.databases("change", name, "--new-password", "--memory", "300M");
+    const changed = await cli.databases("change", name, "--new-password", "--memory", "300M");
     expect(changed.password).not.toBe(APPLICATION.password);
-    await line.must("databases", "backup", name);
-    const moved = await line.databases("switch", name);
+    await cli.runJson("databases", "backup", name);
+    const moved = await cli.databases("switch", name);
     expect(moved.nodes[0]?.host).toBe(before.nodes[1]?.host);
     await using client = await clientFor(changed.password ?? "");
     expect(await client.missing(moved.nodes[0]?.address ?? "", ["a"])).toEqual([]);
@@ -132,14 +132,14 @@ test.each(["tarantool", "redis", "old"])(
 test("a TLS-only Redis can be adopted and gets a rediss:// URL", async () => {
   const uuid = await setOf("secure");
   await vi.waitFor(
-    async () => expect((await line.databases("show", uuid)).nodes[0]?.takes_writes).toBe(true),
+    async () => expect((await cli.databases("show", uuid)).nodes[0]?.takes_writes).toBe(true),
     LONG,
   );
-  const named = await line.databases("change", uuid, "--name", "shop-secure", "--memory", "300M");
+  const named = await cli.databases("change", uuid, "--name", "shop-secure", "--memory", "300M");
   expect(named.urls[0]).toMatch(/^rediss:\/\/[^/]+@127\.0\.0\.1:1\d{4}$/);
-  const safe = await line.run("databases", "change", "shop-secure", "--promise", "safe");
+  const safe = await cli.run("databases", "change", "shop-secure", "--promise", "safe");
   expect(safe).toMatchObject({ code: 1, err: expect.stringContaining("it speaks TLS") });
-  expect((await line.databases("show", "shop-secure")).promise).toBe("fast");
-  const moved = await line.databases("switch", "shop-secure");
+  expect((await cli.databases("show", "shop-secure")).promise).toBe("fast");
+  const moved = await cli.databases("switch", "shop-secure");
   expect(moved.nodes[0]?.host).toBe(named.nodes[1]?.host);
 });

@@ -6,9 +6,9 @@ import { join } from "node:path";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
-import { LEVEL_KNOWN } from "#shared/registry/level.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/level.ts";
 import { RedisClient, TarantoolClient, type TestClient } from "#test/engines/clients.ts";
-import { AUTH, formCluster, TestFleet, untilDone, type AgentProcess } from "#test/support/agents.ts";
+import { AUTH, formCluster, TestFleet, untilJobSucceeds, type AgentProcess } from "#test/support/agents.ts";
 
 // Tests creating a replicated database with one request, on hosts with no databases in their settings.
 
@@ -27,7 +27,7 @@ beforeAll(async () => {
   await formCluster(agents);
   for (const agent of agents)
     await agent.until("goes by the newest rules", async () => {
-      return (await agent.get("/muster/v1/status")).json.cluster.level === LEVEL_KNOWN;
+      return (await agent.get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL;
     });
 });
 afterAll(() => stack.disposeAsync());
@@ -38,25 +38,25 @@ const accessTo = async (agent: AgentProcess, name: string): Promise<DatabaseAcce
 test("creation rolls back on all hosts if one fails, and a retry succeeds", async () => {
   const [first, second, third] = agents as [AgentProcess, AgentProcess, AgentProcess];
   // Block creation on two of the four hosts, so that any placement on three includes one of them.
-  const folders = [second, third].map(({ dir }) => join(dir, "databases"));
-  for (const folder of folders) {
-    await mkdir(folder, { recursive: true });
-    await writeFile(join(folder, "once"), "in the way");
+  const directories = [second, third].map(({ dir }) => join(dir, "databases"));
+  for (const directory of directories) {
+    await mkdir(directory, { recursive: true });
+    await writeFile(join(directory, "once"), "in the way");
   }
-  const wish = { name: "once", copies: 3 };
-  const ordered = await first.post("/muster/v1/databases", wish);
+  const spec = { name: "once", copies: 3 };
+  const ordered = await first.post("/muster/v1/databases", spec);
   // The leader may not have received the list of ports in use yet.
-  await expect(untilDone(first, ordered)).rejects.toThrow(/EEXIST|another program has the port/);
+  await expect(untilJobSucceeds(first, ordered)).rejects.toThrow(/EEXIST|another program has the port/);
   const listed = async () => (await second.get("/muster/v1/databases")).json.databases as unknown[];
   await second.until("nothing is left", async () => (await listed()).length === 0);
-  for (const folder of folders) await rm(join(folder, "once"));
-  await untilDone(second, await second.post("/muster/v1/databases", wish));
+  for (const directory of directories) await rm(join(directory, "once"));
+  await untilJobSucceeds(second, await second.post("/muster/v1/databases", spec));
   // The database must not be assigned a port that another program uses.
   const { port, nodes } = await accessTo(first, "once");
   const ports = [port, ...nodes.map(({ address }) => Number(address.split(":")[1]))];
   expect(ports.filter((one) => one === 10_000 || one === 20_000)).toEqual([]);
   const path = "/muster/v1/databases/sets/once?backup=false";
-  await untilDone(third, await third.call(path, { method: "DELETE", auth: AUTH }));
+  await untilJobSucceeds(third, await third.call(path, { method: "DELETE", auth: AUTH }));
   expect(await listed()).toEqual([]);
 });
 
@@ -65,8 +65,8 @@ test.each(["redis", "tarantool"])(
   async (engine) => {
     const [first, second] = agents as [AgentProcess, AgentProcess];
     const name = `shop-${engine}`;
-    const wish = { name, engine, copies: 3, memory_mb: 64 };
-    await untilDone(first, await first.post("/muster/v1/databases", wish));
+    const spec = { name, engine, copies: 3, memory_mb: 64 };
+    await untilJobSucceeds(first, await first.post("/muster/v1/databases", spec));
     const access = await accessTo(second, name);
     expect(access).toMatchObject({ name, engine, user: name, nodes: [{ takes_writes: true }, {}, {}] });
     expect(new Set(access.nodes.map(({ host }) => host)).size).toBe(3);
@@ -74,47 +74,47 @@ test.each(["redis", "tarantool"])(
     const login = { name, password: access.password ?? "" };
     await using client: TestClient =
       engine === "redis" ? new RedisClient(login) : await TarantoolClient.start(login);
-    const [master] = access.nodes;
-    await client.write(master?.address ?? "", "a", "x");
+    const [primary] = access.nodes;
+    await client.write(primary?.address ?? "", "a", "x");
 
     // Stop the primary's agent: a replica takes over without losing the write.
-    const host = agents.find((agent) => agent.name === master?.host) as AgentProcess;
+    const host = agents.find((agent) => agent.name === primary?.host) as AgentProcess;
     await host.stop();
     const other = agents.find((agent) => agent !== host) as AgentProcess;
-    const heir = await vi.waitFor(async () => {
+    const newPrimaryAddress = await vi.waitFor(async () => {
       const [now] = (await accessTo(other, name)).nodes;
       expect([now?.takes_writes, now?.host !== host.name]).toEqual([true, true]);
       return now?.address ?? "";
     }, LONG);
-    expect(await client.missing(heir, ["a"])).toEqual([]);
+    expect(await client.missing(newPrimaryAddress, ["a"])).toEqual([]);
     // The restarted agent resumes the database, although its settings do not list it.
     await host.start();
     await vi.waitFor(
-      async () => expect(await client.missing(master?.address ?? "", ["a"])).toEqual([]),
+      async () => expect(await client.missing(primary?.address ?? "", ["a"])).toEqual([]),
       LONG,
     );
 
-    await untilDone(
+    await untilJobSucceeds(
       second,
       await second.call(`/muster/v1/databases/sets/${name}`, { method: "DELETE", auth: AUTH }),
     );
     expect((await first.get("/muster/v1/databases")).json.databases).toEqual([]);
     // The deleted database's final backup is still listed after its host restarts with no databases.
-    const kept = async (): Promise<{ id: string; replicaset: string; found_at: string }[]> => {
+    const listBackups = async (): Promise<{ id: string; replicaset: string; found_at: string }[]> => {
       const { backups } = (await first.get("/muster/v1/databases/backups")).json;
       return backups.filter((one: { replicaset: string }) => one.replicaset === access.replicaset);
     };
-    const [backup] = await kept();
-    const keeper = agents.find((agent) => agent.name === backup?.found_at) as AgentProcess;
-    await keeper.stop();
-    await keeper.start();
+    const [backup] = await listBackups();
+    const backupHost = agents.find((agent) => agent.name === backup?.found_at) as AgentProcess;
+    await backupHost.stop();
+    await backupHost.start();
     await first.until("the backup is found again", async () =>
-      (await kept()).some(({ id }) => id === backup?.id),
+      (await listBackups()).some(({ id }) => id === backup?.id),
     );
 
     // The final backup can be restored into a new database.
     const create = async () =>
-      untilDone(first, await first.post("/muster/v1/databases", { ...wish, name: `${name}-anew` }));
+      untilJobSucceeds(first, await first.post("/muster/v1/databases", { ...spec, name: `${name}-anew` }));
     await create().catch(async (error: unknown) => {
       // The leader may not have received the restarted host's list of ports in use yet.
       expect(String(error)).toContain("the next try gets another one");
@@ -124,11 +124,14 @@ test.each(["redis", "tarantool"])(
       );
       await create();
     });
-    const anew = await accessTo(first, `${name}-anew`);
+    const restored = await accessTo(first, `${name}-anew`);
     const { databases } = (await first.get("/muster/v1/databases")).json;
     const { uuid } = databases.find((one: { takes_writes: boolean }) => one.takes_writes);
-    await untilDone(first, await first.post(`/muster/v1/databases/${uuid}/restore`, { backup: backup?.id }));
-    const newLogin = { name: `${name}-anew`, password: anew.password ?? "" };
+    await untilJobSucceeds(
+      first,
+      await first.post(`/muster/v1/databases/${uuid}/restore`, { backup: backup?.id }),
+    );
+    const newLogin = { name: `${name}-anew`, password: restored.password ?? "" };
     await using reader: TestClient =
       engine === "redis" ? new RedisClient(newLogin) : await TarantoolClient.start(newLogin);
     await vi.waitFor(async () => {
@@ -136,7 +139,7 @@ test.each(["redis", "tarantool"])(
       expect(await reader.missing(writer?.address ?? "", ["a"])).toEqual([]);
     }, LONG);
     const path = `/muster/v1/databases/sets/${name}-anew?backup=false`;
-    await untilDone(first, await first.call(path, { method: "DELETE", auth: AUTH }));
+    await untilJobSucceeds(first, await first.call(path, { method: "DELETE", auth: AUTH }));
   },
 );
 
@@ -145,12 +148,12 @@ test("a lost host's replica is recreated elsewhere, and the old one is retired w
   const settings = { failed_after_ms: 1000, copy_after_ms: 1000 };
   const changed = await first.call("/muster/v1/cluster", { method: "PATCH", auth: AUTH, body: { settings } });
   expect(changed.status, changed.text).toBe(200);
-  await untilDone(first, await first.post("/muster/v1/databases", { name: "kept", copies: 3 }));
+  await untilJobSucceeds(first, await first.post("/muster/v1/databases", { name: "kept", copies: 3 }));
   const before = await accessTo(first, "kept");
   await using client = new RedisClient({ name: "kept", password: before.password ?? "" });
   await client.write(before.nodes[0]?.address ?? "", "a", "x");
-  const hasIt = async (address = "") => expect(await client.missing(address, ["a"])).toEqual([]);
-  await vi.waitFor(() => hasIt(before.nodes[1]?.address), LONG);
+  const expectReplicated = async (address = "") => expect(await client.missing(address, ["a"])).toEqual([]);
+  await vi.waitFor(() => expectReplicated(before.nodes[1]?.address), LONG);
   // Wait until the replica's host also reports that it is replicating.
   await first.until("the copy follows", async () => {
     const { state, error } = (await accessTo(first, "kept")).nodes[1] ?? {};
@@ -165,7 +168,7 @@ test("a lost host's replica is recreated elsewhere, and the old one is retired w
     return hosts.length === 3 && hosts.includes(spare.name) && !hosts.includes(lost.name);
   });
   const copy = (await accessTo(other, "kept")).nodes.find(({ host }) => host === spare.name);
-  await vi.waitFor(() => hasIt(copy?.address), LONG);
+  await vi.waitFor(() => expectReplicated(copy?.address), LONG);
   await lost.start();
   await other.until("the former one has ended", async () => {
     const { databases } = (await other.get("/muster/v1/databases")).json as { databases: { host: string }[] };
@@ -176,7 +179,7 @@ test("a lost host's replica is recreated elsewhere, and the old one is retired w
   // A host that is down while the replica set is deleted retires its replica when it returns.
   await spare.stop();
   const path = "/muster/v1/databases/sets/kept?backup=false";
-  await untilDone(other, await other.call(path, { method: "DELETE", auth: AUTH }));
+  await untilJobSucceeds(other, await other.call(path, { method: "DELETE", auth: AUTH }));
   await spare.start();
   await other.until("no host has it", async () => {
     const { databases } = (await other.get("/muster/v1/databases")).json;

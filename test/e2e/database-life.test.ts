@@ -8,13 +8,13 @@ import { promisify } from "node:util";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 
 import type { BackupList, DatabaseAccess } from "#shared/contract/databases.ts";
-import { LEVEL_KNOWN } from "#shared/registry/level.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/level.ts";
 import { RedisClient, TarantoolClient, type TestClient } from "#test/engines/clients.ts";
 import { formCluster, TestFleet, type AgentProcess } from "#test/support/agents.ts";
-import { killWithGuard } from "#test/support/databases.ts";
+import { killWithWatchdog } from "#test/support/databases.ts";
 import { printed } from "#test/support/manual.ts";
 import { MusterCommand } from "#test/support/muster-command.ts";
-import { terminalOn, typedOn } from "#test/support/typed.ts";
+import { terminalOn, runShellOn } from "#test/support/typed.ts";
 
 // Tests day-to-day operations on named databases, using only the CLI.
 
@@ -24,7 +24,7 @@ const run = promisify(execFile);
 const stack = new AsyncDisposableStack();
 /** Directory of database binaries, first in every agent's PATH. */
 const programs = mkdtempSync(join(tmpdir(), "muster-programs-"));
-let line: MusterCommand;
+let cli: MusterCommand;
 let agents: readonly AgentProcess[];
 
 beforeAll(async () => {
@@ -35,10 +35,10 @@ beforeAll(async () => {
   agents = await Promise.all([1, 2, 3].map(() => fleet.add({ PATH })));
   await Promise.all(agents.map((agent) => agent.start()));
   await formCluster(agents);
-  line = new MusterCommand(agents[0] as AgentProcess);
+  cli = new MusterCommand(agents[0] as AgentProcess);
   for (const agent of agents)
     await agent.until("goes by the newest rules", async () => {
-      return (await agent.get("/muster/v1/status")).json.cluster.level === LEVEL_KNOWN;
+      return (await agent.get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL;
     });
 });
 afterAll(() => stack.disposeAsync());
@@ -51,17 +51,17 @@ async function install(program: string, which: "former" | "newest"): Promise<str
   const { stdout } = await run(program, ["--version"]);
   const version = /(?:v=|Tarantool )(\S+)/.exec(stdout)?.[1] ?? "";
   const former = `${version.slice(0, -1)}${version.endsWith("0") ? "1" : "0"}`;
-  const told = which === "newest" ? version : former;
+  const reported = which === "newest" ? version : former;
   const { stdout: path } = await run("which", [program]);
-  const bytes = (await readFile(path.trim())).toString("latin1").replaceAll(version, told);
+  const bytes = (await readFile(path.trim())).toString("latin1").replaceAll(version, reported);
   await writeFile(join(programs, "new"), bytes, { encoding: "latin1", mode: 0o755 });
   await rename(join(programs, "new"), join(programs, program));
-  return told;
+  return reported;
 }
 
-const muster = (...argv: string[]) => line.run(...argv);
-const must = (...argv: string[]) => line.must(...argv);
-const databases = (...argv: string[]) => line.databases(...argv);
+const muster = (...argv: string[]) => cli.run(...argv);
+const must = (...argv: string[]) => cli.runJson(...argv);
+const databases = (...argv: string[]) => cli.databases(...argv);
 
 function clientOf({ engine, user, password }: DatabaseAccess): Promise<TestClient> {
   const login = { name: user ?? "", password: password ?? "" };
@@ -88,8 +88,8 @@ test.each([
     await client.write(writer?.address ?? "", "a", "x");
   }
   const options = engine === "redis" ? ["maxmemory-policy=allkeys-lru"] : ["readahead=32640"];
-  const wishes = ["--memory", "96M", "--new-password", "--port", String(port), "--option", ...options];
-  const after = await databases("change", name, ...wishes);
+  const changeArgs = ["--memory", "96M", "--new-password", "--port", String(port), "--option", ...options];
+  const after = await databases("change", name, ...changeArgs);
   expect(after).toMatchObject({
     name,
     port,
@@ -102,9 +102,9 @@ test.each([
   for (const { address } of after.nodes) {
     await vi.waitFor(async () => expect(await client.missing(address, ["a", "b"])).toEqual([]), LONG);
     if (engine !== "redis") continue;
-    const told = await memoryAt(after, address);
-    expect(told).toContain(`maxmemory:${96 * 2 ** 20}\r`);
-    expect(told).toContain("maxmemory_policy:allkeys-lru\r");
+    const reported = await memoryAt(after, address);
+    expect(reported).toContain(`maxmemory:${96 * 2 ** 20}\r`);
+    expect(reported).toContain("maxmemory_policy:allkeys-lru\r");
   }
   await using former = await clientOf(before);
   await expect(former.write(writer?.address ?? "", "c", "z")).rejects.toThrow();
@@ -182,11 +182,12 @@ test.each(["redis", "tarantool"])(
   "%s: a backup can be restored in place or into a new database",
   async (engine) => {
     const name = `kept-${engine}`;
-    const made = await databases("create", name, "--engine", engine, "--copies", "2", "--memory", "64M");
+    const created = await databases("create", name, "--engine", engine, "--copies", "2", "--memory", "64M");
     const addressOf = async () => (await databases("show", name)).nodes[0]?.address ?? "";
-    await using client = await clientOf(made);
+    await using client = await clientOf(created);
     await client.write(await addressOf(), "a", "x");
-    const hasAll = async () => expect(await client.missing(made.nodes[1]?.address ?? "", ["a"])).toEqual([]);
+    const hasAll = async () =>
+      expect(await client.missing(created.nodes[1]?.address ?? "", ["a"])).toEqual([]);
     await vi.waitFor(hasAll, LONG);
     const [option, value] =
       engine === "redis" ? ["maxmemory-policy", "volatile-lru"] : ["readahead", "32768"];
@@ -234,10 +235,10 @@ test.each(["redis", "tarantool"])(
       memory: 2 ** 26,
       options: { [option]: expect.anything() },
     });
-    const anew = await databases("show", `${name}-anew`);
-    expect(anew.engine).toBe(engine);
-    await using reader = await clientOf(anew);
-    expect(await reader.missing(anew.nodes[0]?.address ?? "", ["a", "b"])).toEqual(["b"]);
+    const restored = await databases("show", `${name}-anew`);
+    expect(restored.engine).toBe(engine);
+    await using reader = await clientOf(restored);
+    expect(await reader.missing(restored.nodes[0]?.address ?? "", ["a", "b"])).toEqual(["b"]);
     await must("databases", "delete", `${name}-anew`, "--no-backup", "--force");
     const none = await muster("databases", "create", "other", "--from", "no-such");
     expect(none).toMatchObject({ code: 1, err: expect.stringContaining("the backup no-such") });
@@ -280,7 +281,7 @@ test.each(["redis", "tarantool"])(
 
 test("the manual's commands work as written", async () => {
   const [agent] = agents as [AgentProcess];
-  const typed = (script: string) => typedOn(agent, script);
+  const typed = (script: string) => runShellOn(agent, script);
   await typed(printed("DATABASES", "muster databases create shop --copies"));
   const { password, port } = await databases("show", "shop");
   // Debian's system Python has the Redis client. Test agents share `localhost`, so use the agent's address.
@@ -309,33 +310,33 @@ test("a destructive command prompts in an interactive shell, but not in a script
   await databases("create", "asked", "--copies", "2");
   await using script = terminalOn(agent, "muster databases scale asked 1; echo done");
   expect(await script.ended).toBe(0);
-  for (const [answer, code] of [
+  for (const [input, code] of [
     ["", 1],
     ["y", 0],
   ] as const) {
     // `set -m` enables job control, as in an interactive shell.
     await using terminal = terminalOn(agent, "set -m; muster databases delete asked --no-backup");
-    await terminal.shows(/Database asked .*is deleted .*\nContinue\? \[y\/N\] /);
-    terminal.type(`${answer}\n`);
+    await terminal.waitForOutput(/Database asked .*is deleted .*\nContinue\? \[y\/N\] /);
+    terminal.type(`${input}\n`);
     expect(await terminal.ended).toBe(code);
     expect((await muster("databases", "show", "asked")).code).toBe(1 - code);
   }
 });
 
 test("`databases switch --force` promotes a stale replica when there is no primary", async () => {
-  const made = await databases("create", "left", "--copies", "2");
-  const [writer, other] = made.nodes.map(
+  const created = await databases("create", "left", "--copies", "2");
+  const [writer, other] = created.nodes.map(
     (node) => agents.find(({ name }) => name === node.host) as AgentProcess,
   );
-  await using client = await clientOf(made);
-  const addresses = made.nodes.map(({ address }) => address);
+  await using client = await clientOf(created);
+  const addresses = created.nodes.map(({ address }) => address);
   await client.write(addresses[0] ?? "", "a", "x");
   await vi.waitFor(async () => expect(await client.missing(addresses[1] ?? "", ["a"])).toEqual([]), LONG);
   // Crash the replica, then the primary. The replica returns first, with stale data.
   const crash = async (host: AgentProcess): Promise<void> => {
     await host.stop("SIGKILL");
     const workDir = join(host.dir, "databases", "left");
-    await killWithGuard({ host, kind: "redis", name: "left", address: "", workDir });
+    await killWithWatchdog({ host, kind: "redis", name: "left", address: "", workDir });
   };
   await crash(other as AgentProcess);
   await vi.waitFor(() => client.write(addresses[0] ?? "", "b", "y"), LONG);
@@ -343,12 +344,12 @@ test("`databases switch --force` promotes a stale replica when there is no prima
   await new Promise((resolve) => setTimeout(resolve, 8000));
   await crash(writer as AgentProcess);
   const third = agents.find((agent) => agent !== writer && agent !== other) as AgentProcess;
-  line = new MusterCommand(third);
+  cli = new MusterCommand(third);
   await other?.start();
   const refused = await vi.waitFor(async () => {
-    const said = await muster("databases", "switch", "left");
-    expect(said.err).toContain("nobody takes its writes now");
-    return said;
+    const result = await muster("databases", "switch", "left");
+    expect(result.err).toContain("nobody takes its writes now");
+    return result;
   }, LONG);
   expect(refused.err).toContain("muster databases switch left --to HOST --force");
   const now = await databases("switch", "left", "--to", other?.name ?? "", "--force");

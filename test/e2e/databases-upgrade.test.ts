@@ -8,31 +8,31 @@ import { formCluster, MAIN, MUSTER, TestFleet, type AgentProcess } from "#test/s
 import { APPLICATION } from "#test/support/application.ts";
 import {
   addDatabaseHost,
-  detected,
+  waitForDetection,
   KINDS,
-  killWithGuard,
+  killWithWatchdog,
   shutDown,
   stageSet,
   type Database,
   type Kind,
 } from "#test/support/databases.ts";
-import { Ledger } from "#test/support/ledger.ts";
-import { Released } from "#test/support/released.ts";
+import { RecordingWriter } from "#test/support/ledger.ts";
+import { ReleasedAgent } from "#test/support/released.ts";
 
-import { untilWhole } from "./cluster-view.ts";
-import { expectAgreement, expectNoTrouble } from "./upgrades.ts";
+import { untilClusterHealthy } from "./cluster-view.ts";
+import { expectAgreement, expectNoDivergence } from "./upgrades.ts";
 
 // Tests a rolling agent upgrade from 0.2.0 while applications write to the hosts' replica sets.
 
 const LONG = { timeout: 60_000, interval: 200 };
 const run = promisify(execFile);
 
-let released: Released;
+let released: ReleasedAgent;
 let clients: Record<Kind, TestClient>;
 const shared = new AsyncDisposableStack();
 
 beforeAll(async () => {
-  released = shared.use(await Released.unpack("0.2.0"));
+  released = shared.use(await ReleasedAgent.unpack("0.2.0"));
   clients = {
     tarantool: shared.use(await TarantoolClient.start(APPLICATION)),
     redis: shared.use(new RedisClient(APPLICATION)),
@@ -41,16 +41,16 @@ beforeAll(async () => {
 afterAll(() => shared.disposeAsync());
 
 /** An applied replica set, with the desired primary listed first, and a client that writes to it. */
-interface UsedSet {
+interface SetUnderLoad {
   readonly kind: Kind;
   readonly members: readonly Database[];
-  readonly ledger: Ledger;
+  readonly ledger: RecordingWriter;
 }
 
-const takes = ({ kind, address }: Database, key: string) => clients[kind].write(address, key, "x");
+const writeKey = ({ kind, address }: Database, key: string) => clients[kind].write(address, key, "x");
 
 /** Waits until every node of the replica set has all writes acknowledged so far. */
-async function expectAll({ kind, members, ledger }: UsedSet): Promise<void> {
+async function expectNoLostWrites({ kind, members, ledger }: SetUnderLoad): Promise<void> {
   const keys = [...ledger.keys];
   for (const { name, address } of members) {
     await vi.waitFor(
@@ -64,13 +64,13 @@ async function expectAll({ kind, members, ledger }: UsedSet): Promise<void> {
 class Cluster implements AsyncDisposable {
   readonly agents: AgentProcess[] = [];
   readonly databases: Database[] = [];
-  readonly sets: UsedSet[] = [];
+  readonly sets: SetUnderLoad[] = [];
   /** Node uuids by database name. */
   readonly #uuids = new Map<string, string>();
   readonly #stack = new AsyncDisposableStack();
 
   /** @param first Index of the initial primary's host, per engine. */
-  static async underWay(first: Readonly<Record<Kind, number>>): Promise<Cluster> {
+  static async startUnderLoad(first: Readonly<Record<Kind, number>>): Promise<Cluster> {
     const cluster = new Cluster();
     try {
       await cluster.#start(first);
@@ -89,7 +89,7 @@ class Cluster implements AsyncDisposable {
     const fleet = this.#stack.use(await TestFleet.create({ main: released.main }));
     this.#stack.defer(async () => {
       await Promise.all(this.agents.map((agent) => agent.stop("SIGKILL")));
-      for (const database of this.databases) await killWithGuard(database);
+      for (const database of this.databases) await killWithWatchdog(database);
     });
     for (let n = 1; n <= 3; n += 1) this.databases.push(...(await addDatabaseHost(fleet)));
     this.agents.push(...fleet.agents);
@@ -103,19 +103,19 @@ class Cluster implements AsyncDisposable {
     expect((await asked.post("/api/v1/zone", { name: "zone" })).status).toBe(200);
     for (const kind of KINDS) {
       const members = this.#members(kind, this.agents[first[kind]]);
-      const uuids = await detected(asked, members);
+      const uuids = await waitForDetection(asked, members);
       for (const [at, { name }] of members.entries()) this.#uuids.set(name, uuids[at] ?? "");
       await stageSet(asked, members, uuids);
     }
     expect((await asked.post("/api/v1/version", undefined)).status).toBe(200);
     for (const kind of KINDS) {
       const members = this.#members(kind, this.agents[first[kind]]);
-      await vi.waitFor(() => takes(members[0] as Database, "first"), LONG);
+      await vi.waitFor(() => writeKey(members[0] as Database, "first"), LONG);
       const places = members.map((database) => ({
         name: database.name,
-        write: (key: string) => takes(database, key),
+        write: (key: string) => writeKey(database, key),
       }));
-      this.sets.push({ kind, members, ledger: this.#stack.use(new Ledger(kind, places)) });
+      this.sets.push({ kind, members, ledger: this.#stack.use(new RecordingWriter(kind, places)) });
     }
   }
 
@@ -132,14 +132,14 @@ class Cluster implements AsyncDisposable {
     expect((await agent.post("/api/v1/version", undefined)).status).toBe(200);
   }
 
-  #members(kind: Kind, master: AgentProcess | undefined): readonly Database[] {
+  #members(kind: Kind, primary: AgentProcess | undefined): readonly Database[] {
     const all = this.databases.filter((database) => database.kind === kind);
-    return all.toSorted((a, b) => Number(b.host === master) - Number(a.host === master));
+    return all.toSorted((a, b) => Number(b.host === primary) - Number(a.host === primary));
   }
 }
 
 /** Returns the operator-entered records from the agent's registry backup. */
-async function entered(agent: AgentProcess): Promise<object> {
+async function storedConfigOf(agent: AgentProcess): Promise<object> {
   const { status, text } = await agent.get("/muster/v1/backup");
   expect(status).toBe(200);
   const state = JSON.parse(text.slice(text.indexOf("\n"))) as Record<string, unknown>;
@@ -158,13 +158,14 @@ async function start(agent: AgentProcess, main: string): Promise<void> {
 async function replace(agent: AgentProcess, main: string, cluster: Cluster): Promise<void> {
   const { agents, databases, sets } = cluster;
   // Under load, shutdown may time out while the agent configures a database. No writes may be lost then.
-  if ((await agent.stop()) !== 0) await agent.untilSaid("could not stop in order within the limit");
+  if ((await agent.stop()) !== 0)
+    await expect.poll(() => agent.output).toMatch(/could not stop in order|graceful shutdown timed out/);
   const before = agent.output.length;
   await start(agent, main);
   const found = () => agent.output.slice(before).match(/.*found an? (?:instance|process) running.*/g) ?? [];
   for (const { host, workDir } of databases)
     if (host === agent) await vi.waitFor(() => expect(found().join("\n")).toContain(`"${workDir}"`), LONG);
-  await untilWhole(agent, agents.length);
+  await untilClusterHealthy(agent, agents.length);
   for (const { ledger } of sets) await ledger.untilMore(10);
 }
 
@@ -178,7 +179,7 @@ async function untilNewestRules({ agents }: Cluster): Promise<void> {
 }
 
 /** Returns the database that acknowledged the latest write. */
-function masterOf({ members, ledger }: UsedSet): Database {
+function primaryOf({ members, ledger }: SetUnderLoad): Database {
   const last = ledger.acknowledged.at(-1)?.by;
   return members.find(({ name }) => name === last) as Database;
 }
@@ -189,63 +190,63 @@ test.each([
 ])(
   "a rolling upgrade loses no writes with the $before primary's host first and the $after primary's last",
   async ({ first }) => {
-    await using cluster = await Cluster.underWay(first);
+    await using cluster = await Cluster.startUnderLoad(first);
     const { agents, sets } = cluster;
     const [asked] = agents as [AgentProcess];
-    const before = await entered(asked);
+    const before = await storedConfigOf(asked);
 
     await replace(asked, MAIN, cluster);
     // Downgrade the agent again, which is allowed while other agents still run the old version.
     await replace(asked, released.main, cluster);
     for (const agent of agents) await replace(agent, MAIN, cluster);
     await untilNewestRules(cluster);
-    expect(await entered(asked)).toEqual(before);
-    for (const set of sets) await expectAll(set);
+    expect(await storedConfigOf(asked)).toEqual(before);
+    for (const set of sets) await expectNoLostWrites(set);
 
     // Lease watchdogs started by the old agents must still fence a primary whose agent dies.
     for (const set of sets) {
-      const former = masterOf(set);
+      const former = primaryOf(set);
       await former.host.stop("SIGKILL");
-      await vi.waitFor(() => expect(masterOf(set)).not.toBe(former), LONG);
-      await expect(takes(former, "late")).rejects.toThrow();
+      await vi.waitFor(() => expect(primaryOf(set)).not.toBe(former), LONG);
+      await expect(writeKey(former, "late")).rejects.toThrow();
       await start(former.host, MAIN);
-      await untilWhole(former.host, agents.length);
+      await untilClusterHealthy(former.host, agents.length);
     }
     await expectAgreement(agents);
-    expectNoTrouble(agents);
+    expectNoDivergence(agents);
   },
 );
 
 test("upgrading agents during a switchover loses no writes", async () => {
-  await using cluster = await Cluster.underWay({ tarantool: 0, redis: 0 });
+  await using cluster = await Cluster.startUnderLoad({ tarantool: 0, redis: 0 });
   const { agents, sets } = cluster;
   for (const [at, agent] of agents.entries()) {
     const next = agents[(at + 1) % agents.length] as AgentProcess;
     await cluster.switchTo(next);
     await replace(agent, MAIN, cluster);
-    for (const set of sets) await vi.waitFor(() => expect(masterOf(set).host).toBe(next), LONG);
+    for (const set of sets) await vi.waitFor(() => expect(primaryOf(set).host).toBe(next), LONG);
   }
   await untilNewestRules(cluster);
-  for (const set of sets) await expectAll(set);
+  for (const set of sets) await expectNoLostWrites(set);
   await expectAgreement(agents);
 });
 
 test("hosts upgraded while shut down keep their data", async () => {
-  await using cluster = await Cluster.underWay({ tarantool: 0, redis: 1 });
+  await using cluster = await Cluster.startUnderLoad({ tarantool: 0, redis: 1 });
   const { agents, sets, databases } = cluster;
   for (const { ledger } of sets) {
     await ledger.untilMore(100);
     await ledger[Symbol.asyncDispose]();
   }
-  for (const set of sets) await expectAll(set);
+  for (const set of sets) await expectNoLostWrites(set);
   await Promise.all(agents.map((agent) => agent.stop()));
   for (const database of databases) await shutDown(database);
   await Promise.all(agents.map((agent) => start(agent, MAIN)));
   await untilNewestRules(cluster);
   for (const set of sets) {
     const { members, kind } = set;
-    await vi.waitFor(() => Promise.any(members.map((database) => takes(database, "again"))), LONG);
-    await expectAll(set);
+    await vi.waitFor(() => Promise.any(members.map((database) => writeKey(database, "again"))), LONG);
+    await expectNoLostWrites(set);
     for (const { address } of members)
       await vi.waitFor(async () => expect(await clients[kind].read(address, "again")).toBe("x"), LONG);
   }

@@ -6,15 +6,15 @@ import { join } from "node:path";
 
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { leaderOf, otherClock, TestFleet, untilVoters, type AgentProcess } from "#test/support/agents.ts";
-import { ServiceManager } from "#test/support/service-manager.ts";
+import { leaderOf, skewedClockEnv, TestFleet, untilVoters, type AgentProcess } from "#test/support/agents.ts";
+import { NotifyReceiver } from "#test/support/service-manager.ts";
 
 // Tests agents whose data directories are on small dedicated file systems that get filled or frozen.
 
 /** Why these tests are skipped, or null if they can run. They need root and permission to mount. */
-const reason = whyNot();
+const reason = findSkipReason();
 
-function whyNot(): string | null {
+function findSkipReason(): string | null {
   if (process.getuid?.() !== 0) return "needs root, to mount small file systems";
   const dir = mkdtempSync(join(tmpdir(), "muster-mount-"));
   const { status } = spawnSync("mount", ["-t", "tmpfs", "-o", "size=1m", "tmpfs", dir]);
@@ -38,7 +38,7 @@ afterEach(async () => {
 });
 
 /** Forms a cluster, calling `prepare` to mount each data directory before its agent starts. */
-async function formed(
+async function startCluster(
   size: number,
   prepare: (agent: AgentProcess) => Promise<void>,
   env: Record<string, string> = {},
@@ -68,7 +68,7 @@ function mount(args: readonly string[], dir: string): void {
 }
 
 /** Mounts an ext4 image, which supports `fsfreeze`, on the agent's data directory. */
-async function onFreezable({ dir, name }: AgentProcess): Promise<void> {
+async function mountFreezable({ dir, name }: AgentProcess): Promise<void> {
   const image = join(fleet.root, `${name}.img`);
   await writeFile(image, "");
   await truncate(image, 64 * 1024 * 1024);
@@ -89,7 +89,7 @@ function freeze({ dir }: AgentProcess): Disposable & { thaw(): void } {
 }
 
 /** Fills the agent's disk until only `bytes` are free. */
-async function leave(agent: AgentProcess, bytes: number): Promise<void> {
+async function fillExcept(agent: AgentProcess, bytes: number): Promise<void> {
   await free(agent);
   const { bavail, bsize } = await statfs(agent.dir);
   await writeFile(join(agent.dir, "ballast"), Buffer.alloc(bavail * bsize - bytes, 1));
@@ -139,7 +139,7 @@ describe.skipIf(reason !== null)(
   `a data directory on a small disk${reason === null ? "" : ` (${reason})`}`,
   () => {
     test("when one or all disks fill up, affected agents reject writes and recover once space is freed", async () => {
-      const agents = await formed(3, async ({ dir }) =>
+      const agents = await startCluster(3, async ({ dir }) =>
         mount(["-t", "tmpfs", "-o", "size=24m", "tmpfs"], dir),
       );
       const leader = await leaderOf(agents);
@@ -202,43 +202,43 @@ describe.skipIf(reason !== null)(
     });
 
     test("a sole leader rejects writes while free space is below disk.reserve_mb", async () => {
-      const [agent] = (await formed(
+      const [agent] = (await startCluster(
         1,
         async ({ dir }) => mount(["-t", "tmpfs", "-o", "size=64m", "tmpfs"], dir),
         { MUSTER_DISK_RESERVE_MB: "1" },
       )) as [AgentProcess];
       const status = async (): Promise<number> =>
         (await agent.post("/api/v1/zone", { name: `at ${Date.now()}` })).status;
-      await leave(agent, 512 * 1024);
+      await fillExcept(agent, 512 * 1024);
       await agent.until("takes no writes", async () => (await status()) === 503);
       // 2 MiB is above the configured reserve but below the default reserve of 5% of the disk.
-      await leave(agent, 2 * 1024 * 1024);
+      await fillExcept(agent, 2 * 1024 * 1024);
       await agent.until("takes writes", async () => (await status()) === 200);
     });
 
     test("a disk frozen for a minute stops systemd watchdog pings, and graceful shutdown times out", async () => {
-      await using manager = await ServiceManager.start();
-      const [agent] = (await formed(1, onFreezable, {
-        ...otherClock(),
+      await using manager = await NotifyReceiver.start();
+      const [agent] = (await startCluster(1, mountFreezable, {
+        ...skewedClockEnv(),
         NOTIFY_SOCKET: manager.socket,
         WATCHDOG_USEC: "1000000",
       })) as [AgentProcess];
-      using ice = freeze(agent);
+      using frozenDisk = freeze(agent);
       await agent.until("does not feed its watchdog", async () => {
         agent.signal("SIGUSR2");
         return agent.output.includes("agent is unhealthy; skipping the systemd watchdog keep-alive");
       });
       const code = agent.stop("SIGTERM");
-      await agent.until("gives up", async () => agent.output.includes("could not stop in order"));
-      ice.thaw();
+      await agent.until("gives up", async () => agent.output.includes("graceful shutdown timed out"));
+      frozenDisk.thaw();
       expect(await code).toBe(1);
     });
 
     test("a leader with a frozen disk is replaced, and follows after the thaw", async () => {
-      const agents = await formed(3, onFreezable);
+      const agents = await startCluster(3, mountFreezable);
       const frozen = await leaderOf(agents);
       const rest = agents.filter((agent) => agent !== frozen);
-      using ice = freeze(frozen);
+      using frozenDisk = freeze(frozen);
       // No client is writing, so only the canary write can detect the frozen disk.
       for (const agent of rest) {
         await agent.until("another one leads", async () => {
@@ -252,8 +252,8 @@ describe.skipIf(reason !== null)(
         return (await frozen.get("/muster/v1/status")).json.registry.role !== "leader";
       });
       expect((await (rest[0] as AgentProcess).post("/api/v1/zone", { name: "without it" })).status).toBe(200);
-      await frozen.untilSaid("disk is hung; giving up leadership");
-      ice.thaw();
+      await frozen.untilLogged("disk is hung; giving up leadership");
+      frozenDisk.thaw();
       await frozen.until("follows", async () => (await zones(frozen)).includes("without it"));
       expect(await halted(frozen)).toBeNull();
     });

@@ -10,9 +10,9 @@ import { AUTH, formCluster, TestFleet, untilCertified, type AgentProcess } from 
 
 import { call } from "#test/support/http.ts";
 import { mentioned, printed } from "#test/support/manual.ts";
-import { typedOn } from "#test/support/typed.ts";
+import { runShellOn } from "#test/support/typed.ts";
 
-import { cell, row, run, type Said } from "./openstack-command.ts";
+import { cell, row, run, type CliResult } from "./openstack-command.ts";
 
 // Tests creating, scaling, healing and deleting clusters of real instances with Debian's OpenStack CLI, through any
 // agent.
@@ -73,54 +73,58 @@ function loginAt(agent: AgentProcess): Record<string, string> {
 }
 
 /** Runs an `openstack cluster` subcommand and expects success. */
-async function cluster(agent: AgentProcess, ...args: string[]): Promise<Said> {
-  const said = await run("openstack", ["cluster", ...args], loginAt(agent));
-  expect([said.code, said.err], args.join(" ")).toEqual([0, ""]);
-  return said;
+async function cluster(agent: AgentProcess, ...args: string[]): Promise<CliResult> {
+  const result = await run("openstack", ["cluster", ...args], loginAt(agent));
+  expect([result.code, result.err], args.join(" ")).toEqual([0, ""]);
+  return result;
 }
 
-interface Shown {
+interface SenlinCluster {
   readonly status: string;
   readonly status_reason: string;
   readonly nodes: readonly string[];
 }
 
 /** Polls the agent until the named elastic cluster satisfies `holds`. */
-async function until(agent: AgentProcess, name: string, holds: (shown: Shown) => boolean): Promise<Shown> {
-  let shown: Shown | undefined;
+async function until(
+  agent: AgentProcess,
+  name: string,
+  holds: (view: SenlinCluster) => boolean,
+): Promise<SenlinCluster> {
+  let view: SenlinCluster | undefined;
   await agent.until(`the cluster ${name} is as it should be`, async () => {
     const { json } = await agent.get(`/clustering/v1/clusters/${name}`);
-    shown = json?.cluster as Shown | undefined;
-    return shown !== undefined && holds(shown);
+    view = json?.cluster as SenlinCluster | undefined;
+    return view !== undefined && holds(view);
   });
-  return shown as Shown;
+  return view as SenlinCluster;
 }
 
-const isActive = ({ status }: Shown): boolean => status === "ACTIVE";
+const isActive = ({ status }: SenlinCluster): boolean => status === "ACTIVE";
 
 test("the commands in the Senlin API docs work as written", async () => {
   const [agent, other] = agents;
-  await typedOn(agent, mentioned("muster authority > ca.pem"), fleet.root);
+  await runShellOn(agent, mentioned("muster authority > ca.pem"), fleet.root);
   const script = printed("api/senlin", "export", {
     "https://127.0.0.1:9443": agent.url,
     "=admin": `=${USER}`,
     "PASSWORD OF ADMIN": PASSWORD,
     " pool": " farm",
   });
-  const said = await run("sh", ["-eu", "-c", `cd ${fleet.root}\n${script}`]);
-  expect([said.code, said.err]).toEqual([0, ""]);
-  const { nodes } = await until(other, "farm", (shown) => isActive(shown) && shown.nodes.length === 3);
+  const result = await run("sh", ["-eu", "-c", `cd ${fleet.root}\n${script}`]);
+  expect([result.code, result.err]).toEqual([0, ""]);
+  const { nodes } = await until(other, "farm", (view) => isActive(view) && view.nodes.length === 3);
   expect(nodes).toHaveLength(3);
 });
 
 test("resizes and shrinks through different agents, and lists the actions and events", async () => {
   const [first, second, third] = agents;
   await cluster(second, "resize", "--capacity", "4", "farm");
-  await until(third, "farm", (shown) => isActive(shown) && shown.nodes.length === 4);
+  await until(third, "farm", (view) => isActive(view) && view.nodes.length === 4);
   await cluster(third, "shrink", "--count", "2", "farm");
-  await until(first, "farm", (shown) => isActive(shown) && shown.nodes.length === 2);
-  const shown = await cluster(first, "show", "farm");
-  expect([cell(shown, "status"), cell(shown, "desired_capacity")]).toEqual(["ACTIVE", "2"]);
+  await until(first, "farm", (view) => isActive(view) && view.nodes.length === 2);
+  const view = await cluster(first, "show", "farm");
+  expect([cell(view, "status"), cell(view, "desired_capacity")]).toEqual(["ACTIVE", "2"]);
   const actions = await cluster(first, "action", "list");
   expect(actions.out).toMatch(/cluster_scale_in_.* SUCCEEDED/);
   expect((await cluster(first, "event", "list")).out).toContain("CLUSTER_RESIZE");
@@ -129,17 +133,17 @@ test("resizes and shrinks through different agents, and lists the actions and ev
 test("adds and deletes nodes back to back", async () => {
   const [first, second, third] = agents;
   const names = ["n1", "n2", "n3"];
-  const made: string[] = [];
+  const created: string[] = [];
   for (const [i, name] of names.entries()) {
     const at = agents[i] ?? first;
-    const said = await cluster(at, "node", "create", "--cluster", "farm", "--profile", "web", name);
-    made.push(cell(said, "id"));
+    const result = await cluster(at, "node", "create", "--cluster", "farm", "--profile", "web", name);
+    created.push(cell(result, "id"));
   }
-  await until(third, "farm", (shown) => isActive(shown) && shown.nodes.length === 5);
-  const gone = await cluster(second, "node", "delete", "--force", ...made);
+  await until(third, "farm", (view) => isActive(view) && view.nodes.length === 5);
+  const gone = await cluster(second, "node", "delete", "--force", ...created);
   expect(gone.out).not.toContain("failed");
-  const { nodes } = await until(first, "farm", (shown) => isActive(shown) && shown.nodes.length === 2);
-  expect(nodes.filter((id) => made.includes(id))).toEqual([]);
+  const { nodes } = await until(first, "farm", (view) => isActive(view) && view.nodes.length === 2);
+  expect(nodes.filter((id) => created.includes(id))).toEqual([]);
 });
 
 test("a health policy recreates a failed node", async () => {
@@ -174,13 +178,13 @@ test("a health policy recreates a failed node", async () => {
 describe("a load balancer", () => {
   const PORT = 18_080;
   /** Sends a request to the agent's load balancer and returns the body, normally the backend's name. */
-  const ask = async ({ address }: AgentProcess, method = "GET"): Promise<string> =>
+  const requestVia = async ({ address }: AgentProcess, method = "GET"): Promise<string> =>
     (await call(`http://${address}:${PORT}/`, { method })).text;
 
   /** Waits until a batch of requests to the load balancer reaches exactly `count` distinct nodes. */
-  async function untilAllAnswer(agent: AgentProcess, count: number): Promise<void> {
+  async function untilAllRespond(agent: AgentProcess, count: number): Promise<void> {
     await agent.until(`${count} nodes answer`, async () => {
-      const names = await Promise.all(Array.from({ length: 4 * count }, () => ask(agent)));
+      const names = await Promise.all(Array.from({ length: 4 * count }, () => requestVia(agent)));
       return new Set(names.filter((name) => name.startsWith("node-"))).size === count;
     });
   }
@@ -210,27 +214,27 @@ describe("a load balancer", () => {
     expect((await agent.post("/clustering/v1/clusters", { cluster: shop })).status).toBe(202);
     await until(agent, "shop", isActive);
     await cluster(agent, "policy", "attach", "--policy", "spread", "shop");
-    await Promise.all([untilAllAnswer(agent, 4), untilAllAnswer(other, 4)]);
+    await Promise.all([untilAllRespond(agent, 4), untilAllRespond(other, 4)]);
     const { json } = await third.get("/clustering/v1/clusters/shop");
     expect(Object.values(json?.cluster.data.loadbalancers)).toEqual([{ vip_address: agent.address }]);
 
-    const answers: string[] = [];
+    const responses: string[] = [];
     const over = new AbortController();
     // Use PUT, because the load balancer retries only GET requests on another node.
     const client = async (at: AgentProcess): Promise<void> => {
-      while (!over.signal.aborted) answers.push(await ask(at, "PUT"));
+      while (!over.signal.aborted) responses.push(await requestVia(at, "PUT"));
     };
     const clients = Array.from({ length: 12 }, (_, i) => client(i % 2 === 0 ? agent : other));
     await act(third, { scale_in: { count: 2 } });
-    await until(agent, "shop", (shown) => isActive(shown) && shown.nodes.length === 2);
+    await until(agent, "shop", (view) => isActive(view) && view.nodes.length === 2);
     over.abort();
     await Promise.all(clients);
-    expect(answers.filter((answer) => !answer.startsWith("node-"))).toEqual([]);
-    await untilAllAnswer(other, 2);
+    expect(responses.filter((response) => !response.startsWith("node-"))).toEqual([]);
+    await untilAllRespond(other, 2);
 
     // The POST crashes one instance, which its host then restarts.
-    expect(await ask(agent, "POST")).toContain("502");
-    await untilAllAnswer(agent, 2);
+    expect(await requestVia(agent, "POST")).toContain("502");
+    await untilAllRespond(agent, 2);
 
     const gone = await agent.call("/clustering/v1/clusters/shop?force=true", {
       method: "DELETE",
@@ -239,7 +243,7 @@ describe("a load balancer", () => {
     expect(gone.status).toBe(202);
     for (const at of [agent, other]) {
       await at.until("nothing listens there any more", () =>
-        ask(at).then(
+        requestVia(at).then(
           () => false,
           () => true,
         ),
@@ -289,16 +293,19 @@ test("a Keystone token issued by one agent is valid on all agents until revoked"
 test("openstacksdk's functional tests pass when spread across agents", async () => {
   const reach = agents.flatMap((agent) => [agent.url, certificateOf(agent)]);
   const script = new URL("../support/clustering-functional.py", import.meta.url).pathname;
-  const said = await run("/usr/bin/python3", [script, USER, ...reach], { OS_PASSWORD: PASSWORD });
-  expect([said.code, said.out, said.err]).toEqual([0, "8 of 8 passed\n", ""]);
+  const result = await run("/usr/bin/python3", [script, USER, ...reach], { OS_PASSWORD: PASSWORD });
+  expect([result.code, result.out, result.err]).toEqual([0, "8 of 8 passed\n", ""]);
 });
 
 test("node deletion waits for its lifecycle hook, and a receiver message is queued until then", async () => {
   const [agent, other] = agents;
-  const heard = Promise.withResolvers<Record<string, string>>();
+  const webhookPayload = Promise.withResolvers<Record<string, string>>();
   await using server = createServer((request, response) => {
     response.writeHead(204).end();
-    void json(request).then((body) => heard.resolve(body as Record<string, string>), heard.reject);
+    void json(request).then(
+      (body) => webhookPayload.resolve(body as Record<string, string>),
+      webhookPayload.reject,
+    );
   });
   await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/drain`;
@@ -309,7 +316,7 @@ test("node deletion waits for its lifecycle hook, and a receiver message is queu
   await cluster(agent, "policy", "attach", "--policy", "drain", "farm");
   const { nodes } = await until(agent, "farm", isActive);
   await cluster(agent, "shrink", "--count", "1", "farm");
-  const { lifecycle_action_token, node_id } = await heard.promise;
+  const { lifecycle_action_token, node_id } = await webhookPayload.promise;
   expect((await cluster(other, "action", "list")).out).toMatch(
     row(
       `${lifecycle_action_token?.slice(0, 8)}`,
@@ -318,19 +325,15 @@ test("node deletion waits for its lifecycle hook, and a receiver message is queu
       "WAITING_LIFECYCLE_COMPLETION",
     ),
   );
-  const made = await cluster(other, "receiver", "create", "--type", "message", "inbox");
-  const to = new URL(/https:[^"' ]+notify/.exec(made.out)?.[0] ?? "").pathname;
+  const created = await cluster(other, "receiver", "create", "--type", "message", "inbox");
+  const to = new URL(/https:[^"' ]+notify/.exec(created.out)?.[0] ?? "").pathname;
   const message = { cluster: "farm", action: "CLUSTER_SCALE_OUT", params: { count: 2 } };
   const post = { method: "POST", auth: AUTH };
   expect((await other.call(to, { ...post, body: message })).status).toBe(204);
   const body = { complete_lifecycle: { lifecycle_action_token } };
   const headers = { "openstack-api-version": "clustering 1.9" };
   expect((await agent.call("/v1/clusters/farm/actions", { ...post, body, headers })).status).toBe(202);
-  const now = await until(
-    agent,
-    "farm",
-    (shown) => isActive(shown) && shown.nodes.length === nodes.length + 1,
-  );
+  const now = await until(agent, "farm", (view) => isActive(view) && view.nodes.length === nodes.length + 1);
   expect(nodes).toContain(node_id);
   expect(now.nodes).not.toContain(node_id);
 });

@@ -9,8 +9,8 @@ import { AUTH, formCluster, TestFleet, type AgentProcess } from "#test/support/a
 import { APPLICATION } from "#test/support/application.ts";
 import {
   addDatabaseHost,
-  detected,
-  killWithGuard,
+  waitForDetection,
+  killWithWatchdog,
   KINDS,
   pidIn,
   stageSet,
@@ -42,7 +42,7 @@ beforeAll(async () => {
   fleet = stack.use(await TestFleet.create());
   stack.defer(async () => {
     await Promise.all(agents.map((agent) => agent.stop("SIGKILL")));
-    for (const database of KINDS.flatMap((kind) => sets[kind])) await killWithGuard(database);
+    for (const database of KINDS.flatMap((kind) => sets[kind])) await killWithWatchdog(database);
   });
   agents = [await addHost(), await addHost(), await addHost()];
   clients = {
@@ -56,15 +56,15 @@ afterAll(() => stack.disposeAsync());
 
 const api = async (path: string, body: unknown, method = "POST") => {
   const [agent] = agents as [AgentProcess];
-  const answer = await agent.call(path, { method, body, auth: AUTH });
-  expect(answer.status, answer.text).toBe(200);
-  return answer.json?.data as Record<string, unknown>;
+  const response = await agent.call(path, { method, body, auth: AUTH });
+  expect(response.status, response.text).toBe(200);
+  return response.json?.data as Record<string, unknown>;
 };
 
 test("each database is a detected node", async () => {
   const [agent] = agents as [AgentProcess];
   for (const kind of KINDS) {
-    const uuids = await detected(agent, sets[kind]);
+    const uuids = await waitForDetection(agent, sets[kind]);
     for (const [at, database] of sets[kind].entries()) database.uuid = uuids[at] ?? "";
   }
 });
@@ -77,8 +77,8 @@ test("applying a version sets up replication from the primary to read-only repli
   }
   await api("/api/v1/version", undefined);
   for (const kind of KINDS) {
-    const [master, ...replicas] = sets[kind] as [Database, ...Database[]];
-    await vi.waitFor(() => clients[kind].write(master.address, "first", "x"), LONG);
+    const [primary, ...replicas] = sets[kind] as [Database, ...Database[]];
+    await vi.waitFor(() => clients[kind].write(primary.address, "first", "x"), LONG);
     for (const { address } of replicas) {
       await vi.waitFor(async () => expect(await clients[kind].read(address, "first")).toBe("x"), LONG);
       await expect(clients[kind].write(address, "second", "x")).rejects.toThrow();
@@ -149,8 +149,8 @@ test("restarting agents does not restart or reconfigure databases", async () => 
   const [first, ...others] = agents as [AgentProcess, ...AgentProcess[]];
   for (const agent of others) await restart(agent);
   for (const kind of KINDS) {
-    const [master, ...replicas] = sets[kind] as [Database, ...Database[]];
-    await clients[kind].write(master.address, "later", "x");
+    const [primary, ...replicas] = sets[kind] as [Database, ...Database[]];
+    await clients[kind].write(primary.address, "later", "x");
     for (const { address } of replicas) {
       await vi.waitFor(async () => expect(await clients[kind].read(address, "later")).toBe("x"), LONG);
     }
@@ -171,14 +171,14 @@ test("restarting agents does not restart or reconfigure databases", async () => 
 
 test("when an agent is killed, its primaries are fenced and replicas are promoted", async () => {
   const victims = new Map<Kind, Database>();
-  const takesWrites = async (kind: Kind): Promise<Database> => {
+  const findWritable = async (kind: Kind): Promise<Database> => {
     const tries = sets[kind].map(async (database) => {
       await clients[kind].write(database.address, "who", "x");
       return database;
     });
     return Promise.any(tries);
   };
-  for (const kind of KINDS) victims.set(kind, await vi.waitFor(() => takesWrites(kind), LONG));
+  for (const kind of KINDS) victims.set(kind, await vi.waitFor(() => findWritable(kind), LONG));
   const killed = new Set([...victims.values()].map(({ host }) => host)).values().next().value;
   if (killed === undefined) throw new Error("there is no master");
   await killed.stop("SIGKILL");
@@ -186,7 +186,7 @@ test("when an agent is killed, its primaries are fenced and replicas are promote
     const former = victims.get(kind);
     if (former?.host !== killed) continue;
     const now = await vi.waitFor(async () => {
-      const database = await takesWrites(kind);
+      const database = await findWritable(kind);
       expect(database.host).not.toBe(killed);
       return database;
     }, LONG);
@@ -218,7 +218,7 @@ async function storageOf(kind: Kind): Promise<Storage> {
   return found;
 }
 
-async function masterOf(kind: Kind): Promise<Database> {
+async function primaryOf(kind: Kind): Promise<Database> {
   const { uuid } = await storageOf(kind);
   return sets[kind].find((database) => database.uuid === uuid) as Database;
 }
@@ -238,7 +238,7 @@ test("the replica set status reports health and replication lag", async () => {
  * Writes keys in sequence to whichever node accepts them. Returns a function that stops writing and returns the
  * acknowledged keys.
  */
-function writeOn(kind: Kind): () => Promise<readonly string[]> {
+function startWriter(kind: Kind): () => Promise<readonly string[]> {
   const acknowledged: string[] = [];
   const isWritten = (address: string, key: string) =>
     clients[kind].write(address, key, "x").then(
@@ -264,14 +264,14 @@ function writeOn(kind: Kind): () => Promise<readonly string[]> {
 }
 
 test.each(KINDS)("a version that switches the primary of a %s set loses no writes", async (kind) => {
-  const before = await masterOf(kind);
+  const before = await primaryOf(kind);
   const next = sets[kind].find((database) => database !== before) as Database;
-  const stop = writeOn(kind);
+  const stop = startWriter(kind);
   await pause(500);
   const { replicaset_uuid } = await storageOf(kind);
   await api(`/api/v1/replicaset/${replicaset_uuid}/master`, { instance_uuid: next.uuid });
   await api("/api/v1/version", undefined);
-  await vi.waitFor(async () => expect(await masterOf(kind)).toBe(next), LONG);
+  await vi.waitFor(async () => expect(await primaryOf(kind)).toBe(next), LONG);
   await vi.waitFor(() => clients[kind].write(next.address, "switched", "x"), LONG);
   await pause(500);
   for (const key of await stop()) expect(await clients[kind].read(next.address, key), key).toBe("x");
@@ -287,21 +287,21 @@ test("a dead host's primaries fail over, also in the staged configuration, and r
   }
   await api("/api/v1/version", undefined);
   for (const kind of KINDS) {
-    await vi.waitFor(async () => expect(own).toContain(await masterOf(kind)), LONG);
-    await vi.waitFor(async () => clients[kind].write((await masterOf(kind)).address, "alive", "x"), LONG);
+    await vi.waitFor(async () => expect(own).toContain(await primaryOf(kind)), LONG);
+    await vi.waitFor(async () => clients[kind].write((await primaryOf(kind)).address, "alive", "x"), LONG);
     for (const { address } of sets[kind]) {
       await vi.waitFor(async () => expect(await clients[kind].read(address, "alive")).toBe("x"), LONG);
     }
   }
   await dead.stop("SIGKILL");
-  for (const database of own) await killWithGuard(database);
+  for (const database of own) await killWithWatchdog(database);
   for (const kind of KINDS) {
     await vi.waitFor(async () => {
-      const now = await masterOf(kind);
+      const now = await primaryOf(kind);
       expect(own).not.toContain(now);
       await clients[kind].write(now.address, "dead", "x");
     }, LONG);
-    const now = await masterOf(kind);
+    const now = await primaryOf(kind);
     expect(await clients[kind].read(now.address, "alive")).toBe("x");
     const { replicaset_uuid } = await storageOf(kind);
     const { json } = await (agents[0] as AgentProcess).get(`/api/v1/replicaset/${replicaset_uuid}`);

@@ -29,7 +29,7 @@ interface Attempt {
 }
 
 test("kill -9 of the leader under load neither loses nor duplicates acknowledged writes", async () => {
-  const agents = await fleet.formed(3);
+  const agents = await fleet.startCluster(3);
   const attempts: Attempt[] = [];
   const stop = new AbortController();
   let killed: AgentProcess | null = null;
@@ -67,9 +67,9 @@ test("kill -9 of the leader under load neither loses nor duplicates acknowledged
     agents.map(async (agent) => {
       let names: string[] = [];
       await agent.until("reads linearizably", async () => {
-        const answer = await agent.get("/api/v1/zone?consistency=linearizable");
-        if (answer.status !== 200) return false;
-        names = (answer.json.data as { name: string }[]).map(({ name }) => name);
+        const response = await agent.get("/api/v1/zone?consistency=linearizable");
+        if (response.status !== 200) return false;
+        names = (response.json.data as { name: string }[]).map(({ name }) => name);
         return true;
       });
       return names;
@@ -89,13 +89,13 @@ test("kill -9 of the leader under load neither loses nor duplicates acknowledged
 });
 
 test("a leader without followers acknowledges nothing, and its uncommitted entries are discarded", async () => {
-  const agents = await fleet.formed(3);
+  const agents = await fleet.startCluster(3);
   const leader = await leaderOf(agents);
   const followers = agents.filter((agent) => agent !== leader) as [AgentProcess, AgentProcess];
   await Promise.all(followers.map((agent) => agent.stop("SIGKILL")));
   const names = Array.from({ length: 20 }, (_, i) => `alone ${i}`);
-  const answers = await Promise.all(names.map((name) => leader.post("/api/v1/zone", { name })));
-  expect(answers.map(({ status }) => status).filter((status) => status < 500)).toEqual([]);
+  const responses = await Promise.all(names.map((name) => leader.post("/api/v1/zone", { name })));
+  expect(responses.map(({ status }) => status).filter((status) => status < 500)).toEqual([]);
   await leader.stop("SIGKILL");
 
   await Promise.all(followers.map((agent) => agent.start()));
@@ -104,16 +104,16 @@ test("a leader without followers acknowledges nothing, and its uncommitted entri
   await leader.start();
   for (const agent of agents) {
     await agent.until("has what the majority has", async () => {
-      const answer = await agent.get("/api/v1/zone?consistency=linearizable");
-      if (answer.status !== 200) return false;
-      expect((answer.json.data as { name: string }[]).map(({ name }) => name)).toEqual(["after"]);
+      const response = await agent.get("/api/v1/zone?consistency=linearizable");
+      if (response.status !== 200) return false;
+      expect((response.json.data as { name: string }[]).map(({ name }) => name)).toEqual(["after"]);
       return true;
     });
   }
 });
 
 test("an agent killed while joining can retry, and does not block other joins", async () => {
-  const [first] = (await fleet.formed(1)) as [AgentProcess];
+  const [first] = (await fleet.startCluster(1)) as [AgentProcess];
   const joiner = await fleet.add();
   const other = await fleet.add();
   await joiner.start();
@@ -147,7 +147,7 @@ test("an agent killed while joining can retry, and does not block other joins", 
 });
 
 test("three hosts join concurrently during writes", async () => {
-  const [first] = (await fleet.formed(1)) as [AgentProcess];
+  const [first] = (await fleet.startCluster(1)) as [AgentProcess];
   const others = await Promise.all([fleet.add(), fleet.add(), fleet.add()]);
   await Promise.all(others.map((agent) => agent.start()));
   const writes = Promise.all(
@@ -155,21 +155,21 @@ test("three hosts join concurrently during writes", async () => {
   );
   await Promise.all(others.map((agent) => agent.join([first])));
   await Promise.all(others.map((agent) => agent.untilState("completed")));
-  for (const answer of await writes) expect(answer.status).toBe(200);
+  for (const response of await writes) expect(response.status).toBe(200);
   await untilVoters([first, ...others], 3);
   for (const agent of others) {
     // Retry, because the new voters may be in the middle of a leadership change.
     await agent.until("reads linearizably", async () => {
-      const answer = await agent.get("/api/v1/zone?consistency=linearizable");
-      if (answer.status !== 200) return false;
-      expect(answer.json.data).toHaveLength(50);
+      const response = await agent.get("/api/v1/zone?consistency=linearizable");
+      if (response.status !== 200) return false;
+      expect(response.json.data).toHaveLength(50);
       return true;
     });
   }
 });
 
 test("a leader paused with SIGSTOP is replaced, and serves no stale linearizable read after resuming", async () => {
-  const agents = await fleet.formed(3);
+  const agents = await fleet.startCluster(3);
   const frozen = await leaderOf(agents);
   frozen.signal("SIGSTOP");
   const rest = agents.filter((agent) => agent !== frozen);
@@ -177,15 +177,15 @@ test("a leader paused with SIGSTOP is replaced, and serves no stale linearizable
   await untilWritten(observer, "fresh");
   frozen.signal("SIGCONT");
   await frozen.until("answers linearizably with the new zone", async () => {
-    const answer = await frozen.get("/api/v1/zone?consistency=linearizable");
-    if (answer.status !== 200) return false;
-    expect((answer.json.data as { name: string }[]).map(({ name }) => name)).toContain("fresh");
+    const response = await frozen.get("/api/v1/zone?consistency=linearizable");
+    if (response.status !== 200) return false;
+    expect((response.json.data as { name: string }[]).map(({ name }) => name)).toContain("fresh");
     return true;
   });
 });
 
 test("a resumed leader does not report stale data as current", async () => {
-  const agents = await fleet.formed(3);
+  const agents = await fleet.startCluster(3);
   for (let round = 0; round < 5; round += 1) {
     const stopped = await leaderOf(agents);
     const writer = agents.find((agent) => agent !== stopped) as AgentProcess;
@@ -194,8 +194,8 @@ test("a resumed leader does not report stale data as current", async () => {
     // Send concurrent reads, so that some are served between the messages queued during the pause.
     const reads = Array.from({ length: 20 }, () => stopped.get("/api/v1/zone"));
     stopped.signal("SIGCONT");
-    const answers = await Promise.all(reads);
-    const fresh = answers.filter(({ headers }) => headers["x-muster-age-ms"] === "0");
+    const responses = await Promise.all(reads);
+    const fresh = responses.filter(({ headers }) => headers["x-muster-age-ms"] === "0");
     for (const { text } of fresh) expect(text).toContain(`zone ${round}`);
     await untilVoters(agents, 3);
   }

@@ -6,11 +6,11 @@ import { promisify } from "node:util";
 
 import { afterAll, beforeAll, expect, test } from "vitest";
 
-import { LEVEL_KNOWN } from "#shared/registry/level.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/level.ts";
 import {
   formCluster,
   leaderOf,
-  otherClock,
+  skewedClockEnv,
   TestFleet,
   untilCertified,
   type AgentProcess,
@@ -18,7 +18,7 @@ import {
 import { GanetiClient } from "#test/support/ganeti-client.ts";
 import { GANETI } from "#test/support/ganeti-tools.ts";
 import { commandsOf, mentioned, printed } from "#test/support/manual.ts";
-import { typedOn } from "#test/support/typed.ts";
+import { runShellOn } from "#test/support/typed.ts";
 
 // Runs Ganeti's client and htools (Debian: python3-ganeti-rapi, ganeti-htools) over TLS against a non-leader agent.
 
@@ -40,7 +40,7 @@ let agents: AgentProcess[] = [];
 /** Agent environment shared by the main cluster and the destination cluster of the move test. */
 let settings: Record<string, string>;
 /** The agent that receives the client's requests. Initially not the leader. */
-let asked: AgentProcess;
+let apiAgent: AgentProcess;
 let client: GanetiClient;
 
 beforeAll(async () => {
@@ -63,11 +63,11 @@ beforeAll(async () => {
   await untilCertified(agents);
   for (const agent of agents)
     await agent.until("goes by the newest rules", async () => {
-      return (await agent.get("/muster/v1/status")).json.cluster.level === LEVEL_KNOWN;
+      return (await agent.get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL;
     });
   const leader = await leaderOf(agents);
-  asked = agents.find((agent) => agent !== leader) as AgentProcess;
-  client = new GanetiClient(asked, LOGIN);
+  apiAgent = agents.find((agent) => agent !== leader) as AgentProcess;
+  client = new GanetiClient(apiAgent, LOGIN);
 });
 
 afterAll(async () => {
@@ -77,7 +77,7 @@ afterAll(async () => {
 
 /** Returns the names of the voters, including the leader. */
 async function voters(): Promise<string[]> {
-  const { json } = await asked.get("/muster/v1/members");
+  const { json } = await apiAgent.get("/muster/v1/members");
   const members = json.members as { name: string; role: string }[];
   return members.filter(({ role }) => role === "leader" || role === "voter").map(({ name }) => name);
 }
@@ -105,13 +105,13 @@ test("RedistributeConfig verifies the registry on all hosts", async () => {
 });
 
 test("a tag added while a node was down is present when that node becomes the master", async () => {
-  const master = await leaderOf(agents, asked);
-  const away = agents.find((agent) => agent !== master && agent !== asked) as AgentProcess;
+  const master = await leaderOf(agents, apiAgent);
+  const away = agents.find((agent) => agent !== master && agent !== apiAgent) as AgentProcess;
   await away.stop("SIGKILL");
   expect(await client.job("AddClusterTags", [["kept"]])).toMatchObject({ status: "success" });
   await away.start();
-  await asked.until("it takes over", async () => {
-    const { status } = await asked.call(`/2/nodes/${away.name}/role?force=1`, {
+  await apiAgent.until("it takes over", async () => {
+    const { status } = await apiAgent.call(`/2/nodes/${away.name}/role?force=1`, {
       method: "PUT",
       auth: AUTH,
       body: "master",
@@ -123,7 +123,7 @@ test("a tag added while a node was down is present when that node becomes the ma
 });
 
 test("a change is visible on every agent once its job has ended", async () => {
-  const host = asked.name;
+  const host = apiAgent.name;
   expect(await client.job("CreateGroup", ["hall"], { alloc_policy: "last_resort" })).toMatchObject({
     status: "success",
   });
@@ -174,13 +174,13 @@ test("instances are created and start running", async () => {
   expect(await client.job("CreateInstance", disk, { os: "idle", ...SMALL })).toMatchObject({
     status: "success",
   });
-  await asked.until("all are seen to run", async () =>
+  await apiAgent.until("all are seen to run", async () =>
     Object.values(await instances()).every(({ status }) => status === "running"),
   );
   expect(Object.keys(await instances())).toHaveLength(4);
 });
 
-test.each<[tool: string, says: RegExp, ...more: string[]]>([
+test.each<[tool: string, expectedOutput: RegExp, ...more: string[]]>([
   ["hinfo", /4 instances/],
   ["hcheck", /Cluster is healthy|rebalanc/i],
   ["hspace", /The cluster has 3 nodes/],
@@ -193,10 +193,10 @@ test.each<[tool: string, says: RegExp, ...more: string[]]>([
     "--machine-readable=yes",
   ],
   ["hbal", /node group: default/, "-G", "default"],
-])("%s reads the cluster with its instances", async (tool, says, ...more) => {
-  const url = `https://tool:pw@${asked.address}:${asked.apiPort}`;
+])("%s reads the cluster with its instances", async (tool, expectedOutput, ...more) => {
+  const url = `https://tool:pw@${apiAgent.address}:${apiAgent.apiPort}`;
   const { stdout, stderr } = await run(tool, ["-m", url, ...more]);
-  expect(`${stdout}${stderr}`).toMatch(says);
+  expect(`${stdout}${stderr}`).toMatch(expectedOutput);
   expect(`${stdout}${stderr}`, "what nodes have adds up").not.toContain("is missing");
 });
 
@@ -205,7 +205,7 @@ test("instance lifecycle operations succeed", async () => {
   const done = async (method: string, args: readonly unknown[], named: object = {}) =>
     expect(await client.job(method, args, named), method).toMatchObject({ status: "success" });
   await done("ShutdownInstance", [name], { timeout: 2 });
-  await asked.until("it is down", async () => (await instances())[name]?.status === "ADMIN_down");
+  await apiAgent.until("it is down", async () => (await instances())[name]?.status === "ADMIN_down");
   await done("RenameInstance", [name, "web9.test"]);
   await done("ModifyInstance", ["web9.test"], { beparams: { memory: 256 }, osparams: { PORT: "80" } });
   await done("StartupInstance", ["web9.test"]);
@@ -213,7 +213,7 @@ test("instance lifecycle operations succeed", async () => {
   await done("AddInstanceTags", ["web9.test", ["front"]]);
   const { pnode } = (await instances())["web9.test"] as { pnode: string };
   await done("FailoverInstance", ["web9.test"]);
-  await asked.until("it runs elsewhere", async () => {
+  await apiAgent.until("it runs elsewhere", async () => {
     const now = (await instances())["web9.test"];
     return now?.status === "running" && now.pnode !== pnode;
   });
@@ -226,10 +226,10 @@ test("instance lifecycle operations succeed", async () => {
   await done("GrowInstanceDisk", ["files.test", 0, 512]);
   await done("ReinstallInstance", ["files.test"], { os: "idle" });
   expect(await client.call("GetInstance", ["files"])).toMatchObject({ "disk.sizes": [1536] });
-  const [{ pnode: at }, other] = [(await instances())["files.test"] as { pnode: string }, asked.name];
+  const [{ pnode: at }, other] = [(await instances())["files.test"] as { pnode: string }, apiAgent.name];
   await done("PrepareExport", ["files.test", "local"]);
   await done("ExportInstance", ["files.test", "local", other]);
-  await asked.until("the copy is known", async () => {
+  await apiAgent.until("the copy is known", async () => {
     const { data } = (await client.call("Query", ["export", ["node", "export"]])) as { data: unknown };
     return JSON.stringify(data).includes(`[[0,"${other}"],[0,"files.test"]]`);
   });
@@ -245,10 +245,10 @@ test("instance lifecycle operations succeed", async () => {
 });
 
 test("Ganeti's move-instance moves an instance to another cluster", async () => {
-  const there = await fleet.add(settings);
-  await there.start();
-  await formCluster([there]);
-  await untilCertified([there]);
+  const destinationAgent = await fleet.add(settings);
+  await destinationAgent.start();
+  await formCluster([destinationAgent]);
+  await untilCertified([destinationAgent]);
   const disks = [{ size: "1G" }, { size: "1G", name: "data" }];
   const named = { os: "idle", beparams: { memory: 128 }, osparams: { PORT: "80" } };
   const made = await client.job("CreateInstance", ["create", "far.test", "file", disks, [{}]], named);
@@ -264,23 +264,23 @@ test("Ganeti's move-instance moves an instance to another cluster", async () => 
   await writeFile(diskOf(host, uuid, uuids[1]), "precious", { flag: "r+" });
 
   for (const [agent, side] of [
-    [asked, "a"],
-    [there, "b"],
+    [apiAgent, "a"],
+    [destinationAgent, "b"],
   ] as const) {
     await writeFile(join(fleet.root, `pw-${side}`), LOGIN.password);
-    await typedOn(agent, `${mentioned("muster authority")} > ${side}.pem`, fleet.root);
+    await runShellOn(agent, `${mentioned("muster authority")} > ${side}.pem`, fleet.root);
   }
   const script = printed("api/ganeti", "openssl", {
-    "src-rapi-port 9443": `src-rapi-port ${asked.apiPort}`,
-    "dest-rapi-port 9443": `dest-rapi-port ${there.apiPort}`,
+    "src-rapi-port 9443": `src-rapi-port ${apiAgent.apiPort}`,
+    "dest-rapi-port 9443": `dest-rapi-port ${destinationAgent.apiPort}`,
     "username admin": `username ${LOGIN.user}`,
-    "HOST-OF-A HOST-OF-B web1": `${asked.address} ${there.address} far.test`,
+    "HOST-OF-A HOST-OF-B web1": `${apiAgent.address} ${destinationAgent.address} far.test`,
     "move-instance": `PYTHONPATH=${GANETI} /usr/bin/python3 ${GANETI}/move-instance`,
   });
-  await typedOn(asked, commandsOf(script, 3)[2], fleet.root);
+  await runShellOn(apiAgent, commandsOf(script, 3)[2], fleet.root);
 
   expect(await client.call("GetInstances")).not.toContain("far.test");
-  const get = async (path: string) => (await there.call(path, { auth: AUTH })).json;
+  const get = async (path: string) => (await destinationAgent.call(path, { auth: AUTH })).json;
   const moved = await get("/2/instances/far.test");
   expect(moved).toMatchObject({
     status: "running",
@@ -289,26 +289,30 @@ test("Ganeti's move-instance moves an instance to another cluster", async () => 
     custom_osparams: { PORT: "80" },
   });
   const [, data] = moved["disk.uuids"] as string[];
-  await using disk = await open(diskOf(there, moved.uuid as string, data));
+  await using disk = await open(diskOf(destinationAgent, moved.uuid as string, data));
   expect((await disk.read(Buffer.alloc(8), 0, 8, 0)).buffer.toString()).toBe("precious");
   const secret = (await readFile(settings["MUSTER_GANETI_DOMAIN_SECRET"] ?? "", "utf8")).trim();
-  for (const agent of [...agents, there]) expect(agent.output).not.toContain(secret);
-  await there.call("/2/instances/far.test", { method: "DELETE", auth: AUTH, body: { shutdown_timeout: 0 } });
-  await there.until("it is gone", async () => (await get("/2/instances")).length === 0);
-  await there.stop();
+  for (const agent of [...agents, destinationAgent]) expect(agent.output).not.toContain(secret);
+  await destinationAgent.call("/2/instances/far.test", {
+    method: "DELETE",
+    auth: AUTH,
+    body: { shutdown_timeout: 0 },
+  });
+  await destinationAgent.until("it is gone", async () => (await get("/2/instances")).length === 0);
+  await destinationAgent.stop();
 });
 
 test("a host joins with a token and is removed through /2/nodes", async () => {
-  const { token } = (await asked.post("/2/nodes", { note: "for host-5" })).json as { token: string };
-  const comer = await fleet.add();
-  await comer.start();
-  const { status } = await comer.call("/2/nodes", { method: "POST", body: { token } });
+  const { token } = (await apiAgent.post("/2/nodes", { note: "for host-5" })).json as { token: string };
+  const joiner = await fleet.add();
+  await joiner.start();
+  const { status } = await joiner.call("/2/nodes", { method: "POST", body: { token } });
   expect(status).toBe(200);
-  await asked.until("it is there", async () =>
+  await apiAgent.until("it is there", async () =>
     ((await client.call("GetNodes")) as string[]).includes("host-5"),
   );
-  await comer.stop("SIGKILL");
-  const gone = await asked.call("/2/nodes/host-5?force=1", { method: "DELETE", auth: AUTH });
+  await joiner.stop("SIGKILL");
+  const gone = await apiAgent.call("/2/nodes/host-5?force=1", { method: "DELETE", auth: AUTH });
   expect([gone.status, gone.text]).toEqual([200, expect.stringMatching(/^\d+\n$/)]);
   expect(await client.call("GetNodes")).toEqual(["host-1", "host-2", "host-3"]);
 });
@@ -331,12 +335,12 @@ test("the client manages networks and job filters", async () => {
 });
 
 test("a drained node does not vote, and a candidate takes over from the master", async () => {
-  const leader = await leaderOf(agents, asked);
-  const drained = agents.find((agent) => agent !== leader && agent !== asked) as AgentProcess;
+  const leader = await leaderOf(agents, apiAgent);
+  const drained = agents.find((agent) => agent !== leader && agent !== apiAgent) as AgentProcess;
   expect((await voters()).toSorted()).toEqual(["host-1", "host-2", "host-3"]);
-  await client.job("SetNodeRole", [asked.name, "master"]);
-  expect(await leaderOf(agents, asked)).toBe(asked);
-  expect(await client.call("GetNodeRole", [asked.name])).toBe("master");
+  await client.job("SetNodeRole", [apiAgent.name, "master"]);
+  expect(await leaderOf(agents, apiAgent)).toBe(apiAgent);
+  expect(await client.call("GetNodeRole", [apiAgent.name])).toBe("master");
 
   expect(await client.job("SetNodeRole", [drained.name, "drained"])).toMatchObject({
     opresult: [
@@ -346,20 +350,20 @@ test("a drained node does not vote, and a candidate takes over from the master",
       ],
     ],
   });
-  await asked.until("the drained one does not vote", async () => !(await voters()).includes(drained.name));
-  const refused = await client.job("SetNodeRole", [asked.name, "offline"]);
+  await apiAgent.until("the drained one does not vote", async () => !(await voters()).includes(drained.name));
+  const refused = await client.job("SetNodeRole", [apiAgent.name, "offline"]);
   expect(refused).toMatchObject({
     status: "error",
     opresult: [["OpPrereqError", [expect.any(String), "wrong_input"]]],
   });
   await client.job("SetNodeRole", [drained.name, "regular"]);
-  await asked.until("it votes again", async () => (await voters()).length === 3);
+  await apiAgent.until("it votes again", async () => (await voters()).length === 3);
 });
 
 test("after a cold start, the first node keeps waiting for a quorum", async () => {
   const [first, ...others] = agents as [AgentProcess, ...AgentProcess[]];
   await Promise.all(agents.map((agent) => agent.stop("SIGKILL")));
-  Object.assign(first.env, otherClock());
+  Object.assign(first.env, skewedClockEnv());
   await first.start();
   const tag = () => first.call("/2/tags?tag=cold", { method: "PUT", auth: AUTH });
   // Advance the clock five minutes; Ganeti's own master gives up after one minute.

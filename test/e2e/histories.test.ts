@@ -9,8 +9,8 @@ import { expect, test } from "vitest";
 import { Clients } from "#test/histories/clients.ts";
 import { saveHistory } from "#test/histories/history.ts";
 import { appendResult } from "#test/histories/report.ts";
-import { Trial } from "#test/histories/trial.ts";
-import { judge } from "#test/histories/verdict.ts";
+import { FaultInjector } from "#test/histories/trial.ts";
+import { checkHistory } from "#test/histories/verdict.ts";
 import { TestFleet, type AgentProcess } from "#test/support/agents.ts";
 import { mentioned } from "#test/support/manual.ts";
 import { ROOT } from "#test/tidy/files.ts";
@@ -24,38 +24,46 @@ const CLIENTS = 6;
 /** Generous timeout: a scenario takes about 30 s on a busy machine, and no assertion depends on speed. */
 const RUN_MS_MAX = 300_000;
 
-async function run(scenario: string, size: number, faults: (trial: Trial) => Promise<void>): Promise<void> {
+async function run(
+  scenario: string,
+  size: number,
+  faults: (trial: FaultInjector) => Promise<void>,
+): Promise<void> {
   await using fleet = await TestFleet.create();
-  const agents = await fleet.formed(size);
+  const agents = await fleet.startCluster(size);
   const [first] = agents as [AgentProcess];
   const detected = (await first.get("/api/v1/registry/nodes/new")).json.data as { uuid: string }[];
   const nodes = detected.map(({ uuid }) => uuid) as [string, string, ...string[]];
   const clients = new Clients(agents, { scenario, seed, nodes });
-  const trial = new Trial(agents, clients, nodes);
+  const trial = new FaultInjector(agents, clients, nodes);
   await clients.start(CLIENTS);
-  const trouble: string[] = [];
+  const scenarioErrors: string[] = [];
   try {
-    await trial.progress(40);
+    await trial.waitForWrites(40);
     await faults(trial);
     await trial.finish();
   } catch (error) {
     // The scenario did not complete. Check the history anyway, since it may explain why.
-    trouble.push(String(error));
+    scenarioErrors.push(String(error));
   }
   await clients.stop();
-  const kept = await mkdtemp(join(tmpdir(), "muster-history-"));
-  const path = join(kept, "history.jsonl");
+  const historyDir = await mkdtemp(join(tmpdir(), "muster-history-"));
+  const path = join(historyDir, "history.jsonl");
   await saveHistory(path, clients.history);
-  const { problems, result } = judge(clients.history);
+  const { problems, result } = checkHistory(clients.history);
   await appendResult({ ...result, notes: `${size} agents; ${result.notes}` });
-  if (problems.length + trouble.length > 0) {
-    const told = [...problems, `judge it again: node test/histories/judge.ts ${path}`, ...trouble];
-    expect.fail(told.join("\n"));
+  if (problems.length + scenarioErrors.length > 0) {
+    const failureLines = [
+      ...problems,
+      `judge it again: node test/histories/judge.ts ${path}`,
+      ...scenarioErrors,
+    ];
+    expect.fail(failureLines.join("\n"));
   }
   const again = mentioned("node test/histories/judge.ts FILE", { FILE: path });
   const { stdout } = await promisify(exec)(again, { cwd: ROOT });
   expect(JSON.parse(stdout), "judged again, from its file").toEqual(result);
-  await rm(kept, { recursive: true });
+  await rm(historyDir, { recursive: true });
 }
 
 test(
@@ -68,13 +76,13 @@ test(
       async (trial) => {
         await trial.handOver(10);
         await trial.kill(await trial.leader(), 30);
-        await trial.progress(20);
+        await trial.waitForWrites(20);
         await trial.depose(await trial.leader(), 30);
-        await trial.progress(20);
+        await trial.waitForWrites(20);
         await trial.stop([await trial.follower()], 30);
-        await trial.progress(20);
-        await trial.outvote(await trial.leader(), 20);
-        await trial.progress(20);
+        await trial.waitForWrites(20);
+        await trial.isolateLeaderAndCrash(await trial.leader(), 20);
+        await trial.waitForWrites(20);
       },
     );
   },
@@ -86,9 +94,9 @@ test(
   async () => {
     await run("5 agents: leader and follower asleep; leader killed", 5, async (trial) => {
       await trial.stop([await trial.leader(), await trial.follower()], 30);
-      await trial.progress(20);
+      await trial.waitForWrites(20);
       await trial.kill(await trial.leader(), 30);
-      await trial.progress(20);
+      await trial.waitForWrites(20);
     });
   },
 );

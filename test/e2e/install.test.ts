@@ -25,23 +25,26 @@ const env = {
 /** Local path of muster's bundled Node package. npm would silently skip it if the download failed. */
 const NODE = join(ROOT, "node_modules", `node-linux-${process.arch}`);
 
-async function packed(folder: string): Promise<string> {
-  const { stdout } = await run("npm", ["pack", "--json", "--pack-destination", folder], { cwd: ROOT, env });
+async function packTarball(directory: string): Promise<string> {
+  const { stdout } = await run("npm", ["pack", "--json", "--pack-destination", directory], {
+    cwd: ROOT,
+    env,
+  });
   const [{ filename, files }] = JSON.parse(stdout.slice(stdout.indexOf("["))) as [
     { readonly filename: string; readonly files: readonly { readonly path: string }[] },
   ];
   const left = files.map(({ path }) => path).filter((path) => /^(agent|shared|test)\/|\.ts$/.test(path));
   expect(left).toEqual([]); // The package contains the bundle but no sources.
-  return join(folder, filename);
+  return join(directory, filename);
 }
 
-async function committed(): Promise<string> {
+async function gitUrl(): Promise<string> {
   return `git+file://${ROOT.replace(/\/$/, "")}`;
 }
 
 test.each([
-  ["a package", packed],
-  ["a git URL", committed],
+  ["a package", packTarball],
+  ["a git URL", gitUrl],
 ])(
   "npm installs muster from %s, and `muster dev` forms a cluster from any directory",
   async (_what, source) => {
@@ -57,13 +60,13 @@ test.each([
       env,
       stdio: ["ignore", "pipe", "inherit"],
     });
-    const said: string[] = [];
+    const outputLines: string[] = [];
     try {
       for await (const line of createInterface(child.stdout)) {
-        said.push(line);
+        outputLines.push(line);
         if (line.includes("Ctrl-C stops all")) break;
       }
-      expect(said.filter((line) => /^muster-\d .* alive /.test(line))).toHaveLength(3);
+      expect(outputLines.filter((line) => /^muster-\d .* alive /.test(line))).toHaveLength(3);
       const { username, password } = JSON.parse(
         await readFile(join(cluster, "credentials.json"), "utf8"),
       ) as Record<"username" | "password", string>;

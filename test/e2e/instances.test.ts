@@ -7,37 +7,37 @@ import { promisify } from "node:util";
 
 import { afterAll, beforeAll, expect, test } from "vitest";
 
-import { LEVEL_KNOWN } from "#shared/registry/level.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/level.ts";
 import { AUTH, formCluster, leaderOf, MUSTER, TestFleet, type AgentProcess } from "#test/support/agents.ts";
-import { makeRootArchive, WITHOUT_CONTAINERS } from "#test/support/container.ts";
+import { makeRootArchive, CONTAINER_SKIP_REASON } from "#test/support/container.ts";
 import { ClusterGuest } from "#test/support/machine-cluster.ts";
 import { mentioned } from "#test/support/manual.ts";
-import { typedOn } from "#test/support/typed.ts";
+import { runShellOn } from "#test/support/typed.ts";
 
 const COUNT = 8;
-const HAS_CONTAINERS = WITHOUT_CONTAINERS === null;
+const HAS_CONTAINERS = CONTAINER_SKIP_REASON === null;
 /** Container command that counts its boots in a file on its disk. */
 const COUNTER = 'echo >>/lives; fsync /lives /; echo "life $(wc -l </lives)"; exec sleep 100088';
 
 let fleet: TestFleet;
 let agents: AgentProcess[] = [];
 /** Temporary directory for the log of instance starts and for the storage shared by all hosts. */
-let folder: string;
+let directory: string;
 
 beforeAll(async () => {
-  folder = await mkdtemp(join(tmpdir(), "muster-begun-"));
-  await mkdir(join(folder, "shared"));
+  directory = await mkdtemp(join(tmpdir(), "muster-begun-"));
+  await mkdir(join(directory, "shared"));
   fleet = await TestFleet.create();
-  const program = `echo "$INSTANCE_NAME" >>${folder}/began; echo lived >>lives; exec sleep 100000`;
+  const program = `echo "$INSTANCE_NAME" >>${directory}/began; echo lived >>lives; exec sleep 100000`;
   const systems = [
     { name: "one", command: ["sh", "-c", program] },
     ...(HAS_CONTAINERS
-      ? [{ name: "box", image: makeRootArchive(folder), command: ["sh", "-c", COUNTER] }]
+      ? [{ name: "box", image: makeRootArchive(directory), command: ["sh", "-c", COUNTER] }]
       : []),
   ];
   const settings = {
     MUSTER_SYSTEMS: JSON.stringify(systems),
-    MUSTER_SHARED_PATH: join(folder, "shared"),
+    MUSTER_SHARED_PATH: join(directory, "shared"),
     NODE_COMPILE_CACHE: join(fleet.root, "compiled"),
   };
   for (let n = 1; n <= 3; n += 1) {
@@ -50,13 +50,13 @@ beforeAll(async () => {
     await agent.until("there can be instances", async () => {
       const { json } = await agent.get("/muster/v1/status");
       const { json: systemsNow } = await agent.get("/2/os");
-      return json?.cluster?.level === LEVEL_KNOWN && systemsNow?.length === systems.length;
+      return json?.cluster?.level === SUPPORTED_LEVEL && systemsNow?.length === systems.length;
     });
 });
 
 afterAll(async () => {
   await fleet[Symbol.asyncDispose]();
-  await rm(folder, { recursive: true });
+  await rm(directory, { recursive: true });
 });
 
 /** Returns the leader and one other agent. */
@@ -72,7 +72,7 @@ async function deleteAll(agent: AgentProcess): Promise<void> {
 }
 
 /** Creates a container, first waiting until a dry run of the creation succeeds. */
-async function makeBox(name: string, asked: AgentProcess, wish: object): Promise<ClusterGuest> {
+async function createContainer(name: string, asked: AgentProcess, spec: object): Promise<ClusterGuest> {
   const box = new ClusterGuest(name, agents);
   box.asked = asked;
   const body = {
@@ -84,50 +84,50 @@ async function makeBox(name: string, asked: AgentProcess, wish: object): Promise
     ignore_ipolicy: true,
   };
   const order = async (query: string) =>
-    box.ended((await asked.post(`/2/instances${query}`, { ...body, ...wish })).json);
+    box.ended((await asked.post(`/2/instances${query}`, { ...body, ...spec })).json);
   await asked.until("its host offers it", async () => (await order("?dry-run=1")).status === "success");
   expect(await order("")).toMatchObject({ status: "success" });
   return box;
 }
 
 /** Starts `muster instances console` and waits until it prints `text`. */
-async function atConsole({ name, asked }: ClusterGuest, text: string) {
+async function openConsole({ name, asked }: ClusterGuest, text: string) {
   const args = [MUSTER, "instances", "console", name, "--url", `unix:${asked.socketPath}`];
   const child = spawn(process.execPath, args, { stdio: ["ignore", "pipe", "pipe"] });
   const closed = once(child, "close");
-  let said = "";
+  let output = "";
   for (const stream of [child.stdout, child.stderr])
-    stream.on("data", (bytes: Buffer) => (said += String(bytes)));
-  await asked.until(`${name} says ${text}`, async () => said.includes(text) || child.exitCode !== null);
-  expect(said).toContain(text);
-  return { leave: () => child.kill("SIGINT"), all: closed.then(() => said) };
+    stream.on("data", (bytes: Buffer) => (output += String(bytes)));
+  await asked.until(`${name} says ${text}`, async () => output.includes(text) || child.exitCode !== null);
+  expect(output).toContain(text);
+  return { leave: () => child.kill("SIGINT"), all: closed.then(() => output) };
 }
 
 /** Follows the manual for a permanently lost host: recreates one of its instances and deletes another. */
-async function giveUp(host: AgentProcess, asked: AgentProcess): Promise<void> {
+async function abandonHost(host: AgentProcess, asked: AgentProcess): Promise<void> {
   await asked.until(
     "it is missed",
     async () => (await asked.get("/2/instances/anew")).json?.status === "ERROR_nodedown",
   );
-  expect(await typedOn(asked, `${mentioned("muster instances show")} anew`)).toContain("ERROR_nodedown");
-  await typedOn(asked, `${mentioned("muster instances remake")} anew`);
+  expect(await runShellOn(asked, `${mentioned("muster instances show")} anew`)).toContain("ERROR_nodedown");
+  await runShellOn(asked, `${mentioned("muster instances remake")} anew`);
   await asked.until("it runs on another host", async () => {
     const { status, pnode } = (await asked.get("/2/instances/anew")).json;
     return status === "running" && pnode !== host.name;
   });
-  await typedOn(asked, `${mentioned("muster instances delete --force")} gone`);
+  await runShellOn(asked, `${mentioned("muster instances delete --force")} gone`);
   expect((await asked.get("/2/instances/gone")).status).toBe(404);
 }
 
 test("each instance is created exactly once when the leader is killed during creation", async () => {
   const [leader, other] = await leaderAndOther();
-  const wish = { __version__: 1, mode: "create", os_type: "one", disk_template: "file" };
+  const spec = { __version__: 1, mode: "create", os_type: "one", disk_template: "file" };
   const names = Array.from({ length: COUNT }, (_, i) => `web${i}`);
   for (const [i, name] of names.entries()) {
     // Submit sequentially, so that the leader dies while hosts are still creating some instances.
     if (i === COUNT / 2) void leader.stop("SIGKILL");
     await other.until(`${name} is asked for`, async () => {
-      const body = { ...wish, instance_name: name, disks: [{ size: 1024 }], nics: [{}] };
+      const body = { ...spec, instance_name: name, disks: [{ size: 1024 }], nics: [{}] };
       return (await other.post("/2/instances", body)).status === 200;
     });
   }
@@ -142,7 +142,7 @@ test("each instance is created exactly once when the leader is killed during cre
     await other.until(`${name} runs`, async () => {
       return (await other.get(`/2/instances/${name}`)).json?.status === "running";
     });
-  const began = (await readFile(join(folder, "began"), "utf8")).trim().split("\n");
+  const began = (await readFile(join(directory, "began"), "utf8")).trim().split("\n");
   expect(began.toSorted(), "each was started once").toEqual(names);
   await deleteAll(other);
 });
@@ -157,41 +157,41 @@ test("an instance on shared storage fails over with its disks", async () => {
   });
   expect(status).toBe(200);
   const host = agents.find((agent) => agent !== leader && agent !== asked) as AgentProcess;
-  const wish = {
+  const spec = {
     __version__: 1,
     mode: "create",
     os_type: "one",
     disk_template: "sharedfile",
     pnode: host.name,
   };
-  await asked.post("/2/instances", { ...wish, instance_name: "kept", disks: [{ size: 1024 }], nics: [{}] });
+  await asked.post("/2/instances", { ...spec, instance_name: "kept", disks: [{ size: 1024 }], nics: [{}] });
   const now = async () => (await asked.get("/2/instances/kept")).json;
   await asked.until("it runs", async () => (await now())?.status === "running");
   const { uuid } = await now();
-  const disks = join(folder, "shared", uuid as string);
+  const disks = join(directory, "shared", uuid as string);
   const [name] = (await readdir(disks)).filter((one) => one.startsWith("disk-"));
   await writeFile(join(disks, String(name)), "precious", { flag: "r+" });
   // A container fails over at the same time. It must never run twice, or both would mount the same disk.
-  const box = HAS_CONTAINERS && (await makeBox("box", asked, { ...wish, os_type: "box" }));
-  if (box) (await atConsole(box, "life 1")).leave();
+  const box = HAS_CONTAINERS && (await createContainer("box", asked, { ...spec, os_type: "box" }));
+  if (box) (await openConsole(box, "life 1")).leave();
   // Instances with local disks wait for their host until an operator abandons it.
   for (const own of ["anew", "gone"])
-    await typedOn(
+    await runShellOn(
       asked,
       `muster instances create ${own} --system one --disk 1G --disk-template file --on ${host.name}`,
     );
   await host.stop("SIGKILL");
   // Abandon the host concurrently with the failover, since both wait for the same fence.
-  const givenUp = giveUp(host, asked);
+  const givenUp = abandonHost(host, asked);
   givenUp.catch(() => undefined);
   if (box) {
     await asked.until("the container runs elsewhere", async () => {
       const { stdout } = await promisify(execFile)("ps", ["-eo", "args"]);
       expect(stdout.match(/^sleep 100088$/gm)?.length ?? 0).toBeLessThan(2);
-      const { status: state, pnode } = await box.now();
+      const { status: state, pnode } = await box.info();
       return state === "running" && pnode !== host.name;
     });
-    (await atConsole(box, "life 2")).leave();
+    (await openConsole(box, "life 2")).leave();
   }
   await asked.until("it runs elsewhere", async () => {
     const { status: state, pnode } = await now();
@@ -207,26 +207,30 @@ test("an instance on shared storage fails over with its disks", async () => {
   await deleteAll(asked);
   await asked.until(
     "nothing of it is left",
-    async () => !(await readdir(join(folder, "shared"))).includes(uuid),
+    async () => !(await readdir(join(directory, "shared"))).includes(uuid),
   );
 });
 
 test.skipIf(!HAS_CONTAINERS)(
-  WITHOUT_CONTAINERS ??
+  CONTAINER_SKIP_REASON ??
     "a container is watched through another agent, exported, and imported there with its files",
   async () => {
     const [host, asked] = await leaderAndOther();
-    const box = await makeBox("first", asked, { os_type: "box", disk_template: "file", pnode: host.name });
-    const watched = await atConsole(box, "life 1");
+    const box = await createContainer("first", asked, {
+      os_type: "box",
+      disk_template: "file",
+      pnode: host.name,
+    });
+    const watched = await openConsole(box, "life 1");
     const screen = await asked.post("/muster/v1/instances/first/console", { kind: "vnc" });
     expect(screen.text).toContain("only virtual machines have a screen");
-    await asked.untilSaid('"action":"console.open","objects":"instances/first from/unix"');
+    await asked.untilLogged('"action":"console.open","objects":"instances/first from/unix"');
     expect((await asked.get("/2/instances/first/console")).json.command).toContain("console");
-    await box.does("shutdown");
+    await box.runJob("shutdown");
     expect(await watched.all).toMatch(/^life 1\n.*the instance has ended/m);
-    await box.does("export", { mode: "local", destination: asked.name });
-    const wish = { mode: "import", src_path: "first", disks: [], disk_template: "file", pnode: asked.name };
-    (await atConsole(await makeBox("copy", asked, wish), "life 2")).leave();
+    await box.runJob("export", { mode: "local", destination: asked.name });
+    const spec = { mode: "import", src_path: "first", disks: [], disk_template: "file", pnode: asked.name };
+    (await openConsole(await createContainer("copy", asked, spec), "life 2")).leave();
     await deleteAll(asked);
   },
 );

@@ -3,7 +3,7 @@ import { join } from "node:path";
 
 import { expect, test } from "vitest";
 
-import { LEVEL_KNOWN } from "#shared/registry/level.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/level.ts";
 import type { Job } from "#shared/contract/jobs.ts";
 import { formCluster, leaderOf, TestFleet, type AgentProcess } from "#test/support/agents.ts";
 
@@ -12,9 +12,9 @@ import { formCluster, leaderOf, TestFleet, type AgentProcess } from "#test/suppo
 
 const MAIN = new URL("working-agent.ts", import.meta.url).pathname;
 /** Points at which the leader is killed: while the job waits on a condition, and just after it resumes. */
-const MOMENTS = ["waits for go", "goes", "waits for end", "ends"] as const;
+const KILL_POINTS = ["waits for go", "goes", "waits for end", "ends"] as const;
 
-const thingsOn = async ({ dir }: AgentProcess): Promise<string[]> =>
+const taskOutputOn = async ({ dir }: AgentProcess): Promise<string[]> =>
   (await readFile(join(dir, "made"), "utf8").catch(() => "")).split("\n");
 
 test(
@@ -32,10 +32,10 @@ test(
     await formCluster(agents);
     const [first] = agents as [AgentProcess];
     await first.until("there can be jobs", async () => {
-      return (await first.get("/muster/v1/status")).json?.cluster?.level === LEVEL_KNOWN;
+      return (await first.get("/muster/v1/status")).json?.cluster?.level === SUPPORTED_LEVEL;
     });
 
-    for (const [i, moment] of MOMENTS.entries()) {
+    for (const [i, moment] of KILL_POINTS.entries()) {
       const id = i + 1;
       const leader = await leaderOf(agents);
       const other = agents.find((agent) => agent !== leader) as AgentProcess;
@@ -61,7 +61,7 @@ test(
       await killAt("goes");
       for (const agent of agents)
         await agent.until("it has done its part", async () =>
-          (await thingsOn(agent)).includes(`thing ${id}`),
+          (await taskOutputOn(agent)).includes(`thing ${id}`),
         );
       await killAt("waits for end");
       await make("end");
@@ -76,13 +76,13 @@ test(
     }
 
     const zones = (await first.get("/api/v1/zone")).json.data as { name: string }[];
-    const wanted = MOMENTS.flatMap((_, i) =>
+    const expected = KILL_POINTS.flatMap((_, i) =>
       ["begun", "go", "end", "done"].map((name) => `${name} ${i + 1}`),
     );
     expect(zones.map(({ name }) => name).toSorted(), "each command took effect once").toEqual(
-      wanted.toSorted(),
+      expected.toSorted(),
     );
     for (const agent of agents)
-      expect(await thingsOn(agent)).toEqual(MOMENTS.map((_, i) => `thing ${i + 1}`));
+      expect(await taskOutputOn(agent)).toEqual(KILL_POINTS.map((_, i) => `thing ${i + 1}`));
   },
 );

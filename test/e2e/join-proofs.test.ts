@@ -5,8 +5,8 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { decodeToken } from "#agent/bootstrap/protocol/token.ts";
 import { AUTH, TestFleet, type AgentProcess } from "#test/support/agents.ts";
-import { issue } from "#test/support/certificates.ts";
-import { Released } from "#test/support/released.ts";
+import { issueTestCertificate } from "#test/support/certificates.ts";
+import { ReleasedAgent } from "#test/support/released.ts";
 
 import { membersOf } from "./cluster-view.ts";
 
@@ -20,10 +20,10 @@ afterEach(async () => {
   await fleet[Symbol.asyncDispose]();
 });
 
-const TALKATIVE = { MUSTER_LOG_LEVEL: "trace" };
+const TRACE_LOGGING = { MUSTER_LOG_LEVEL: "trace" };
 
-async function founder(prepare: (agent: AgentProcess) => Promise<void> = async () => undefined) {
-  const agent = await fleet.add(TALKATIVE);
+async function createCluster(prepare: (agent: AgentProcess) => Promise<void> = async () => undefined) {
+  const agent = await fleet.add(TRACE_LOGGING);
   await prepare(agent);
   await agent.start();
   await agent.create();
@@ -31,8 +31,8 @@ async function founder(prepare: (agent: AgentProcess) => Promise<void> = async (
   return agent;
 }
 
-async function fresh(): Promise<AgentProcess> {
-  const agent = await fleet.add(TALKATIVE);
+async function startIdleAgent(): Promise<AgentProcess> {
+  const agent = await fleet.add(TRACE_LOGGING);
   await agent.start();
   return agent;
 }
@@ -55,23 +55,23 @@ function joinWith(agent: AgentProcess, credentials: object, nodes: readonly Agen
 }
 
 /** Waits for the join to fail and returns the bootstrap status. */
-async function failed(
+async function untilJoinFails(
   agent: AgentProcess,
 ): Promise<{ error_code: string; error_details: { message: string } }> {
-  const answer = await agent.untilState("error");
-  return answer.json.bootstrap_status as never;
+  const response = await agent.untilState("error");
+  return response.json.bootstrap_status as never;
 }
 
 test("a join token admits only one host and is never logged", async () => {
-  const first = await founder();
+  const first = await createCluster();
   const { id, token } = await newToken(first);
-  const [second, third] = [await fresh(), await fresh()];
+  const [second, third] = [await startIdleAgent(), await startIdleAgent()];
 
-  const rehearsal = await second.call("/v1/bootstrap/validate/join_cluster", {
+  const dryRun = await second.call("/v1/bootstrap/validate/join_cluster", {
     method: "POST",
     body: { action: "join_cluster", cluster: { nodes: [] }, credentials: { token } },
   });
-  expect([rehearsal.status, rehearsal.text]).toEqual([200, expect.anything()]);
+  expect([dryRun.status, dryRun.text]).toEqual([200, expect.anything()]);
   expect(await membersOf(first)).toHaveLength(1);
 
   expect((await joinWith(second, { token })).status).toBe(200);
@@ -79,7 +79,7 @@ test("a join token admits only one host and is never logged", async () => {
   expect((await membersOf(second)).map(({ name }) => name)).toEqual(["host-1", "host-2"]);
 
   expect((await joinWith(third, { token })).status).toBe(200);
-  expect(await failed(third)).toMatchObject({
+  expect(await untilJoinFails(third)).toMatchObject({
     error_code: "access_denied",
     error_details: { message: "this join token was used by host-2 already; each host needs its own" },
   });
@@ -98,7 +98,7 @@ test("a join token admits only one host and is never logged", async () => {
     204,
   );
   expect((await joinWith(third, { token: another.token })).status).toBe(200);
-  expect(await failed(third)).toMatchObject({
+  expect(await untilJoinFails(third)).toMatchObject({
     error_code: "access_denied",
     error_details: { message: expect.stringContaining("may have been revoked") },
   });
@@ -113,43 +113,51 @@ test("a join token admits only one host and is never logged", async () => {
 });
 
 test("an administrator's certificate admits a host through an agent certified by the same CA", async () => {
-  const root = await issue({ name: "root", ca: true });
-  const admin = await issue({ name: "admin@example.com", issuer: root, keys: "rsa" });
-  const stranger = await issue({
+  const root = await issueTestCertificate({ name: "root", ca: true });
+  const admin = await issueTestCertificate({ name: "admin@example.com", issuer: root, keys: "rsa" });
+  const untrusted = await issueTestCertificate({
     name: "admin@example.com",
-    issuer: await issue({ name: "other", ca: true }),
+    issuer: await issueTestCertificate({ name: "other", ca: true }),
   });
-  const first = await founder(async (agent) => {
-    const served = await issue({ name: agent.name, issuer: root, hosts: [agent.address] });
+  const first = await createCluster(async (agent) => {
+    const served = await issueTestCertificate({ name: agent.name, issuer: root, hosts: [agent.address] });
     await mkdir(agent.dir, { recursive: true });
     await writeFile(join(agent.dir, "api-certificate.pem"), served.certificate);
     await writeFile(join(agent.dir, "api-key.pem"), served.key, { mode: 0o600 });
   });
-  const second = await fresh();
-  const shown = { client_cert: admin.certificate, client_key: admin.key, trusted_ca: root.certificate };
+  const second = await startIdleAgent();
+  const certCredentials = {
+    client_cert: admin.certificate,
+    client_key: admin.key,
+    trusted_ca: root.certificate,
+  };
 
-  await joinWith(second, shown, [first]);
-  expect(await failed(second)).toMatchObject({
+  await joinWith(second, certCredentials, [first]);
+  expect(await untilJoinFails(second)).toMatchObject({
     error_code: "access_denied",
     error_details: { message: expect.stringContaining("trusts no certificate authority yet") },
   });
 
   const trusting = { method: "PUT", body: { mtls_trusted_ca: root.certificate }, auth: AUTH };
   expect((await first.call("/v1/cluster", trusting)).status).toBe(200);
-  await joinWith(second, { ...shown, client_cert: stranger.certificate, client_key: stranger.key }, [first]);
-  expect(await failed(second)).toMatchObject({
+  await joinWith(
+    second,
+    { ...certCredentials, client_cert: untrusted.certificate, client_key: untrusted.key },
+    [first],
+  );
+  expect(await untilJoinFails(second)).toMatchObject({
     error_code: "access_denied",
     error_details: { message: expect.stringContaining("no authority that the cluster trusts") },
   });
 
-  await joinWith(second, shown, [first]);
+  await joinWith(second, certCredentials, [first]);
   await second.untilState("completed");
   expect(await membersOf(first)).toHaveLength(2);
 
   // The second agent's certificate is not from `trusted_ca`, so a join through that agent fails.
-  const third = await fresh();
-  await joinWith(third, shown, [second]);
-  expect(await failed(third)).toMatchObject({
+  const third = await startIdleAgent();
+  await joinWith(third, certCredentials, [second]);
+  expect(await untilJoinFails(third)).toMatchObject({
     error_code: "connect_error",
     error_details: {
       tried: [{ cause: "its certificate does not come from credentials.trusted_ca" }],
@@ -161,34 +169,34 @@ test("an administrator's certificate admits a host through an agent certified by
 });
 
 test("old and new agents admit each other by certificate, and CA path length limits are enforced", async () => {
-  await using released = await Released.unpack();
-  const root = await issue({ name: "root", ca: true });
-  const admin = await issue({ name: "admin@example.com", issuer: root });
-  const last = await issue({ name: "last", ca: true, issuer: root, pathLength: 0 });
-  const below = await issue({ name: "below", ca: true, issuer: last });
-  const usurper = await issue({ name: "admin@example.com", issuer: below });
-  const shown = { client_cert: admin.certificate, client_key: admin.key };
-  const first = await founder(async (agent) => {
+  await using released = await ReleasedAgent.unpack();
+  const root = await issueTestCertificate({ name: "root", ca: true });
+  const admin = await issueTestCertificate({ name: "admin@example.com", issuer: root });
+  const last = await issueTestCertificate({ name: "last", ca: true, issuer: root, pathLength: 0 });
+  const below = await issueTestCertificate({ name: "below", ca: true, issuer: last });
+  const usurper = await issueTestCertificate({ name: "admin@example.com", issuer: below });
+  const certCredentials = { client_cert: admin.certificate, client_key: admin.key };
+  const first = await createCluster(async (agent) => {
     agent.main = released.main;
   });
   const trusting = { method: "PUT", body: { mtls_trusted_ca: root.certificate }, auth: AUTH };
   expect((await first.call("/v1/cluster", trusting)).status).toBe(200);
 
-  const second = await fresh();
-  await joinWith(second, shown, [first]);
+  const second = await startIdleAgent();
+  await joinWith(second, certCredentials, [first]);
   const { bootstrap_status: status } = (await second.untilState("completed")).json;
   expect(status.reason).toContain("nobody has proven");
 
-  const third = await fleet.add(TALKATIVE);
+  const third = await fleet.add(TRACE_LOGGING);
   third.main = released.main;
   await third.start();
   const client_cert = usurper.certificate + below.certificate + last.certificate;
   await joinWith(third, { client_cert, client_key: usurper.key }, [second]);
-  expect(await failed(third)).toMatchObject({
+  expect(await untilJoinFails(third)).toMatchObject({
     error_code: "access_denied",
     error_details: { message: expect.stringContaining("pathlen") },
   });
-  await joinWith(third, shown, [second]);
+  await joinWith(third, certCredentials, [second]);
   await third.untilState("completed");
   expect(await membersOf(second)).toHaveLength(3);
 });

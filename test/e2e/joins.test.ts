@@ -2,7 +2,7 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { leaderOf, TestFleet, untilVoters, type AgentProcess } from "#test/support/agents.ts";
 
-import { membersOf, stepsOf, untilWhole } from "./cluster-view.ts";
+import { membersOf, stepsOf, untilClusterHealthy } from "./cluster-view.ts";
 
 // Tests joins under concurrency and crashes. A host that reports `completed` must hold the registry, and an interrupted
 // join must not block others.
@@ -24,12 +24,12 @@ const at = (agents: readonly AgentProcess[], index: number): AgentProcess => age
 
 /** Forms a cluster with a zone named `before`, which every joining host must receive. */
 async function clusterOf(size: number): Promise<AgentProcess[]> {
-  const agents = await fleet.formed(size);
+  const agents = await fleet.startCluster(size);
   expect((await at(agents, 0).post("/api/v1/zone", { name: "before" })).status).toBe(200);
   return agents;
 }
 
-async function fresh(count: number): Promise<AgentProcess[]> {
+async function startIdleAgents(count: number): Promise<AgentProcess[]> {
   const agents = await Promise.all(Array.from({ length: count }, () => fleet.add()));
   // Start two agents at a time, so that a small machine does not time out.
   for (let i = 0; i < count; i += 2) await Promise.all(agents.slice(i, i + 2).map((agent) => agent.start()));
@@ -71,7 +71,7 @@ async function uidsOf(agent: AgentProcess): Promise<number[]> {
 
 test("ten hosts join concurrently and get distinct uids", async () => {
   const cluster = await clusterOf(1);
-  const joiners = await fresh(10);
+  const joiners = await startIdleAgents(10);
   await Promise.all(joiners.map((joiner) => join(joiner, cluster)));
   await Promise.all(joiners.map(untilJoined));
   await untilVoters([at(cluster, 0)], 5);
@@ -83,12 +83,12 @@ describe("a cluster of three", () => {
     const cluster = await clusterOf(3);
     const leader = await leaderOf(cluster);
     const [dead, sponsor] = cluster.filter((agent) => agent !== leader) as [AgentProcess, AgentProcess];
-    const [one, two] = (await fresh(2)) as [AgentProcess, AgentProcess];
+    const [one, two] = (await startIdleAgents(2)) as [AgentProcess, AgentProcess];
     await dead.stop("SIGKILL");
     await join(one, [sponsor], 0);
     await untilJoined(one);
     await dead.start();
-    await untilWhole(dead, 4);
+    await untilClusterHealthy(dead, 4);
 
     await join(two, [sponsor, dead, leader]);
     await leader.stop("SIGKILL");
@@ -100,7 +100,7 @@ describe("a cluster of three", () => {
 
   test("admits a joiner that is killed at any step, and later joiners", async () => {
     const cluster = await clusterOf(3);
-    const joiners = await fresh(STEPS.length);
+    const joiners = await startIdleAgents(STEPS.length);
     const began: string[] = [];
     for (const [i, step] of STEPS.entries()) {
       const joiner = at(joiners, i);
@@ -116,7 +116,7 @@ describe("a cluster of three", () => {
     }
     // Polling is fast enough that most kills hit the intended step.
     expect(new Set(began).size).toBeGreaterThan(1);
-    const [next] = (await fresh(1)) as [AgentProcess];
+    const [next] = (await startIdleAgents(1)) as [AgentProcess];
     await join(next, [at(cluster, 0)], 0);
     await untilJoined(next);
     const uids = await uidsOf(next);
@@ -127,7 +127,7 @@ describe("a cluster of three", () => {
   test("admits a joiner through another member when its sponsor is killed at any step", async () => {
     const cluster = await clusterOf(3);
     const steps = STEPS.slice(1);
-    const joiners = await fresh(steps.length);
+    const joiners = await startIdleAgents(steps.length);
     for (const [i, step] of steps.entries()) {
       const joiner = at(joiners, i);
       const sponsor = at(cluster, i % 3);
@@ -138,7 +138,7 @@ describe("a cluster of three", () => {
       await sponsor.stop("SIGKILL");
       await untilJoined(joiner);
       await sponsor.start();
-      await untilWhole(sponsor, cluster.length + i + 1);
+      await untilClusterHealthy(sponsor, cluster.length + i + 1);
     }
     const uids = await uidsOf(at(cluster, 0));
     expect(uids).toHaveLength(3 + steps.length);

@@ -11,16 +11,16 @@ import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 
 
 import { DomainSecret } from "#agent/instances/remote/domain-secret.ts";
 import { DISKS_HEADER } from "#agent/instances/remote/door.ts";
-import type { Identity } from "#agent/instances/remote/identity.ts";
+import type { TlsIdentity } from "#agent/instances/remote/identity.ts";
 import {
   HEALTH_CONNECTIONS_MAX,
   HTTP_CONNECTIONS_MAX,
   MESH_HANDSHAKES_MAX,
   SENTINEL_CONNECTIONS_MAX,
-  STRANGERS_MAX,
+  UNAUTHENTICATED_CONNECTIONS_MAX,
 } from "#shared/lib/limits.ts";
-import { LEVEL_KNOWN } from "#shared/registry/level.ts";
-import { formCluster, TestFleet, untilDone, type AgentProcess } from "#test/support/agents.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/level.ts";
+import { formCluster, TestFleet, untilJobSucceeds, type AgentProcess } from "#test/support/agents.ts";
 
 // The rule for every listening port: each request has a deadline and a work budget, and each address a share of the connections.
 
@@ -40,7 +40,7 @@ interface Port {
   readonly numbers: () => readonly number[];
   readonly isTls?: true;
   /** Client certificate for the legitimate probe request. Abusive connections present none. */
-  readonly identity?: () => Identity;
+  readonly identity?: () => TlsIdentity;
   readonly connectionsMax: number;
   /** A valid request and a substring of its response, both Latin-1 encoded. */
   readonly probe: readonly [request: string, response: string];
@@ -131,7 +131,7 @@ const PORTS: readonly Port[] = [
     numbers: () => [importPort],
     isTls: true,
     identity: () => sourceCluster,
-    connectionsMax: STRANGERS_MAX,
+    connectionsMax: UNAUTHENTICATED_CONNECTIONS_MAX,
     probe: [get("/"), "HTTP/1.1 409"],
     unfinished: [TLS_START],
     costly: [JUNK],
@@ -153,15 +153,15 @@ let fleet: TestFleet;
 let agent: AgentProcess;
 let databasePorts: number[];
 let secret: DomainSecret;
-let sourceCluster: Identity;
+let sourceCluster: TlsIdentity;
 let importPort: number;
 
 beforeAll(async () => {
-  fleet = await TestFleet.create({ elsewhere: ["prlimit", `--nofile=${FILES_MAX}`] });
+  fleet = await TestFleet.create({ launcher: ["prlimit", `--nofile=${FILES_MAX}`] });
   const secretPath = join(fleet.root, "domain-secret");
   writeFileSync(secretPath, randomUUID(), { mode: 0o600 });
   secret = await DomainSecret.read(secretPath);
-  sourceCluster = secret.identityOf(secret.drawName(Date.now()));
+  sourceCluster = secret.identityOf(secret.generateKeyName(Date.now()));
   agent = await fleet.add({
     MUSTER_GANETI_DOMAIN_SECRET: secretPath,
     MUSTER_SYSTEMS: JSON.stringify([{ name: "idle", command: ["/bin/sleep", "1000"] }]),
@@ -170,9 +170,9 @@ beforeAll(async () => {
   await formCluster([agent]);
   await agent.until(
     "goes by the newest rules",
-    async () => (await agent.get("/muster/v1/status")).json.cluster.level === LEVEL_KNOWN,
+    async () => (await agent.get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL,
   );
-  await untilDone(agent, await agent.post("/muster/v1/databases", { name: "shop", copies: 1 }));
+  await untilJobSucceeds(agent, await agent.post("/muster/v1/databases", { name: "shop", copies: 1 }));
   const { port, read_port } = (await agent.get("/muster/v1/databases/sets/shop")).json;
   databasePorts = [port, read_port].filter((one) => one !== null);
   importPort = await startImport();
@@ -197,7 +197,7 @@ async function startImport(): Promise<number> {
     const { oplog, opresult } = (await agent.get(`/2/jobs/${job}`)).json;
     const entry = oplog.flat().find((fields: unknown[]) => fields[2] === "remote-import");
     expect(entry, JSON.stringify(opresult)).toBeDefined();
-    return secret.placeIn(entry[3].disks);
+    return secret.verifyEndpoints(entry[3].disks);
   }, LONG);
   connectTls({ host, port, ...sourceCluster, rejectUnauthorized: false })
     .on("error", () => undefined)

@@ -9,14 +9,14 @@ import { afterAll, beforeAll, expect, test, vi } from "vitest";
 import { startAgent, type RunningAgent } from "#agent/agent.ts";
 import { SystemClock } from "#agent/clock/system-clock.ts";
 import { readConfig } from "#agent/config/read.ts";
-import { call, type Answer } from "#test/support/http.ts";
+import { call, type ApiResponse } from "#test/support/http.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 
 // Runs a full agent in-process to inspect its timers. Every background component uses a periodic timer, so a timer
 // still active after shutdown reveals a component that would leak on each peer key change.
 
 /** Active periodic timers, with the interval and the call site that started each. */
-const beats = new Map<object, { readonly ms: number; readonly from: string }>();
+const activeTimers = new Map<object, { readonly ms: number; readonly from: string }>();
 /** Log of the `member` agent. */
 const log = new RecordingLog();
 let dir: string;
@@ -38,7 +38,7 @@ async function start(name: string, log = new RecordingLog()): Promise<RunningAge
   return startAgent(outcome.config, { log });
 }
 
-const api = (name: string, path: string, body?: object): Promise<Answer> =>
+const api = (name: string, path: string, body?: object): Promise<ApiResponse> =>
   call(`http://localhost${path}`, {
     socketPath: join(dir, name, "run/muster.sock"),
     ...(body === undefined ? {} : { method: "POST", body }),
@@ -50,20 +50,20 @@ beforeAll(async () => {
   // oxlint-disable-next-line typescript/unbound-method -- called with the right `this` below
   const { every } = SystemClock.prototype;
   vi.spyOn(SystemClock.prototype, "every").mockImplementation(function (this: SystemClock, ms, callback) {
-    const beat = every.call(this, ms, callback);
+    const timer = every.call(this, ms, callback);
     const from = new Error().stack?.split("\n").find((line) => /\/agent\/(?!clock\/)/.test(line)) ?? "";
-    beats.set(beat, { ms, from: from.trim() });
+    activeTimers.set(timer, { ms, from: from.trim() });
     const end = (): void => {
-      beats.delete(beat);
-      beat[Symbol.dispose]();
+      activeTimers.delete(timer);
+      timer[Symbol.dispose]();
     };
-    return { ...beat, [Symbol.dispose]: end };
+    return { ...timer, [Symbol.dispose]: end };
   });
 
   dir = await mkdtemp(join(tmpdir(), "muster-lives-"));
   member = await start("member", log);
-  const wish = { action: "create_cluster", cluster: { name: "lives" }, credentials };
-  expect((await api("member", "/v1/bootstrap/create_cluster", wish)).status).toBe(200);
+  const requestBody = { action: "create_cluster", cluster: { name: "lives" }, credentials };
+  expect((await api("member", "/v1/bootstrap/create_cluster", requestBody)).status).toBe(200);
   let state = "idle";
   while (state !== "completed") {
     const { json } = await api("member", `/v1/bootstrap?wait=30s&state=${state}`);
@@ -78,7 +78,7 @@ afterAll(async () => {
 });
 
 test("raft.tick_ms sets the consensus tick interval", () => {
-  expect([...beats.values()].map(({ ms }) => ms)).toContain(125);
+  expect([...activeTimers.values()].map(({ ms }) => ms)).toContain(125);
 });
 
 test("the registry records the directory of the Unix socket", async () => {
@@ -88,21 +88,21 @@ test("the registry records the directory of the Unix socket", async () => {
 
 test("stopping aborts a join in progress, and the error is reported after a restart", async () => {
   // This server accepts connections but never responds.
-  const mute = createServer();
-  mute.listen(0, "127.0.0.1");
-  await once(mute, "listening");
-  const { port } = mute.address() as AddressInfo;
+  const unresponsiveServer = createServer();
+  unresponsiveServer.listen(0, "127.0.0.1");
+  await once(unresponsiveServer, "listening");
+  const { port } = unresponsiveServer.address() as AddressInfo;
 
   const joiner = await start("joiner");
-  const wish = { action: "join_cluster", cluster: { nodes: [`127.0.0.1:${port}`] }, credentials };
-  const called = once(mute, "connection");
-  expect((await api("joiner", "/v1/bootstrap/join_cluster", wish)).status).toBe(200);
+  const requestBody = { action: "join_cluster", cluster: { nodes: [`127.0.0.1:${port}`] }, credentials };
+  const called = once(unresponsiveServer, "connection");
+  expect((await api("joiner", "/v1/bootstrap/join_cluster", requestBody)).status).toBe(200);
   await called;
   await joiner.stop();
-  mute.close();
-  const anew = await start("joiner");
+  unresponsiveServer.close();
+  const restarted = await start("joiner");
   const { bootstrap_status } = (await api("joiner", "/v1/bootstrap")).json;
-  await anew.stop();
+  await restarted.stop();
   expect(bootstrap_status).toMatchObject({
     state: "error",
     error_details: { message: expect.stringContaining("was stopped during the attempt") as string },
@@ -110,9 +110,9 @@ test("stopping aborts a join in progress, and the error is reported after a rest
 });
 
 test("restarting and stopping leaks no timers", async () => {
-  const anew = await member.startAnew();
+  const restarted = await member.restart();
   expect((await api("member", "/api/v1/zone?consistency=linearizable")).status).toBe(200);
-  await anew.stop();
-  expect([...beats.values()]).toEqual([]);
+  await restarted.stop();
+  expect([...activeTimers.values()]).toEqual([]);
   expect(log.lines.filter(({ level }) => level === "error")).toEqual([]);
 });

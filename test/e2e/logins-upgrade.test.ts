@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 
 import { AUTH, MAIN, TestFleet, type AgentProcess } from "#test/support/agents.ts";
-import { Released } from "#test/support/released.ts";
+import { ReleasedAgent } from "#test/support/released.ts";
 
 import { membersOf } from "./cluster-view.ts";
 
@@ -16,20 +16,20 @@ let agents: [AgentProcess, AgentProcess, AgentProcess];
 let path: string;
 
 beforeAll(async () => {
-  const released = stack.use(await Released.unpack());
+  const released = stack.use(await ReleasedAgent.unpack());
   const fleet = stack.use(await TestFleet.create({ main: released.main }));
-  agents = (await fleet.formed(3)) as typeof agents;
+  agents = (await fleet.startCluster(3)) as typeof agents;
 });
 afterAll(() => stack.disposeAsync());
 
-interface Shown {
+interface NodeLogins {
   readonly user?: string;
   readonly repl_user?: string;
 }
 
-async function shown(agent: AgentProcess): Promise<Shown> {
+async function readLogins(agent: AgentProcess): Promise<NodeLogins> {
   const { json } = await agent.get(path);
-  return Object.values((json?.data ?? {}) as Record<string, Shown>)[0] ?? {};
+  return Object.values((json?.data ?? {}) as Record<string, NodeLogins>)[0] ?? {};
 }
 
 test("logins stay readable during the upgrade, and no store file holds plaintext afterwards", async () => {
@@ -52,7 +52,7 @@ test("logins stay readable during the upgrade, and no store file holds plaintext
     const now = { user, repl_user: changed.body.repl_user };
     for (const asked of [agent, other]) {
       await asked.until("shows the login", async () => {
-        const { user, repl_user } = await shown(asked);
+        const { user, repl_user } = await readLogins(asked);
         return user === now.user && repl_user === now.repl_user;
       });
     }
@@ -60,12 +60,12 @@ test("logins stay readable during the upgrade, and no store file holds plaintext
   for (const agent of [first, second, third]) {
     await agent.until("has no login in clear text left", async () => (await filesWith(agent)).length === 0);
   }
-  await second.untilSaid("no login in clear text is left");
+  await second.untilLogged("purged all plaintext logins");
   // A restart does not repeat the plaintext cleanup.
   await second.stop();
   await second.start();
-  await second.until("shows the login", async () => "user" in (await shown(second)));
-  expect(second.output.split("no login in clear text is left").length - 1).toBe(1);
+  await second.until("shows the login", async () => "user" in (await readLogins(second)));
+  expect(second.output.split("purged all plaintext logins").length - 1).toBe(1);
 });
 
 /** Files of the agent's store that contain the password. LevelDB may remove one while it is read. */

@@ -7,7 +7,7 @@ import { openStores } from "#agent/store/open.ts";
 import { AUTH, TestFleet, type AgentProcess } from "#test/support/agents.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 
-import { burn, membersOf, untilOver, untilWhole } from "./cluster-view.ts";
+import { destroyHost, membersOf, runBootstrap, untilClusterHealthy } from "./cluster-view.ts";
 import { untilSnapshot } from "./upgrades.ts";
 
 // Tests the encryption of database logins, from the API request to every host's disk. Tests run in order.
@@ -25,12 +25,12 @@ let uuid: string;
 
 beforeAll(async () => {
   fleet = await TestFleet.create();
-  agents = (await fleet.formed(3)) as typeof agents;
+  agents = (await fleet.startCluster(3)) as typeof agents;
 });
 afterAll(() => fleet[Symbol.asyncDispose]());
 
 /** Returns the node's record from the agent, retrying on 503. */
-async function shown(agent: AgentProcess, auth?: string): Promise<unknown> {
+async function readNode(agent: AgentProcess, auth?: string): Promise<unknown> {
   const path = `/api/v1/registry/node/${uuid}`;
   let node: unknown;
   await agent.until("shows the node", async () => {
@@ -54,8 +54,8 @@ test("other agents show logins in full to an administrator and masked to a viewe
   await second.post("/api/v1/routers", { uuid });
   expect((await second.post("/api/v1/version", undefined)).json.data).toEqual({ version: 1 });
   for (const agent of [second, third]) {
-    expect(await shown(agent)).toMatchObject(LOGINS);
-    expect(await shown(agent, `${VIEWER.email}:${VIEWER.password}`)).toMatchObject(MASKED);
+    expect(await readNode(agent)).toMatchObject(LOGINS);
+    expect(await readNode(agent, `${VIEWER.email}:${VIEWER.password}`)).toMatchObject(MASKED);
   }
 });
 
@@ -72,8 +72,8 @@ test("a newly joined host can read the logins", async () => {
   await fourth.start();
   expect((await fourth.join([sponsor])).status).toBe(200);
   await fourth.untilState("completed");
-  expect(await shown(fourth)).toMatchObject(LOGINS);
-  await untilWhole(sponsor, 4);
+  expect(await readNode(fourth)).toMatchObject(LOGINS);
+  await untilClusterHealthy(sponsor, 4);
 });
 
 test("no file, log or backup contains a plaintext password", async () => {
@@ -94,43 +94,43 @@ test("no file, log or backup contains a plaintext password", async () => {
 });
 
 test("every agent can read the logins after a full restart", async () => {
-  for (const agent of fleet.agents) expect(await shown(agent)).toMatchObject(LOGINS);
+  for (const agent of fleet.agents) expect(await readNode(agent)).toMatchObject(LOGINS);
 });
 
 test("a leaving host deletes its keys, and the cluster re-encrypts all logins with a new key", async () => {
-  const [stays] = agents;
-  const goes = fleet.agents[3] as AgentProcess;
-  await untilWhole(stays, 4);
-  const [former = "", ...more] = await keysOf(goes);
+  const [remaining] = agents;
+  const leaving = fleet.agents[3] as AgentProcess;
+  await untilClusterHealthy(remaining, 4);
+  const [former = "", ...more] = await keysOf(leaving);
   expect([former, more]).toEqual([expect.stringMatching(/\.key$/), []]);
-  const left = await goes.post("/muster/v1/leave", undefined);
+  const left = await leaving.post("/muster/v1/leave", undefined);
   expect(left.status, left.text).toBe(200);
-  await goes.until("has removed its keys", async () => (await keysOf(goes)).length === 0);
-  await stays.until("has stored all logins anew", async () => {
-    const { text } = await stays.get("/muster/v1/backup");
+  await leaving.until("has removed its keys", async () => (await keysOf(leaving)).length === 0);
+  await remaining.until("has stored all logins anew", async () => {
+    const { text } = await remaining.get("/muster/v1/backup");
     return text.includes(".cluster") && !text.includes(former.replace(".key", ""));
   });
   // The old encryption key is retained because old backups need it.
   for (const agent of agents) {
     expect(await keysOf(agent)).toEqual(expect.arrayContaining([former]));
-    expect(await shown(agent)).toMatchObject(LOGINS);
+    expect(await readNode(agent)).toMatchObject(LOGINS);
   }
 });
 
 test("a host that recovers the cluster can read and update logins", async () => {
   const [survivor, ...lost] = fleet.agents as [AgentProcess, ...AgentProcess[]];
-  await untilWhole(survivor, 3);
-  await Promise.all(lost.map(burn));
+  await untilClusterHealthy(survivor, 3);
+  await Promise.all(lost.map(destroyHost));
   await survivor.until("knows no leader", async () => {
     const { registry } = (await survivor.get("/muster/v1/status")).json;
     return registry.leader === null && registry.quorum === false;
   });
-  expect(await untilOver(survivor, "recover_cluster", {})).toMatchObject({ state: "completed" });
-  expect(await shown(survivor)).toMatchObject(LOGINS);
+  expect(await runBootstrap(survivor, "recover_cluster", {})).toMatchObject({ state: "completed" });
+  expect(await readNode(survivor)).toMatchObject(LOGINS);
   const other = { user: "shop:another one" };
   const change = { method: "PUT", auth: AUTH, body: other };
   expect((await survivor.call(`/api/v1/registry/node/${uuid}`, change)).status).toBe(200);
-  expect(await shown(survivor)).toMatchObject({ ...LOGINS, ...other });
+  expect(await readNode(survivor)).toMatchObject({ ...LOGINS, ...other });
 });
 
 test("after recovery from a backup on an empty host, logins are unreadable until the key is restored", async () => {
@@ -141,7 +141,7 @@ test("after recovery from a backup on an empty host, logins are unreadable until
   await writeFile(file, saved, { mode: 0o600 });
   const empty = await fleet.add();
   await empty.start();
-  const recovered = await untilOver(empty, "recover_cluster", { recovery_filename: file });
+  const recovered = await runBootstrap(empty, "recover_cluster", { recovery_filename: file });
   expect(recovered).toMatchObject({ state: "completed" });
   // The new host replaces the old member and inherits its node.
   uuid = (await membersOf(empty)).find(({ name }) => name === empty.name)?.uuid ?? "";
@@ -159,7 +159,7 @@ test("after recovery from a backup on an empty host, logins are unreadable until
   await empty.until("takes a new login", async () => (await empty.call(path, change)).status === 200);
   expect((await empty.get(path)).status).toBe(503);
   await cp(join(survivor.dir, "login-keys"), join(empty.dir, "login-keys"), { recursive: true });
-  expect(await shown(empty)).toMatchObject({ user: "shop:another one", ...change.body });
+  expect(await readNode(empty)).toMatchObject({ user: "shop:another one", ...change.body });
 });
 
 function keysOf({ dir }: AgentProcess): Promise<string[]> {

@@ -4,12 +4,12 @@ import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 
 import type { GanetiInstance } from "#shared/contract/instances.ts";
-import { LEVEL_KNOWN } from "#shared/registry/level.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/level.ts";
 import { ADMIN, formCluster, TestFleet, untilCertified, type AgentProcess } from "#test/support/agents.ts";
 import { freePorts } from "#test/support/free-port.ts";
 import { call } from "#test/support/http.ts";
-import { commandsOf, mentioned, printed, printedSetting } from "#test/support/manual.ts";
-import { terminalOn, typedOn, typedWithPassword } from "#test/support/typed.ts";
+import { commandsOf, mentioned, printed, documentedSetting } from "#test/support/manual.ts";
+import { terminalOn, runShellOn, runWithPassword } from "#test/support/typed.ts";
 
 // Runs the commands in docs/INSTANCES.md on hosts with the settings shown there. Tests run in order. VMs and containers
 // are covered by test/systemd/guests.test.ts.
@@ -17,7 +17,7 @@ import { terminalOn, typedOn, typedWithPassword } from "#test/support/typed.ts";
 let fleet: TestFleet;
 let one: AgentProcess;
 
-const typed = (script: string) => typedOn(one, script, fleet.root);
+const runScript = (script: string) => runShellOn(one, script, fleet.root);
 const instance = async (name: string) => (await one.get(`/2/instances/${name}`)).json as GanetiInstance;
 const farm = async () => (await one.get("/clustering/v1/clusters/farm")).json.cluster;
 
@@ -33,7 +33,7 @@ function withOpenStack(script: string): Promise<string> {
     "=admin": `=${ADMIN.username}`,
     "PASSWORD OF ADMIN": ADMIN.password,
   });
-  return typed(`${setUp.slice(0, setUp.indexOf("\n\n"))}\n${script}`);
+  return runScript(`${setUp.slice(0, setUp.indexOf("\n\n"))}\n${script}`);
 }
 
 const untilPolicies = (count: number) =>
@@ -47,7 +47,7 @@ beforeAll(async () => {
   const shared = join(fleet.root, "shared");
   await mkdir(shared);
   const env = {
-    MUSTER_SYSTEMS: JSON.stringify(printedSetting("INSTANCES", "systems")),
+    MUSTER_SYSTEMS: JSON.stringify(documentedSetting("INSTANCES", "systems")),
     MUSTER_SHARED_PATH: shared,
   };
   [one] = [await fleet.add(env), await fleet.add(env)];
@@ -57,42 +57,42 @@ beforeAll(async () => {
   await untilCertified(fleet.agents);
   await one.until(
     "there can be instances",
-    async () => (await one.get("/muster/v1/status")).json.cluster.level === LEVEL_KNOWN,
+    async () => (await one.get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL,
   );
-  await typed("muster authority > ca.pem");
+  await runScript("muster authority > ca.pem");
 });
 afterAll(() => fleet[Symbol.asyncDispose]());
 
 test("the quick start creates, shows, moves and stops an instance", async () => {
   const [create, show, watch, stop] = commandsOf(printed("INSTANCES", "muster instances create"), 4);
-  await typed(create);
+  await runScript(create);
   await untilRunning("web1");
   const { pnode, port } = await instance("web1");
-  expect(await typed(show)).toMatch(new RegExp(`^host +${pnode}\nport +${port}$`, "m"));
+  expect(await runScript(show)).toMatch(new RegExp(`^host +${pnode}\nport +${port}$`, "m"));
   await untilServed(one.address, port);
   await using terminal = terminalOn(one, watch);
-  await terminal.shows(/"GET \/ HTTP/);
-  expect(await typed(mentioned("muster instances"))).toMatch(/^web1 +running .* 256(?:\.0)? MiB/m);
-  await typed(`${mentioned("muster instances move")} web1`);
+  await terminal.waitForOutput(/"GET \/ HTTP/);
+  expect(await runScript(mentioned("muster instances"))).toMatch(/^web1 +running .* 256(?:\.0)? MiB/m);
+  await runScript(`${mentioned("muster instances move")} web1`);
   expect((await instance("web1")).pnode).not.toBe(pnode);
-  await typed(stop);
+  await runScript(stop);
   await one.until("it is down", async () => (await instance("web1")).status === "ADMIN_down");
-  await typed("muster instances delete web1");
+  await runScript("muster instances delete web1");
 });
 
 test("an instance is created through the Ganeti API", async () => {
   const own = { "-u admin": `-u ${ADMIN.username}`, "https://HOST:9443": one.url };
   const command = printed("api/ganeti", "curl", own);
-  const job = await typedWithPassword(one, command, { password: ADMIN.password, cwd: fleet.root });
-  await typed(`muster jobs wait ${job}`);
+  const job = await runWithPassword(one, command, { password: ADMIN.password, cwd: fleet.root });
+  await runScript(`muster jobs wait ${job}`);
   await untilRunning("web1");
   expect(await instance("web1")).toMatchObject({ "disk.sizes": [2048] });
 });
 
 test("an instance gets an address from a network and disks on shared storage", async () => {
-  await typed(printed("INSTANCES", "muster networks create"));
-  await typed(mentioned("muster instances allow sharedfile"));
-  await typed(
+  await runScript(printed("INSTANCES", "muster networks create"));
+  await runScript(mentioned("muster instances allow sharedfile"));
+  await runScript(
     "muster instances create far --system web --network lan --disk 1G --disk-template sharedfile --stopped",
   );
   expect(await instance("far")).toMatchObject({
@@ -103,7 +103,7 @@ test("an instance gets an address from a network and disks on shared storage", a
 });
 
 test("an elastic cluster grows, and gets a health policy and a load balancer", async () => {
-  await typed(printed("INSTANCES", "muster elastic create"));
+  await runScript(printed("INSTANCES", "muster elastic create"));
   expect((await farm()).nodes).toHaveLength(5);
   await withOpenStack(printed("INSTANCES", "cat > heal.yaml"));
   await untilPolicies(1);

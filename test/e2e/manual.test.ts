@@ -2,10 +2,10 @@ import { createClient } from "redis";
 import { afterAll, beforeAll, expect, test } from "vitest";
 
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
-import { LEVEL_KNOWN } from "#shared/registry/level.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/level.ts";
 import { formCluster, TestFleet, type AgentProcess } from "#test/support/agents.ts";
 import { mentioned } from "#test/support/manual.ts";
-import { terminalOn, typedOn } from "#test/support/typed.ts";
+import { terminalOn, runShellOn } from "#test/support/typed.ts";
 
 // Runs the commands mentioned inline in the START, OUTAGE and DATABASES docs. Tests run in order.
 
@@ -13,35 +13,35 @@ let fleet: TestFleet;
 let [one, two, three] = [] as unknown as [AgentProcess, AgentProcess, AgentProcess];
 let uuid = "UUID";
 
-const typed = (command: string, on = one): Promise<string> => typedOn(on, command, fleet.root);
+const runScript = (command: string, on = one): Promise<string> => runShellOn(on, command, fleet.root);
 
 /** Runs a diagnostic command, tolerating exit code 2 because the test machine may have real issues. */
-const judged = (command: string): Promise<string> =>
-  typed(command).catch((error: unknown) => {
+const runCheck = (command: string): Promise<string> =>
+  runScript(command).catch((error: unknown) => {
     expect(error).toMatchObject({ code: 2 });
     return (error as { readonly stdout: string }).stdout;
   });
 
 /** Runs a long-running command until it prints the expected text, then sends Ctrl-C. */
-async function watched(command: string, wanted: string): Promise<void> {
+async function runUntilOutput(command: string, expected: string): Promise<void> {
   await using terminal = terminalOn(one, command);
-  await terminal.shows(new RegExp(wanted));
+  await terminal.waitForOutput(new RegExp(expected));
   terminal.type("\u0003");
   await terminal.ended;
 }
 
 const shop = async () => (await one.get("/muster/v1/databases/sets/shop")).json as DatabaseAccess;
-const untilWhole = () =>
+const untilReplicating = () =>
   one.until(
     "all copies follow",
     async () => (await shop()).nodes.map(({ state }) => state).join() === "writes,follows,follows",
   );
 
 async function switchFromTwo(): Promise<void> {
-  await untilWhole();
+  await untilReplicating();
   if ((await shop()).nodes[0]?.host === two.name)
-    await typed(`muster databases switch shop --to ${one.name}`);
-  await untilWhole();
+    await runScript(`muster databases switch shop --to ${one.name}`);
+  await untilReplicating();
 }
 
 beforeAll(async () => {
@@ -52,11 +52,11 @@ beforeAll(async () => {
   await formCluster(fleet.agents);
   await one.until(
     "there can be databases",
-    async () => (await one.get("/muster/v1/status")).json.cluster.level === LEVEL_KNOWN,
+    async () => (await one.get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL,
   );
-  await typed("muster databases create shop --memory 16M");
-  await typed(`muster instances create web1 --system web --on ${one.name}`);
-  await untilWhole();
+  await runScript("muster databases create shop --memory 16M");
+  await runScript(`muster instances create web1 --system web --on ${one.name}`);
+  await untilReplicating();
   const { replicaset, password, nodes } = await shop();
   uuid = replicaset;
   const client = await createClient({ url: `redis://shop:${password}@${nodes[0]?.address}` }).connect();
@@ -66,7 +66,7 @@ beforeAll(async () => {
 afterAll(() => fleet[Symbol.asyncDispose]());
 
 test("read-only commands work as documented", async () => {
-  const wanted = [
+  const expected = [
     [mentioned("muster status"), two.name],
     [mentioned("muster host two", { two: two.name }), two.name],
     [mentioned("muster logs two", { two: two.name }), " INFO "],
@@ -81,47 +81,47 @@ test("read-only commands work as documented", async () => {
     [mentioned("muster logs web1"), "serves"],
     [mentioned("muster debug bundle"), "muster-"],
   ] as const;
-  for (const [command, text] of wanted) expect(await typed(command), command).toContain(text);
-  expect(await judged(mentioned("muster status --check"))).toContain(two.name);
-  expect(await judged(mentioned("muster doctor"))).toContain("clock");
-  await watched(mentioned("muster watch"), two.name);
-  await watched(mentioned("muster logs shop -f"), "Redis");
+  for (const [command, text] of expected) expect(await runScript(command), command).toContain(text);
+  expect(await runCheck(mentioned("muster status --check"))).toContain(two.name);
+  expect(await runCheck(mentioned("muster doctor"))).toContain("clock");
+  await runUntilOutput(mentioned("muster watch"), two.name);
+  await runUntilOutput(mentioned("muster logs shop -f"), "Redis");
 });
 
 test("commands that change instances and databases work as documented", async () => {
-  await typed(mentioned("muster instances restart web1"));
-  await typed(mentioned("muster version rollback 1"));
-  await typed(mentioned("muster sharding set --buckets 3000"));
-  await typed(mentioned("muster version apply"));
+  await runScript(mentioned("muster instances restart web1"));
+  await runScript(mentioned("muster version rollback 1"));
+  await runScript(mentioned("muster sharding set --buckets 3000"));
+  await runScript(mentioned("muster version apply"));
   await switchFromTwo();
-  await typed(mentioned("muster databases switch shop --to two --force", { two: two.name }));
-  await untilWhole();
+  await runScript(mentioned("muster databases switch shop --to two --force", { two: two.name }));
+  await untilReplicating();
   expect((await shop()).nodes[0]?.host).toBe(two.name);
-  await typed(mentioned("muster databases change shop --read-port 10100"));
-  await typed(mentioned("muster databases change UUID --name shop --port 10000", { UUID: uuid }));
+  await runScript(mentioned("muster databases change shop --read-port 10100"));
+  await runScript(mentioned("muster databases change UUID --name shop --port 10000", { UUID: uuid }));
   expect(await shop()).toMatchObject({ port: 10_000, read_port: 10_100 });
   const { password } = await shop();
-  await typed(mentioned("muster databases change NAME --new-password", { NAME: "shop" }));
+  await runScript(mentioned("muster databases change NAME --new-password", { NAME: "shop" }));
   expect((await shop()).password).not.toBe(password);
-  await typed("muster databases backup shop");
-  await typed(mentioned("muster databases create shop2 --from shop"));
-  await typed("muster databases delete shop2 --force");
+  await runScript("muster databases backup shop");
+  await runScript(mentioned("muster databases create shop2 --from shop"));
+  await runScript("muster databases delete shop2 --force");
   await switchFromTwo();
-  await typed(mentioned("muster databases renew two:shop", { two: two.name }));
-  await untilWhole();
-  await typed(mentioned("muster cluster set --automatic-failover off"));
+  await runScript(mentioned("muster databases renew two:shop", { two: two.name }));
+  await untilReplicating();
+  await runScript(mentioned("muster cluster set --automatic-failover off"));
 });
 
 test("commands that remove a host, create a cluster and leave it work as documented", async () => {
-  await typed("muster databases delete shop --force");
+  await runScript("muster databases delete shop --force");
   await three.stop();
   await one.until("it is missed", async () =>
-    /^host-3 .*(?:left|dead)/m.test(await typed(mentioned("muster members"))),
+    /^host-3 .*(?:left|dead)/m.test(await runScript(mentioned("muster members"))),
   );
-  await typed(mentioned("muster remove three", { three: three.name }));
+  await runScript(mentioned("muster remove three", { three: three.name }));
   await three.start();
   await three.untilState("idle");
-  expect(await typed(mentioned("muster up"), three)).toContain("muster join");
-  await typed(mentioned("muster leave --force"), three);
+  expect(await runScript(mentioned("muster up"), three)).toContain("muster join");
+  await runScript(mentioned("muster leave --force"), three);
   await three.untilState("idle");
 });

@@ -4,9 +4,9 @@ import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 
 import { AUTH, leaderOf, TestFleet, untilVoters, type AgentProcess } from "#test/support/agents.ts";
-import type { Answer } from "#test/support/http.ts";
+import type { ApiResponse } from "#test/support/http.ts";
 
-import { untilWhole } from "./cluster-view.ts";
+import { untilClusterHealthy } from "./cluster-view.ts";
 
 // Tests hosts leaving and rejoining a real cluster of four. Tests run in order and restore all members.
 
@@ -15,7 +15,7 @@ let agents: AgentProcess[] = [];
 
 beforeAll(async () => {
   fleet = await TestFleet.create();
-  agents = await fleet.formed(4);
+  agents = await fleet.startCluster(4);
 });
 
 afterAll(async () => {
@@ -40,7 +40,7 @@ async function memberOf(agent: AgentProcess, name: string): Promise<MemberView |
   return (await membersOf(agent)).find((member) => member.name === name);
 }
 
-const remove = (by: AgentProcess, name: string, query = ""): Promise<Answer> =>
+const remove = (by: AgentProcess, name: string, query = ""): Promise<ApiResponse> =>
   by.call(`/muster/v1/members/${name}${query}`, { method: "DELETE", auth: AUTH });
 
 const others = (but: AgentProcess): AgentProcess[] => agents.filter((agent) => agent !== but);
@@ -48,7 +48,7 @@ const others = (but: AgentProcess): AgentProcess[] => agents.filter((agent) => a
 const first = (list: readonly AgentProcess[]): AgentProcess => list[0] as AgentProcess;
 
 /** Returns an agent with the given role, once the leader reports four live members and three voters. */
-async function ofRole(role: string): Promise<AgentProcess> {
+async function agentWithRole(role: string): Promise<AgentProcess> {
   const leader = await leaderOf(agents);
   let found: AgentProcess | undefined;
   await leader.until(`sees a whole cluster and a ${role}`, async () => {
@@ -63,7 +63,7 @@ async function ofRole(role: string): Promise<AgentProcess> {
 }
 
 /** Waits until the agent is `idle` with a new peer id, and returns the reported reason. */
-async function untilAnew(agent: AgentProcess, before: string): Promise<string> {
+async function untilReset(agent: AgentProcess, before: string): Promise<string> {
   await agent.until("is idle under another peer id", async () => {
     const { status, json } = await agent.call("/muster/v1/mesh");
     return status === 200 && json.peer_id !== before && (await agent.bootstrapState()) === "idle";
@@ -71,16 +71,16 @@ async function untilAnew(agent: AgentProcess, before: string): Promise<string> {
   return String((await agent.get("/v1/bootstrap")).json.bootstrap_status.reason);
 }
 
-async function joinsAnew(agent: AgentProcess, sponsor: AgentProcess): Promise<void> {
+async function rejoin(agent: AgentProcess, sponsor: AgentProcess): Promise<void> {
   expect((await agent.join([sponsor])).status).toBe(200);
   await agent.untilState("completed");
 }
 
 test("any agent accepts a leadership transfer request", async () => {
-  const to = await ofRole("voter");
-  const asked = await ofRole("standby");
-  const answer = await asked.post("/muster/v1/leader", { to: to.name });
-  expect([answer.status, answer.json.leader]).toEqual([200, to.name]);
+  const to = await agentWithRole("voter");
+  const asked = await agentWithRole("standby");
+  const response = await asked.post("/muster/v1/leader", { to: to.name });
+  expect([response.status, response.json.leader]).toEqual([200, to.name]);
   expect((await asked.post("/api/v1/zone", { name: "under another" })).status).toBe(200);
   for (const agent of agents) {
     await agent.until(`knows that ${to.name} leads`, async () => {
@@ -123,8 +123,8 @@ test("a host is marked failed after the grace period, and unmarked when it retur
 
 test("a dead voter is removed and replaced, then detects its removal on restart and rejoins", async () => {
   const leader = await leaderOf(agents);
-  const dead = await ofRole("voter");
-  const spare = await ofRole("standby");
+  const dead = await agentWithRole("voter");
+  const spare = await agentWithRole("standby");
   const before = (await memberOf(leader, dead.name)) as MemberView;
   await dead.stop("SIGKILL");
   const alive = others(dead);
@@ -138,11 +138,11 @@ test("a dead voter is removed and replaced, then detects its removal on restart 
   expect((await spare.post("/api/v1/zone", { name: "without it" })).status).toBe(200);
 
   await dead.start();
-  expect(await untilAnew(dead, before.peer)).toContain("was removed from its cluster");
+  expect(await untilReset(dead, before.peer)).toContain("was removed from its cluster");
   expect((await dead.get("/muster/v1/status")).json.bootstrap.reason).toContain(
     "was removed from its cluster",
   );
-  await joinsAnew(dead, spare);
+  await rejoin(dead, spare);
   const after = (await memberOf(dead, dead.name)) as MemberView;
   expect([after.uuid, after.peer === before.peer]).toEqual([before.uuid, false]);
   expect((await dead.post("/api/v1/zone", { name: "with it" })).status).toBe(200);
@@ -150,35 +150,35 @@ test("a dead voter is removed and replaced, then detects its removal on restart 
 
 test("removing a live member requires force, and resets it to idle", async () => {
   const leader = await leaderOf(agents);
-  await untilWhole(leader, 4);
-  const goes = first(others(leader));
-  const before = (await memberOf(leader, goes.name)) as MemberView;
-  const refused = await remove(leader, goes.name);
+  await untilClusterHealthy(leader, 4);
+  const removed = first(others(leader));
+  const before = (await memberOf(leader, removed.name)) as MemberView;
+  const refused = await remove(leader, removed.name);
   expect([refused.status, refused.json.error.code]).toEqual([409, "change_refused"]);
-  expect((await remove(leader, goes.name, "?force=true")).status).toBe(204);
-  expect(await untilAnew(goes, before.peer)).toContain("was removed from its cluster");
-  await untilVoters(others(goes), 3);
-  await joinsAnew(goes, leader);
-  expect(await membersOf(goes)).toHaveLength(4);
+  expect((await remove(leader, removed.name, "?force=true")).status).toBe(204);
+  expect(await untilReset(removed, before.peer)).toContain("was removed from its cluster");
+  await untilVoters(others(removed), 3);
+  await rejoin(removed, leader);
+  expect(await membersOf(removed)).toHaveLength(4);
 });
 
 test("a removed host accepts a join request as soon as it reports idle", async () => {
   const leader = await leaderOf(agents);
-  await untilWhole(leader, 4);
-  const goes = first(others(leader));
-  const unlike = "/v1/bootstrap?wait=10s&state=completed";
+  await untilClusterHealthy(leader, 4);
+  const removed = first(others(leader));
+  const longPollPath = "/v1/bootstrap?wait=10s&state=completed";
   // The long poll returns at the moment of removal, before the agent restarts with a new identity.
-  const idle = goes.until("tells that it is idle", async () => {
-    return (await goes.get(unlike)).json?.bootstrap_status?.state === "idle";
+  const idle = removed.until("tells that it is idle", async () => {
+    return (await removed.get(longPollPath)).json?.bootstrap_status?.state === "idle";
   });
-  expect((await remove(leader, goes.name, "?force=true")).status).toBe(204);
+  expect((await remove(leader, removed.name, "?force=true")).status).toBe(204);
   await idle;
-  await joinsAnew(goes, leader);
+  await rejoin(removed, leader);
 });
 
 test("a leaving leader is replaced, keeps its nodes, and rejoins with the same uuid and a new key", async () => {
   const leader = await leaderOf(agents);
-  await untilWhole(leader, 4);
+  await untilClusterHealthy(leader, 4);
   const rest = others(leader);
   const before = (await memberOf(leader, leader.name)) as MemberView;
   expect((await leader.post("/api/v1/zone", { name: "zone" })).status).toBe(200);
@@ -190,7 +190,7 @@ test("a leaving leader is replaced, keeps its nodes, and rejoins with the same u
     200,
     expect.objectContaining({ cluster: "test.cluster", state: "idle" }),
   ]);
-  expect(await untilAnew(leader, before.peer)).toContain("left its cluster");
+  expect(await untilReset(leader, before.peer)).toContain("left its cluster");
   await untilVoters(rest, 3);
   await first(rest).until("has let it go", async () => {
     const left = await membersOf(first(rest));
@@ -203,7 +203,7 @@ test("a leaving leader is replaced, keeps its nodes, and rejoins with the same u
   expect(files).toContain("peer-key.retired.json");
   expect((await stat(join(leader.dir, "peer-key.retired.json"))).mode & 0o077).toBe(0);
 
-  await joinsAnew(leader, first(rest));
+  await rejoin(leader, first(rest));
   const after = (await memberOf(first(rest), leader.name)) as MemberView;
   expect(after.uuid).toBe(before.uuid);
   expect(after.peer).not.toBe(before.peer);

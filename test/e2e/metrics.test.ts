@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, expect, test } from "vitest";
 
-import { LEVEL_KNOWN } from "#shared/registry/level.ts";
-import { formCluster, TestFleet, untilDone } from "#test/support/agents.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/level.ts";
+import { formCluster, TestFleet, untilJobSucceeds } from "#test/support/agents.ts";
 import { alertQueries, dashboardQueries, promtool } from "#test/support/monitoring.ts";
 
 // Tests the Prometheus metrics of an agent with a database, an instance and a failing service.
@@ -20,10 +20,10 @@ beforeAll(async () => {
   await agent.start();
   await formCluster([agent]);
   await agent.until("goes by the newest rules", async () => {
-    return (await agent.get("/muster/v1/status")).json.cluster.level === LEVEL_KNOWN;
+    return (await agent.get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL;
   });
-  await untilDone(agent, await agent.post("/muster/v1/databases", { name: "shop", copies: 1 }));
-  const wish = {
+  await untilJobSucceeds(agent, await agent.post("/muster/v1/databases", { name: "shop", copies: 1 }));
+  const spec = {
     __version__: 1,
     mode: "create",
     name: "one",
@@ -31,7 +31,7 @@ beforeAll(async () => {
     disks: [{ size: "1G" }],
     nics: [{}],
   };
-  await agent.post("/2/instances", wish, { "content-type": "application/json" });
+  await agent.post("/2/instances", spec, { "content-type": "application/json" });
   for (const name of ["twice", "twice"]) await agent.post("/muster/v1/groups", { name });
   await agent.until("tells of them", async () => {
     ({ text } = await agent.get("/muster/v1/metrics"));

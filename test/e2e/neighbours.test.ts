@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, expect, test } from "vitest";
 
 import { AUTH, formCluster, TestFleet, untilVoters, type AgentProcess } from "#test/support/agents.ts";
-import { Released } from "#test/support/released.ts";
+import { ReleasedAgent } from "#test/support/released.ts";
 
 import { membersOf } from "./cluster-view.ts";
 
@@ -12,12 +12,12 @@ const NEW = 16;
 /** Maximum mesh connections of a non-voter: 10 neighbours, 5 voters, and the old-version agents. */
 const LINKS_MAX = 10 + 5 + OLD;
 
-let released: Released;
+let released: ReleasedAgent;
 let fleet: TestFleet;
 let agents: AgentProcess[] = [];
 
 beforeAll(async () => {
-  released = await Released.unpack();
+  released = await ReleasedAgent.unpack();
   fleet = await TestFleet.create();
   for (let i = 0; i < OLD + NEW; i += 1) agents.push(await fleet.add());
   const [old, young] = [agents.slice(0, OLD), agents.slice(OLD)];
@@ -54,7 +54,7 @@ async function linksOf(agent: AgentProcess): Promise<number> {
   );
 }
 
-async function votes(agent: AgentProcess): Promise<boolean> {
+async function isVoter(agent: AgentProcess): Promise<boolean> {
   const own = (await membersOf(agent)).find(({ name }) => name === agent.name);
   return own?.role === "leader" || own?.role === "voter";
 }
@@ -62,7 +62,7 @@ async function votes(agent: AgentProcess): Promise<boolean> {
 test("every agent sees all members alive, and non-voters keep few connections", async () => {
   await untilAlive(agents);
   for (const agent of agents.slice(OLD)) {
-    if (await votes(agent)) continue;
+    if (await isVoter(agent)) continue;
     // Connections opened before the agent had the member list are closed once unused.
     await agent.until("keeps few links", async () => (await linksOf(agent)) <= LINKS_MAX);
   }

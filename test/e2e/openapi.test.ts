@@ -12,7 +12,7 @@ import { ROOT } from "#test/tidy/files.ts";
 const CHECKS = "--noEmit --strict --skipLibCheck --allowImportingTsExtensions --module nodenext --types node";
 
 /** Runs a Node program and returns its stdout, stderr and any error message. Never rejects. */
-function said(cwd: string, ...args: string[]): Promise<string> {
+function runNode(cwd: string, ...args: string[]): Promise<string> {
   return new Promise((resolve) => {
     execFile(process.execPath, args, { cwd, timeout: 120_000 }, (error, out, err) =>
       resolve(`${out}${err}${error?.message ?? ""}`),
@@ -24,17 +24,19 @@ test("clients generated from the served OpenAPI documents compile, create a clus
   await using fleet = await TestFleet.create();
   const agent = await fleet.add({ MUSTER_SYSTEMS: JSON.stringify([{ name: "nothing", kind: "fake" }]) });
   await agent.start();
-  const folder = join(fleet.root, "client");
-  await mkdir(folder);
+  const directory = join(fleet.root, "client");
+  await mkdir(directory);
   for (const name of Object.keys(DIALECT_SERVERS)) {
-    const file = join(folder, `${name}.json`);
+    const file = join(directory, `${name}.json`);
     await writeFile(file, (await agent.call(`/muster/v1/openapi/${name}.json`)).text);
-    await writeFile(join(folder, `${name}.ts`), await generateSource(file, { useUnknown: true }));
+    await writeFile(join(directory, `${name}.ts`), await generateSource(file, { useUnknown: true }));
   }
-  await copyFile(join(ROOT, "test/support/generated-client.ts.txt"), join(folder, "main.ts"));
-  await writeFile(join(folder, "package.json"), '{"type": "module"}');
-  await symlink(join(ROOT, "node_modules"), join(folder, "node_modules"));
+  await copyFile(join(ROOT, "test/support/generated-client.ts.txt"), join(directory, "main.ts"));
+  await writeFile(join(directory, "package.json"), '{"type": "module"}');
+  await symlink(join(ROOT, "node_modules"), join(directory, "node_modules"));
 
-  expect(await said(folder, "node_modules/typescript/bin/tsc", ...CHECKS.split(" "), "main.ts")).toBe("");
-  expect(await said(folder, "main.ts", agent.plainUrl)).toBe("driven\n");
+  expect(await runNode(directory, "node_modules/typescript/bin/tsc", ...CHECKS.split(" "), "main.ts")).toBe(
+    "",
+  );
+  expect(await runNode(directory, "main.ts", agent.plainUrl)).toBe("driven\n");
 });

@@ -5,9 +5,9 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { AUTH, TestFleet, untilCertified, type AgentProcess } from "#test/support/agents.ts";
 import { call } from "#test/support/http.ts";
 import { mentioned, printed } from "#test/support/manual.ts";
-import { typedOn } from "#test/support/typed.ts";
+import { runShellOn } from "#test/support/typed.ts";
 
-import { cell, row, run, type Said } from "./openstack-command.ts";
+import { cell, row, run, type CliResult } from "./openstack-command.ts";
 
 // Tests Debian's unmodified OpenStack CLIs against every agent, configured as in docs/api/cinder.md.
 
@@ -18,7 +18,7 @@ let fleet: TestFleet;
 let agents: AgentProcess[];
 beforeAll(async () => {
   fleet = await TestFleet.create();
-  agents = await fleet.formed(3);
+  agents = await fleet.startCluster(3);
   await untilCertified(agents);
   for (const agent of agents.slice(0, 2)) await runVolumeService(agent);
 });
@@ -40,7 +40,7 @@ async function runVolumeService(agent: AgentProcess): Promise<void> {
   expect(await own("/heartbeat", {})).toMatchObject({ status: 200 });
 }
 
-function reach(agent: AgentProcess): string[] {
+function endpointArgs(agent: AgentProcess): string[] {
   return [
     `--os-endpoint=${agent.url}/v3`,
     `--os-cacert=${join(agent.dir, "api-certificate.pem")}`,
@@ -51,12 +51,12 @@ function reach(agent: AgentProcess): string[] {
 const BASIC = ["--os-auth-type", "http_basic"];
 const LOGIN = { OS_USERNAME: USER, OS_PASSWORD: PASSWORD };
 
-function cinder(agent: AgentProcess, ...args: string[]): Promise<Said> {
-  return run("cinder", [...BASIC, "--os-project-id", "any", ...reach(agent), ...args], LOGIN);
+function cinder(agent: AgentProcess, ...args: string[]): Promise<CliResult> {
+  return run("cinder", [...BASIC, "--os-project-id", "any", ...endpointArgs(agent), ...args], LOGIN);
 }
 
-function openstack(agent: AgentProcess, ...args: string[]): Promise<Said> {
-  return run("openstack", [...BASIC, ...reach(agent), "block", "storage", "cluster", ...args], LOGIN);
+function openstack(agent: AgentProcess, ...args: string[]): Promise<CliResult> {
+  return run("openstack", [...BASIC, ...endpointArgs(agent), "block", "storage", "cluster", ...args], LOGIN);
 }
 
 /** Waits until every agent reports the service cluster with `hosts` hosts, none of them down. */
@@ -80,8 +80,8 @@ describe("a service cluster on two hosts", () => {
         0,
         expect.stringMatching(row(CLUSTER, "cinder-volume", "up", "enabled")),
       ]);
-      const shown = await openstack(agent, "show", CLUSTER);
-      expect([shown.code, cell(shown, "Hosts"), cell(shown, "Frozen")]).toEqual([0, "2", "False"]);
+      const details = await openstack(agent, "show", CLUSTER);
+      expect([details.code, cell(details, "Hosts"), cell(details, "Frozen")]).toEqual([0, "2", "False"]);
     }
   });
 
@@ -90,7 +90,7 @@ describe("a service cluster on two hosts", () => {
     const backend = row("cinder-volume", "[^|]+@lvm", "default", "enabled", "up");
     const list = await cinder(agent, "service-list", "--binary", "cinder-volume");
     expect([list.code, list.out.match(/mycluster@lvm/g)]).toEqual([0, [CLUSTER, CLUSTER]]);
-    const args = [...BASIC, ...reach(agent), "volume", "service", "list"];
+    const args = [...BASIC, ...endpointArgs(agent), "volume", "service", "list"];
     expect(await run("openstack", args, LOGIN)).toMatchObject({
       code: 0,
       out: expect.stringMatching(backend),
@@ -105,25 +105,27 @@ describe("a service cluster on two hosts", () => {
       return cell(await openstack(third, "show", CLUSTER), "Disabled Reason") === "new disks";
     });
     // This `openstack` subcommand prints the response as a tuple and exits with 1 even on success.
-    const set = [mentioned("openstack block storage cluster set"), ...BASIC, ...reach(second)].join(" ");
+    const set = [mentioned("openstack block storage cluster set"), ...BASIC, ...endpointArgs(second)].join(
+      " ",
+    );
     const enabled = await run("sh", ["-c", `${set} --enable ${CLUSTER}`], LOGIN);
     expect(enabled.out + enabled.err).toContain("'mycluster@lvm', 'cinder-volume', 'up', 'enabled'");
-    const shown = await cinder(second, "cluster-show", CLUSTER);
-    expect([cell(shown, "status"), cell(shown, "disabled_reason")]).toEqual(["enabled", "None"]);
+    const details = await cinder(second, "cluster-show", CLUSTER);
+    expect([cell(details, "status"), cell(details, "disabled_reason")]).toEqual(["enabled", "None"]);
   });
 
   test("works with the commands in the Cinder API docs", async () => {
     const [agent] = agents as [AgentProcess];
-    await typedOn(agent, mentioned("muster authority > ca.pem"), fleet.root);
+    await runShellOn(agent, mentioned("muster authority > ca.pem"), fleet.root);
     const script = printed("api/cinder", "export", {
       "https://127.0.0.1:9443": agent.url,
       "=admin": `=${USER}`,
       "PASSWORD OF ADMIN": PASSWORD,
     });
-    const said = await run("sh", ["-eu", "-c", `cd ${fleet.root}\n${script}`]);
-    expect([said.code, said.err]).toEqual([0, ""]);
-    expect(said.out).toMatch(row(CLUSTER, "cinder-volume", "up", "enabled"));
-    expect(said.out).toMatch(row("disabled_reason", "new disks"));
+    const result = await run("sh", ["-eu", "-c", `cd ${fleet.root}\n${script}`]);
+    expect([result.code, result.err]).toEqual([0, ""]);
+    expect(result.out).toMatch(row(CLUSTER, "cinder-volume", "up", "enabled"));
+    expect(result.out).toMatch(row("disabled_reason", "new disks"));
   });
 });
 
@@ -131,10 +133,10 @@ test("clients with the wrong auth type get a hint to use http_basic", async () =
   const [agent] = agents as [AgentProcess];
   const at = ["--os-endpoint", `${agent.url}/v3`, "--insecure", "--os-volume-api-version", "3.7"];
   const noauth = ["--os-auth-type", "noauth", "--os-user-id", "admin", "--os-project-id", "any"];
-  for (const said of [
+  for (const result of [
     await run("cinder", [...noauth, ...at, "cluster-list"]),
     await run("openstack", ["--os-auth-type", "none", ...at, "block", "storage", "cluster", "list"]),
   ]) {
-    expect([said.code, said.err]).toEqual([1, expect.stringContaining("--os-auth-type http_basic")]);
+    expect([result.code, result.err]).toEqual([1, expect.stringContaining("--os-auth-type http_basic")]);
   }
 });

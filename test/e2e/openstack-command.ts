@@ -1,6 +1,6 @@
 import { execFile } from "node:child_process";
 
-export interface Said {
+export interface CliResult {
   readonly code: number;
   readonly out: string;
   readonly err: string;
@@ -11,7 +11,7 @@ export function run(
   program: string,
   args: readonly string[],
   env: Record<string, string> = {},
-): Promise<Said> {
+): Promise<CliResult> {
   const { PATH = "", HOME = "" } = process.env;
   const options = { env: { PATH, HOME, NO_PROXY: "*", LANG: "C.UTF-8", ...env }, timeout: 60_000 };
   return new Promise((resolve) => {
@@ -22,7 +22,7 @@ export function run(
 }
 
 /** Returns a property's value from a table printed by an OpenStack CLI. */
-export function cell({ out, err }: Said, name: string): string {
+export function cell({ out, err }: CliResult, name: string): string {
   const found = new RegExp(`^\\| ${name} +\\| (.*?) *\\|$`, "m").exec(out)?.[1];
   if (found === undefined) throw new Error(`no ${name} in: ${out}${err}`);
   return found;

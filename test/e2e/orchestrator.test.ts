@@ -1,11 +1,11 @@
 import { expect, test } from "vitest";
 
-import { walk, type Ask } from "#test/contract/orchestrator/reference.ts";
+import { runWalkthrough, type SendRequest } from "#test/contract/orchestrator/reference.ts";
 import { AUTH, TestFleet } from "#test/support/agents.ts";
 
 test("every call and error in the orchestrator API reference works across three agents", async () => {
   await using fleet = await TestFleet.create();
-  const agents = await fleet.formed(3);
+  const agents = await fleet.startCluster(3);
   const [first] = agents;
   if (first === undefined) throw new Error("there is no agent");
   await first.until("goes by the newest rules", async () => {
@@ -15,10 +15,10 @@ test("every call and error in the orchestrator API reference works across three 
   const { data } = (await first.get("/api/v1/registry/nodes/new")).json;
   const uuids = (data as { readonly uuid: string }[]).map(({ uuid }) => uuid);
   expect(uuids).toHaveLength(3);
-  const asks = agents.map(
-    (agent): Ask =>
+  const requesters = agents.map(
+    (agent): SendRequest =>
       (method, path, body, headers) =>
         agent.call(path, { method, body, headers, auth: AUTH }),
   );
-  await walk(asks, uuids);
+  await runWalkthrough(requesters, uuids);
 });

@@ -1,10 +1,10 @@
 import { expect, test } from "vitest";
 
-import { LEVEL_KNOWN } from "#shared/registry/level.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/level.ts";
 import { formCluster, MAIN, TestFleet, type AgentProcess } from "#test/support/agents.ts";
-import { Released } from "#test/support/released.ts";
+import { ReleasedAgent } from "#test/support/released.ts";
 
-import { expectAgreement, expectNoTrouble, lead } from "./upgrades.ts";
+import { expectAgreement, expectNoDivergence, makeLeader } from "./upgrades.ts";
 
 // Tests that a cluster mixing three agent versions plans and runs jobs throughout a rolling upgrade.
 
@@ -12,10 +12,10 @@ const SYSTEMS = JSON.stringify([{ name: "nothing", kind: "fake" }]);
 const PROFILE = { type: "muster.instance", version: "1.0", properties: { system: "nothing", memory: 16 } };
 
 /** Requests an instance through the agent and returns the response. */
-function order(agent: AgentProcess, name: string): ReturnType<AgentProcess["post"]> {
-  const wish = { mode: "create", os: "nothing", hypervisor: "fake", disk_template: "diskless" };
+function requestInstance(agent: AgentProcess, name: string): ReturnType<AgentProcess["post"]> {
+  const spec = { mode: "create", os: "nothing", hypervisor: "fake", disk_template: "diskless" };
   const rest = { disks: [], nics: [{}], beparams: { memory: 128 } };
-  return agent.post("/2/instances", { __version__: 1, ...wish, ...rest, name });
+  return agent.post("/2/instances", { __version__: 1, ...spec, ...rest, name });
 }
 
 /** Creates an instance and an elastic node through every agent concurrently, and expects all to succeed. */
@@ -23,11 +23,11 @@ async function expectOrders(agents: readonly AgentProcess[], round: string): Pro
   await Promise.all(
     agents.map(async (agent) => {
       const name = `${round}-${agent.name}`;
-      const { status, json, text } = await order(agent, name);
+      const { status, json, text } = await requestInstance(agent, name);
       expect(status, text).toBe(200);
       const node = { name: `node-${name}`, profile_id: "p" };
-      const made = await agent.post("/clustering/v1/nodes", { node });
-      expect(made.status, made.text).toBe(202);
+      const created = await agent.post("/clustering/v1/nodes", { node });
+      expect(created.status, created.text).toBe(202);
       await agent.until(`${name} is made`, async () => {
         const job = (await agent.get(`/2/jobs/${String(json)}`)).json as {
           status: string;
@@ -55,8 +55,8 @@ async function untilLevel(agents: readonly AgentProcess[], level: number): Promi
 }
 
 test("agents of each version execute orders submitted through any other version", async () => {
-  await using oldest = await Released.unpack("0.1.0");
-  await using older = await Released.unpack("0.2.0");
+  await using oldest = await ReleasedAgent.unpack("0.1.0");
+  await using older = await ReleasedAgent.unpack("0.2.0");
   await using fleet = await TestFleet.create({ main: oldest.main });
   const agents = await Promise.all([1, 2, 3].map(() => fleet.add()));
   const [first, second, third] = agents as [AgentProcess, AgentProcess, AgentProcess];
@@ -74,17 +74,17 @@ test("agents of each version execute orders submitted through any other version"
   await replace(third, MAIN);
   // Retry, because the restarted agent may not have discovered its peers yet.
   await third.until("names who is too old", async () => {
-    const { status, text } = await order(third, "early");
+    const { status, text } = await requestInstance(third, "early");
     expect(status, text).toBe(503);
     return text.includes(first.name);
   });
 
   await replace(first, older.main);
   await untilLevel(agents, 2);
-  const made = await third.post("/clustering/v1/profiles", { profile: { name: "p", spec: PROFILE } });
-  expect(made.status, made.text).toBe(201);
+  const created = await third.post("/clustering/v1/profiles", { profile: { name: "p", spec: PROFILE } });
+  expect(created.status, created.text).toBe(201);
   for (const leader of [second, third]) {
-    await lead(leader);
+    await makeLeader(leader);
     await expectOrders(agents, `led-by-${leader.name}`);
   }
   await third.until("says that the other agent cannot tell what an instance uses", async () =>
@@ -93,9 +93,9 @@ test("agents of each version execute orders submitted through any other version"
   await replace(first, MAIN);
   await expectOrders(agents, "with-one-of-0-2");
   await replace(second, MAIN);
-  await untilLevel(agents, LEVEL_KNOWN);
+  await untilLevel(agents, SUPPORTED_LEVEL);
   await expectOrders(agents, "with-none");
 
   await expectAgreement(agents);
-  expectNoTrouble(agents);
+  expectNoDivergence(agents);
 });

@@ -8,20 +8,20 @@ import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
 import type { Issue } from "#shared/contract/issues.ts";
-import { LEVEL_KNOWN } from "#shared/registry/level.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/level.ts";
 import {
   ADMIN,
-  COMPILED,
+  COMPILE_CACHE_ENV,
   formCluster,
   MUSTER,
-  otherClock,
+  skewedClockEnv,
   TestFleet,
   untilVoters,
 } from "#test/support/agents.ts";
 import type { AgentProcess } from "#test/support/agents.ts";
-import { issue as certificate } from "#test/support/certificates.ts";
+import { issueTestCertificate as certificate } from "#test/support/certificates.ts";
 import { printed } from "#test/support/manual.ts";
-import { smallDisk } from "#test/support/small-disk.ts";
+import { mountSmallDisk } from "#test/support/small-disk.ts";
 
 // Injects faults into one real cluster. For each, `muster status` must name the cause, and its suggested command is run
 // verbatim. The agents are not systemd services: stubs of `systemctl` and `timedatectl` record their arguments, and the
@@ -40,7 +40,7 @@ let shop: DatabaseAccess;
 const at = (...path: string[]): string => join(fleet.root, ...path);
 
 beforeAll(async () => {
-  small = stack.use(await smallDisk("8g")).path;
+  small = stack.use(await mountSmallDisk("8g")).path;
   fleet = stack.use(await TestFleet.create());
   await mkdir(at("bin"));
   const programs = {
@@ -61,26 +61,26 @@ beforeAll(async () => {
   const services = [{ binary: "worker", cluster: "batch", check: { script: ["true"] } }];
   two = await fleet.add({ ...settings, MUSTER_SERVICES: JSON.stringify(services) });
   await fleet.add({ ...settings, MUSTER_EPHEMERAL_PATH: small });
-  four = await fleet.add({ ...settings, ...otherClock(2000) });
+  four = await fleet.add({ ...settings, ...skewedClockEnv(2000) });
   await Promise.all(fleet.agents.map((agent) => agent.start()));
   await formCluster(fleet.agents);
   await one.until("there can be databases", async () => {
     const { json } = await one.get("/muster/v1/status");
-    return json.cluster.level === LEVEL_KNOWN;
+    return json.cluster.level === SUPPORTED_LEVEL;
   });
   shop = JSON.parse(
-    await must("muster databases create shop --copies 3 --memory 16M --json"),
+    await runOrFail("muster databases create shop --copies 3 --memory 16M --json"),
   ) as DatabaseAccess;
 });
 afterAll(() => stack.disposeAsync());
 
 function envOn(host: AgentProcess): NodeJS.ProcessEnv {
   const path = `${at("bin")}:${process.env["PATH"]}`;
-  return { ...COMPILED, PATH: path, MUSTER_URL: `unix:${host.socketPath}` };
+  return { ...COMPILE_CACHE_ENV, PATH: path, MUSTER_URL: `unix:${host.socketPath}` };
 }
 
 /** Runs a shell command with the CLI pointed at the given host. */
-function typed(line: string, host = one): Promise<{ code: number; out: string; err: string }> {
+function runShell(line: string, host = one): Promise<{ code: number; out: string; err: string }> {
   return new Promise((resolve) => {
     execFile("sh", ["-c", line], { env: envOn(host), cwd: fleet.root }, (error, out, err) =>
       resolve({ code: Number(error?.code ?? 0), out, err }),
@@ -88,13 +88,13 @@ function typed(line: string, host = one): Promise<{ code: number; out: string; e
   });
 }
 
-async function must(line: string, host = one): Promise<string> {
-  const { code, out, err } = await typed(line, host);
+async function runOrFail(line: string, host = one): Promise<string> {
+  const { code, out, err } = await runShell(line, host);
   expect({ line, code, err }).toEqual({ line, code: 0, err: "" });
   return out;
 }
 
-const called = (name = ""): AgentProcess => fleet.agents.find((agent) => agent.name === name) ?? one;
+const agentNamed = (name = ""): AgentProcess => fleet.agents.find((agent) => agent.name === name) ?? one;
 
 async function untilListed(kind: string, isListed: boolean, asked = one): Promise<void> {
   await vi.waitFor(async () => {
@@ -112,23 +112,23 @@ async function untilListed(kind: string, isListed: boolean, asked = one): Promis
  * Waits for `muster status` to report `cause`, runs the suggested command on the suggested host, and returns its
  * output. `before` performs any manual step of the remedy.
  */
-async function obey(
+async function applyRemedy(
   kind: string,
   cause: RegExp,
   { asked = one, before = async () => {} } = {},
 ): Promise<string> {
   await untilListed(kind, true, asked);
-  const told = await vi.waitFor(async () => {
-    const screen = await must(printed("OUTAGE", "muster status"), asked);
+  const issueText = await vi.waitFor(async () => {
+    const screen = await runOrFail(printed("OUTAGE", "muster status"), asked);
     const found = screen.split("\n\n").find((part) => cause.test(part.split("\n", 1)[0] ?? ""));
     expect(found, screen).toBeDefined();
     return found;
   }, LONG);
-  const [, name, command = "false"] = /^ +(?:on (\S+) )?\$ (.+)$/m.exec(told ?? "") ?? [];
-  const host = name === undefined ? asked : called(name);
+  const [, name, command = "false"] = /^ +(?:on (\S+) )?\$ (.+)$/m.exec(issueText ?? "") ?? [];
+  const host = name === undefined ? asked : agentNamed(name);
   await before();
   await writeFile(at("asked"), "");
-  const out = await must(command, host);
+  const out = await runOrFail(command, host);
   const order = (await readFile(at("asked"), "utf8")).trim();
   if (order === "systemctl reload muster") host.signal("SIGHUP");
   else if (order !== "") {
@@ -140,8 +140,8 @@ async function obey(
   return out;
 }
 
-async function mend(kind: string, cause: RegExp, asked = one): Promise<void> {
-  await obey(kind, cause, { asked });
+async function resolveIssue(kind: string, cause: RegExp, asked = one): Promise<void> {
+  await applyRemedy(kind, cause, { asked });
   await untilListed(kind, false, asked);
 }
 
@@ -169,7 +169,7 @@ async function copies(): Promise<DatabaseAccess["nodes"]> {
   return (await one.get("/muster/v1/databases/sets/shop")).json.nodes as DatabaseAccess["nodes"];
 }
 
-async function untilWhole(): Promise<void> {
+async function untilReplicating(): Promise<void> {
   await vi.waitFor(
     async () => expect((await copies()).map(({ state }) => state)).toEqual(["writes", "follows", "follows"]),
     LONG,
@@ -183,29 +183,29 @@ describe("concurrent issues", () => {
 
   beforeAll(async () => {
     // Shrink the disk only now, because a host with so little space cannot join.
-    await must(`mount -o remount,size=10m ${small}`);
+    await runOrFail(`mount -o remount,size=10m ${small}`);
     await writeFile(join(small, "forgotten.core"), Buffer.alloc(9.5 * 2 ** 20));
     await putCertificate(two, { from: -30, to: -1 });
     two.signal("SIGHUP");
-    await must(
+    await runOrFail(
       "muster instances create web1 --system web --memory 128M --disk-template diskless --on host-3",
     );
     await one.until("the services are known", async () =>
       (await one.get("/muster/v1/service-clusters")).text.includes("batch"),
     );
-    await must("muster services disable batch --reason 'new disks'");
-    await untilWhole();
+    await runOrFail("muster services disable batch --reason 'new disks'");
+    await untilReplicating();
 
-    broken = called((await copies())[2]?.host);
-    const folder = join(broken.dir, "databases", "shop");
+    broken = agentNamed((await copies())[2]?.host);
+    const directory = join(broken.dir, "databases", "shop");
     const pid = await vi.waitFor(async () => {
       const info = String(await atDatabase((await copies())[2]?.address ?? "", "INFO"));
       expect(info).toMatch(/aof_enabled:1\s+aof_rewrite_in_progress:0\s+aof_rewrite_scheduled:0/);
       return /process_id:(\d+)/.exec(info)?.[1];
     }, LONG);
     process.kill(Number(pid), "SIGSTOP");
-    for (const file of await readdir(folder, { recursive: true }))
-      if (/\.(?:rdb|aof)$/.test(file)) await writeFile(join(folder, file), "rubbish\n".repeat(100));
+    for (const file of await readdir(directory, { recursive: true }))
+      if (/\.(?:rdb|aof)$/.test(file)) await writeFile(join(directory, file), "rubbish\n".repeat(100));
     process.kill(Number(pid), "SIGKILL");
 
     const filling = async (): Promise<void> => {
@@ -221,7 +221,7 @@ describe("concurrent issues", () => {
     const { text } = await two.get("/muster/v1/metrics");
     expect(text).toMatch(/^muster_issues\{kind="instance_failing",severity="critical"\} 1$/m);
     expect(text).toMatch(/^muster_issues\{kind="majority_lost",severity="critical"\} 0$/m);
-    const { code, out } = await typed("muster status --check --json", two);
+    const { code, out } = await runShell("muster status --check --json", two);
     const { issues } = JSON.parse(out) as { issues: Issue[] };
     expect(code).toBe(2);
     expect(issues).toContainEqual(expect.objectContaining({ subject: "web1", hosts: ["host-3"] }));
@@ -230,7 +230,7 @@ describe("concurrent issues", () => {
   test("the debug bundle contains the issues but no secrets", async () => {
     const services = [{ binary: "web", check: { http: `http://${one.address}/`, headers: { key: SECRET } } }];
     await writeFile(at("settings.json"), JSON.stringify({ services }));
-    await must("muster debug bundle bundle.json --config settings.json");
+    await runOrFail("muster debug bundle bundle.json --config settings.json");
     const text = await readFile(at("bundle.json"), "utf8");
     expect(JSON.parse(text)).toMatchObject({
       settings: { services: ["web"] },
@@ -244,27 +244,29 @@ describe("concurrent issues", () => {
 
   test("1: repairs a database replica with corrupt files", async () => {
     await untilListed("database_down", true);
-    expect(await must(`muster logs shop --on ${broken.name}`, four)).toMatch(/Bad file format|signature/);
-    await obey(
+    expect(await runOrFail(`muster logs shop --on ${broken.name}`, four)).toMatch(
+      /Bad file format|signature/,
+    );
+    await applyRemedy(
       "database_down",
       new RegExp(
         `copy of shop on ${broken.name} does not answer: its process ends.*(Bad file format|signature)`,
       ),
     );
-    await untilWhole();
+    await untilReplicating();
   });
 
   test("2: restores writes to a full database", async () => {
-    await obey("database_full", /shop refuses writes on host-\d: OOM/);
+    await applyRemedy("database_full", /shop refuses writes on host-\d: OOM/);
     expect(await vi.waitFor(() => write("more", "x"), LONG)).toBe("OK");
   });
 
   test("3: reports a database without backups", async () => {
-    await obey("database_not_backed_up", /nobody backs up shop: database.backup_interval_h is 0/);
+    await applyRemedy("database_not_backed_up", /nobody backs up shop: database.backup_interval_h is 0/);
   });
 
   test("4: finds the largest files on a filling disk", async () => {
-    const largest = await obey(
+    const largest = await applyRemedy(
       "disk_filling",
       new RegExp(`the disk ${small} on host-3 fills: .* of 10.0 MiB`),
     );
@@ -279,10 +281,10 @@ describe("concurrent issues", () => {
     });
     using _ = { [Symbol.dispose]: () => void follower.kill() };
     let printed = "";
-    follower.stdout.on("data", (piece) => (printed += String(piece)));
+    follower.stdout.on("data", (chunk) => (printed += String(chunk)));
     await vi.waitFor(() => expect(printed).toContain("no web.conf\n"), LONG);
     // Read the status before fixing the cause, because the host may then restart the instance by itself.
-    await obey(
+    await applyRemedy(
       "instance_failing",
       /instance web1 on host-3 ends again and again: .*exit code 3: no web.conf/,
       {
@@ -294,7 +296,7 @@ describe("concurrent issues", () => {
   });
 
   test("6: reloads a replacement for an expired certificate", async () => {
-    const { code, out } = await typed("muster doctor --config settings.json", two);
+    const { code, out } = await runShell("muster doctor --config settings.json", two);
     expect([code, out]).toEqual([
       2,
       expect.stringMatching(/^WRONG +certificate +that of the API has expired/m),
@@ -302,18 +304,18 @@ describe("concurrent issues", () => {
     expect(out).toMatch(
       /^ok +ports +API and mesh are open between this host and host-\d, host-\d, host-\d$/m,
     );
-    await obey("certificate_expired", /certificate on host-2 has expired/, {
+    await applyRemedy("certificate_expired", /certificate on host-2 has expired/, {
       before: () => putCertificate(two, { from: -1, to: 90 }),
     });
     await untilListed("certificate_expired", false);
   });
 
   test("7: re-enables services that were left disabled", async () => {
-    await obey("service_disabled", /the services batch are out of use: new disks/);
+    await applyRemedy("service_disabled", /the services batch are out of use: new disks/);
   });
 
   test("8: corrects clock skew", async () => {
-    await obey("clock_off", /the clock of host-4 is \d\.\d s ahead/);
+    await applyRemedy("clock_off", /the clock of host-4 is \d\.\d s ahead/);
   });
 
   test("the remedied issues are no longer listed", async () => {
@@ -335,60 +337,64 @@ test("the CLI prompts for the password without echo, and --ca sets the trusted c
   });
   using _ = { [Symbol.dispose]: () => void terminal.kill() };
   const closed = once(terminal, "close");
-  let shown = "";
-  terminal.stdout.on("data", (piece) => (shown += String(piece)));
-  await vi.waitFor(() => expect(shown).toContain(`password of ${ADMIN.username}: `), LONG);
+  let output = "";
+  terminal.stdout.on("data", (chunk) => (output += String(chunk)));
+  await vi.waitFor(() => expect(output).toContain(`password of ${ADMIN.username}: `), LONG);
   terminal.stdin.write(`${ADMIN.password}\r`);
-  expect([(await closed)[0], shown]).toEqual([0, expect.stringContaining("host-3")]);
-  expect(shown).not.toContain(ADMIN.password);
-  const other = await typed(`muster bootstrap --url ${one.url} --ca ${two.dir}/api-certificate.pem`);
+  expect([(await closed)[0], output]).toEqual([0, expect.stringContaining("host-3")]);
+  expect(output).not.toContain(ADMIN.password);
+  const other = await runShell(`muster bootstrap --url ${one.url} --ca ${two.dir}/api-certificate.pem`);
   expect(other).toMatchObject({ code: 1, err: expect.stringContaining("not trusted here") as unknown });
 });
 
 test("the CLI covers routine elastic cluster and instance operations", async () => {
-  expect(await must("muster elastic create farm --system web --memory 128M --size 1")).toMatch(
+  expect(await runOrFail("muster elastic create farm --system web --memory 128M --size 1")).toMatch(
     /^nodes +1 of 1/m,
   );
-  expect((await typed("muster elastic create farm --system web")).err).toContain("already exists");
-  expect(await must("muster elastic resize farm 2")).toMatch(/^status +ACTIVE[^]*^nodes +2 of 2/m);
-  expect(await must("muster elastic recover farm && muster elastic")).toMatch(/^farm +ACTIVE +2 +2/m);
-  await must("muster elastic delete farm --force");
+  expect((await runShell("muster elastic create farm --system web")).err).toContain("already exists");
+  expect(await runOrFail("muster elastic resize farm 2")).toMatch(/^status +ACTIVE[^]*^nodes +2 of 2/m);
+  expect(await runOrFail("muster elastic recover farm && muster elastic")).toMatch(/^farm +ACTIVE +2 +2/m);
+  await runOrFail("muster elastic delete farm --force");
 
-  await must(
+  await runOrFail(
     "muster instances create kept --system web --memory 128M --disk 1G --disk-template file --stopped",
   );
-  const { job } = JSON.parse(await must("muster instances grow kept 2G --no-wait --json")) as { job: number };
-  expect(await must(`muster jobs wait ${job} && muster instances show kept`)).toMatch(/^disks +2.0 GiB$/m);
-  await must("muster instances export kept --to host-1 && muster instances delete kept");
+  const { job } = JSON.parse(await runOrFail("muster instances grow kept 2G --no-wait --json")) as {
+    job: number;
+  };
+  expect(await runOrFail(`muster jobs wait ${job} && muster instances show kept`)).toMatch(
+    /^disks +2.0 GiB$/m,
+  );
+  await runOrFail("muster instances export kept --to host-1 && muster instances delete kept");
   expect(await readdir(join(one.dir, "persist", "exports"))).toHaveLength(1);
 });
 
 test("9: returns a host that was left drained to service", async () => {
-  await untilWhole();
+  await untilReplicating();
   const writer = (await copies())[0]?.host ?? "";
-  if (writer !== "host-3") await must(`muster instances move web1 --to ${writer}`);
-  const said = await must(`muster drain ${writer}`);
-  expect(said).toContain("another copy takes the writes of shop\nmoved to other hosts: web1\n");
-  const shown = await must(`muster host ${writer}`);
-  expect(shown).toMatch(/^state +alive,drained$[^]*^databases +shop\ninstances +none$/m);
-  expect(await must("muster events -n 200")).toMatch(new RegExp(`changed +members +${writer}$`, "m"));
-  await mend("host_drained", new RegExp(`${writer} is drained`));
+  if (writer !== "host-3") await runOrFail(`muster instances move web1 --to ${writer}`);
+  const drainOutput = await runOrFail(`muster drain ${writer}`);
+  expect(drainOutput).toContain("another copy takes the writes of shop\nmoved to other hosts: web1\n");
+  const output = await runOrFail(`muster host ${writer}`);
+  expect(output).toMatch(/^state +alive,drained$[^]*^databases +shop\ninstances +none$/m);
+  expect(await runOrFail("muster events -n 200")).toMatch(new RegExp(`changed +members +${writer}$`, "m"));
+  await resolveIssue("host_drained", new RegExp(`${writer} is drained`));
 });
 
 test("10, 11: recovers from the loss of a primary's host while automatic failover is off", async () => {
-  await untilWhole();
+  await untilReplicating();
   await untilVoters(fleet.agents, 3);
-  const lost = called((await copies())[0]?.host);
+  const lost = agentNamed((await copies())[0]?.host);
   const asked = lost === one ? two : one;
-  await must("muster cluster set --automatic-failover off");
+  await runOrFail("muster cluster set --automatic-failover off");
   await lost.stop("SIGKILL");
   await untilListed("host_down", true, asked);
-  await obey("database_no_writer", /nobody takes the writes of shop/, { asked });
+  await applyRemedy("database_no_writer", /nobody takes the writes of shop/, { asked });
   await asked.until("another copy takes the writes", async () => {
     const { nodes } = (await asked.get("/muster/v1/databases/sets/shop")).json as DatabaseAccess;
     return nodes.some(({ takes_writes: writes, host }) => writes && host !== lost.name);
   });
-  await mend("host_down", new RegExp(`${lost.name} does not answer`), asked);
+  await resolveIssue("host_down", new RegExp(`${lost.name} does not answer`), asked);
   await untilListed("database_no_writer", false, asked);
 });
 
@@ -398,21 +404,21 @@ test("12: `muster watch` shows a lost quorum, and the remedy restores it", async
     stdio: ["ignore", "pipe", "inherit"],
   });
   using _ = { [Symbol.dispose]: () => void watcher.kill() };
-  let shown = "";
-  watcher.stdout.on("data", (piece) => (shown += String(piece)));
-  await vi.waitFor(() => expect(shown).toMatch(/^majority +yes: 3 of 3 voters answer; 1 may fail$/m), LONG);
+  let output = "";
+  watcher.stdout.on("data", (chunk) => (output += String(chunk)));
+  await vi.waitFor(() => expect(output).toMatch(/^majority +yes: 3 of 3 voters answer; 1 may fail$/m), LONG);
   const { voters } = (await one.get("/muster/v1/status")).json.registry as { voters: string[] };
   const lost = voters.filter((name) => name !== one.name).slice(0, 2);
-  await Promise.all(lost.map((name) => called(name).stop("SIGKILL")));
+  await Promise.all(lost.map((name) => agentNamed(name).stop("SIGKILL")));
   await vi.waitFor(
-    () => expect(shown).toMatch(/^majority +NO: 1 of 3 voters answer, and it takes 2$/m),
+    () => expect(output).toMatch(/^majority +NO: 1 of 3 voters answer, and it takes 2$/m),
     LONG,
   );
-  const { out } = await typed("muster doctor --config settings.json");
+  const { out } = await runShell("muster doctor --config settings.json");
   expect(out).toMatch(
     new RegExp(`^WRONG +ports +host-1 does not reach the mesh of ${lost[0]} at .*ECONNREFUSED`, "m"),
   );
-  await mend("majority_lost", /no majority: 2 of 3 voters are needed; missing: host-\d, host-\d/);
+  await resolveIssue("majority_lost", /no majority: 2 of 3 voters are needed; missing: host-\d, host-\d/);
   await one.until(
     "writes succeed",
     async () => (await one.post("/muster/v1/groups", { name: "after" })).status === 201,

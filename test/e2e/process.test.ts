@@ -13,27 +13,27 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 
 import { identify } from "#agent/supervision/identity.ts";
 import { AgentProcess, formCluster, TestFleet } from "#test/support/agents.ts";
-import { issue } from "#test/support/certificates.ts";
+import { issueTestCertificate } from "#test/support/certificates.ts";
 import { freePorts } from "#test/support/free-port.ts";
-import { ServiceManager } from "#test/support/service-manager.ts";
+import { NotifyReceiver } from "#test/support/service-manager.ts";
 
 // Tests the agent as an OS process: systemd notifications, signals, exit codes and file permissions.
 
 const MUSTER = new URL("../../agent/muster.js", import.meta.url).pathname;
 
 let fleet: TestFleet;
-let manager: ServiceManager;
-let stays: AgentProcess;
-let leaves: AgentProcess;
+let manager: NotifyReceiver;
+let remaining: AgentProcess;
+let leaving: AgentProcess;
 
 beforeAll(async () => {
   fleet = await TestFleet.create();
-  manager = await ServiceManager.start();
-  stays = await fleet.add();
+  manager = await NotifyReceiver.start();
+  remaining = await fleet.add();
   // With a 1 s systemd watchdog timeout, the agent pings twice a second.
-  leaves = await fleet.add({ NOTIFY_SOCKET: manager.socket, WATCHDOG_USEC: "1000000" });
-  await Promise.all([stays.start(), leaves.start()]);
-  await formCluster([stays, leaves]);
+  leaving = await fleet.add({ NOTIFY_SOCKET: manager.socket, WATCHDOG_USEC: "1000000" });
+  await Promise.all([remaining.start(), leaving.start()]);
+  await formCluster([remaining, leaving]);
 });
 
 afterAll(async () => {
@@ -45,29 +45,29 @@ const peerOf = async (agent: AgentProcess): Promise<string> =>
   String((await agent.call("/muster/v1/mesh")).json?.peer_id);
 
 test("notifies systemd of readiness and shutdown, and pings the watchdog across a peer key change", async () => {
-  const before = await peerOf(leaves);
-  expect((await leaves.post("/muster/v1/leave", undefined)).status).toBe(200);
-  await leaves.until("goes on under another key", async () => (await peerOf(leaves)) !== before);
-  const heard = manager.messages.length;
-  await leaves.until("feeds the watchdog", async () => manager.messages.length >= heard + 3);
+  const before = await peerOf(leaving);
+  expect((await leaving.post("/muster/v1/leave", undefined)).status).toBe(200);
+  await leaving.until("goes on under another key", async () => (await peerOf(leaving)) !== before);
+  const messageCount = manager.messages.length;
+  await leaving.until("feeds the watchdog", async () => manager.messages.length >= messageCount + 3);
 
   // Ctrl-C signals the agent twice, from the terminal and from npm; both must count as one signal.
-  leaves.signal("SIGSTOP");
-  leaves.signal("SIGINT");
-  leaves.signal("SIGTERM");
-  expect(await leaves.stop("SIGCONT")).toBe(0);
-  await leaves.until("has said that it stops", async () => manager.messages.at(-1)?.[0] === "STOPPING=1");
+  leaving.signal("SIGSTOP");
+  leaving.signal("SIGINT");
+  leaving.signal("SIGTERM");
+  expect(await leaving.stop("SIGCONT")).toBe(0);
+  await leaving.until("has said that it stops", async () => manager.messages.at(-1)?.[0] === "STOPPING=1");
   const [ready, ...others] = manager.messages;
-  const out = `STATUS=in no cluster; ${leaves.url} ${leaves.plainUrl}`;
+  const out = `STATUS=in no cluster; ${leaving.url} ${leaving.plainUrl}`;
   expect(ready).toEqual(["READY=1", out]);
-  const fed = others.slice(0, -1);
-  expect(new Set(fed.map(([first]) => first))).toEqual(new Set(["WATCHDOG=1"]));
-  expect(fed.flatMap(([, status]) => status ?? []).at(-1)).toBe(out);
-  expect(readFileSync(`/proc/${stays.pid}/comm`, "utf8")).toBe("muster\n");
+  const pings = others.slice(0, -1);
+  expect(new Set(pings.map(([first]) => first))).toEqual(new Set(["WATCHDOG=1"]));
+  expect(pings.flatMap(([, status]) => status ?? []).at(-1)).toBe(out);
+  expect(readFileSync(`/proc/${remaining.pid}/comm`, "utf8")).toBe("muster\n");
 });
 
 test("reports the cause of a startup failure to systemd", async () => {
-  const heard = manager.messages.length;
+  const messageCount = manager.messages.length;
   const agent = await fleet.add({ NOTIFY_SOCKET: manager.socket });
   const other = createServer().listen(agent.apiPort, agent.address);
   await once(other, "listening");
@@ -75,10 +75,10 @@ test("reports the cause of a startup failure to systemd", async () => {
   other.close();
   const wrong = await fleet.add({ NOTIFY_SOCKET: manager.socket, MUSTER_LOG_LEVEL: "loud" });
   await expect(wrong.start()).rejects.toThrow("ended at start");
-  const said = manager.messages
-    .slice(heard)
+  const statuses = manager.messages
+    .slice(messageCount)
     .flatMap(([first = ""]) => (first.startsWith("STATUS=") ? [first] : []));
-  expect(said).toEqual([
+  expect(statuses).toEqual([
     expect.stringMatching(/^STATUS=.* is in use by another process; give this agent other addresses/),
     expect.stringMatching(/^STATUS=MUSTER_LOG_LEVEL: "loud" is none of/),
   ]);
@@ -97,22 +97,22 @@ test("the agents of `muster dev` exit when it is killed", async () => {
   const left = () => agents.filter((pid) => identify(pid) !== null);
   expect(left()).toHaveLength(2);
   child.kill("SIGKILL");
-  await stays.until("is alone again", async () => left().length === 0);
+  await remaining.until("is alone again", async () => left().length === 0);
 });
 
 test("a second signal aborts a stuck graceful shutdown", async () => {
-  await using deaf = await ServiceManager.start();
-  const agent = await fleet.add({ NOTIFY_SOCKET: deaf.socket });
+  await using frozenManager = await NotifyReceiver.start();
+  const agent = await fleet.add({ NOTIFY_SOCKET: frozenManager.socket });
   await agent.start();
-  await deaf.next();
-  await deaf.freeze();
+  await frozenManager.next();
+  await frozenManager.freeze();
   const code = agent.stop("SIGTERM");
   await agent.until("has ended", async () => {
     agent.signal("SIGTERM");
     return !agent.running;
   });
   expect(await code).toBe(1);
-  await agent.untilSaid("received a second signal, exiting immediately");
+  await agent.untilLogged("received a second signal, exiting immediately");
 });
 
 test("idle connections do not block a graceful shutdown", async () => {
@@ -130,31 +130,35 @@ test("idle connections do not block a graceful shutdown", async () => {
     ),
   );
   expect(await agent.stop()).toBe(0);
-  await agent.untilSaid("agent has stopped");
+  await agent.untilLogged("agent has stopped");
   for (const caller of callers) caller.destroy();
 });
 
 test("SIGHUP reloads the certificate without a restart", async () => {
-  const own = await issue({ name: stays.name });
-  await writeFile(join(stays.dir, "api-certificate.pem"), own.certificate);
-  await writeFile(join(stays.dir, "api-key.pem"), own.key);
-  const { pid } = stays;
-  stays.signal("SIGHUP");
+  const own = await issueTestCertificate({ name: remaining.name });
+  await writeFile(join(remaining.dir, "api-certificate.pem"), own.certificate);
+  await writeFile(join(remaining.dir, "api-key.pem"), own.key);
+  const { pid } = remaining;
+  remaining.signal("SIGHUP");
   const { fingerprint256 } = new X509Certificate(own.certificate);
-  await stays.until("shows it", async () => {
-    const socket = tlsConnect({ port: stays.apiPort, host: stays.address, rejectUnauthorized: false });
+  await remaining.until("shows it", async () => {
+    const socket = tlsConnect({
+      port: remaining.apiPort,
+      host: remaining.address,
+      rejectUnauthorized: false,
+    });
     await once(socket, "secureConnect");
     const shown = socket.getPeerX509Certificate();
     socket.destroy();
     return shown?.fingerprint256 === fingerprint256;
   });
-  expect([stays.running, stays.pid]).toEqual([true, pid]);
+  expect([remaining.running, remaining.pid]).toEqual([true, pid]);
 });
 
 test("shuts down gracefully when its terminal is closed", async () => {
   const { name, address, dir, apiPort, meshPort } = await fleet.add();
-  const elsewhere = ["python3", "-c", "import pty, sys; pty.spawn(sys.argv[1:])"];
-  const agent = new AgentProcess({ name, address, dir, apiPort, meshPort, elsewhere });
+  const launcher = ["python3", "-c", "import pty, sys; pty.spawn(sys.argv[1:])"];
+  const agent = new AgentProcess({ name, address, dir, apiPort, meshPort, launcher });
   await agent.start();
   const pid = Number(readFileSync(`/proc/${agent.pid}/task/${agent.pid}/children`, "utf8"));
   await agent.stop("SIGKILL"); // Killing the pty wrapper closes the agent's terminal.
@@ -168,7 +172,7 @@ test("shuts down gracefully when its terminal is closed", async () => {
 
 test("a startup failure prints a one-sentence error and exits with 1", async () => {
   const { apiPort } = await fleet.add();
-  const { address, meshPort } = stays;
+  const { address, meshPort } = remaining;
   const rival = new AgentProcess({
     name: "rival",
     address,
@@ -185,8 +189,8 @@ test("a startup failure prints a one-sentence error and exits with 1", async () 
 
 test("files are owner-only, except that the group can access the socket and database directories", async () => {
   const open: string[] = [];
-  for (const name of await readdir(stays.dir, { recursive: true })) {
-    const { mode } = await stat(join(stays.dir, name));
+  for (const name of await readdir(remaining.dir, { recursive: true })) {
+    const { mode } = await stat(join(remaining.dir, name));
     if ((mode & 0o077) !== 0) open.push(`${name} ${(mode & 0o777).toString(8)}`);
   }
   // `muster.json` is written by the test, not by the agent.

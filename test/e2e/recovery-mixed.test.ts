@@ -1,18 +1,18 @@
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from "vitest";
 
 import { formCluster, MAIN, TestFleet, type AgentProcess } from "#test/support/agents.ts";
-import { Released } from "#test/support/released.ts";
+import { ReleasedAgent } from "#test/support/released.ts";
 
-import { untilOver } from "./cluster-view.ts";
+import { runBootstrap } from "./cluster-view.ts";
 
 // Tests a mixed-version cluster in which a partitioned host is recovered while the others are alive. Each version must
 // keep its own behaviour and interoperate with the other.
 
-let released: Released;
+let released: ReleasedAgent;
 let fleet: TestFleet;
 
 beforeAll(async () => {
-  released = await Released.unpack();
+  released = await ReleasedAgent.unpack();
 });
 afterAll(async () => {
   await released[Symbol.asyncDispose]();
@@ -28,7 +28,7 @@ afterEach(async () => {
  * Recovers one host while two hosts on another version are paused, then resumes them. Returns one host from each side
  * of the split.
  */
-async function recoveredBeside(living: string, recovered: string): Promise<[AgentProcess, AgentProcess]> {
+async function splitByRecovery(living: string, recovered: string): Promise<[AgentProcess, AgentProcess]> {
   const agents = [await fleet.add(), await fleet.add(), await fleet.add()] as const;
   const [first, second, third] = agents;
   for (const agent of [first, second]) agent.main = living;
@@ -45,13 +45,13 @@ async function recoveredBeside(living: string, recovered: string): Promise<[Agen
   await third.until("knows no leader", async () => {
     return (await third.get("/muster/v1/status")).json.registry.leader === null;
   });
-  expect(await untilOver(third, "recover_cluster", {})).toMatchObject({ state: "completed" });
+  expect(await runBootstrap(third, "recover_cluster", {})).toMatchObject({ state: "completed" });
   for (const agent of [first, second]) agent.signal("SIGCONT");
   return [first, third];
 }
 
 test("new hosts report a split with a recovered old-version host, and can yield to it", async () => {
-  const [first, third] = await recoveredBeside(MAIN, released.main);
+  const [first, third] = await splitByRecovery(MAIN, released.main);
   await first.until("names the other side", async () => {
     return (await first.get("/muster/v1/status")).json?.cluster?.split?.host === third.name;
   });
@@ -65,7 +65,7 @@ test("new hosts report a split with a recovered old-version host, and can yield 
 });
 
 test("old-version hosts yield automatically to a recovered new host", async () => {
-  const [first, third] = await recoveredBeside(released.main, MAIN);
+  const [first, third] = await splitByRecovery(released.main, MAIN);
   await first.until("is out of the cluster", async () => (await first.bootstrapState()) === "idle");
   expect((await first.get("/v1/bootstrap")).text).toContain("recovered without this host (incarnation 2)");
   expect((await third.post("/api/v1/zone", { name: "goes on" })).status).toBe(200);

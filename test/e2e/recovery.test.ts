@@ -6,17 +6,17 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 import type { YieldedCluster } from "#shared/contract/native.ts";
 import { leaderOf, TestFleet, type AgentProcess } from "#test/support/agents.ts";
 import { printed } from "#test/support/manual.ts";
-import { typedOn } from "#test/support/typed.ts";
+import { runShellOn } from "#test/support/typed.ts";
 
 import {
-  ask,
-  burn,
+  postBootstrap,
+  destroyHost,
   membersOf,
   nodesOf,
   stepsOf,
-  untilOut,
-  untilOver,
-  untilWhole,
+  untilRemoved,
+  runBootstrap,
+  untilClusterHealthy,
   type BootstrapStatus,
 } from "./cluster-view.ts";
 
@@ -35,7 +35,7 @@ afterEach(async () => {
 
 /** Forms a cluster of three with a registered node, a second user, and the given number of zones. */
 async function clusterWith(zones: number): Promise<Three> {
-  const agents = (await fleet.formed(3)) as Three;
+  const agents = (await fleet.startCluster(3)) as Three;
   const [first] = agents;
   for (let i = 1; i <= zones; i += 1) await write(first, `zone ${i}`);
   const [member] = await membersOf(first);
@@ -44,7 +44,7 @@ async function clusterWith(zones: number): Promise<Three> {
   const user = { email: "eve@example.com", password: "a password of hers", role: "db_viewer", name: "Eve" };
   const made = await first.post("/v1/users", user);
   expect([made.status, made.text]).toEqual([200, expect.stringContaining("eve@example.com")]);
-  await untilWhole(first, 3);
+  await untilClusterHealthy(first, 3);
   return agents;
 }
 
@@ -70,7 +70,7 @@ async function incarnationAt(agent: AgentProcess): Promise<number> {
 }
 
 /** Waits until the agent reports no leader and no quorum. A leader takes a moment to step down. */
-async function untilLost(agent: AgentProcess): Promise<void> {
+async function untilQuorumLost(agent: AgentProcess): Promise<void> {
   await agent.until("knows no leader", async () => {
     const { registry } = (await agent.get("/muster/v1/status")).json;
     // An agent that is still starting responds with 503.
@@ -80,14 +80,14 @@ async function untilLost(agent: AgentProcess): Promise<void> {
 
 /** Waits for the agent to detect the quorum loss, runs recovery, and returns the final status. */
 async function recover(agent: AgentProcess, body: object = {}): Promise<BootstrapStatus> {
-  await untilLost(agent);
-  return untilOver(agent, "recover_cluster", body);
+  await untilQuorumLost(agent);
+  return runBootstrap(agent, "recover_cluster", body);
 }
 
 /** Joins an empty host as the replacement for the lost member `uid`. */
-async function rejoins(agent: AgentProcess, uid: number, sponsor: AgentProcess): Promise<void> {
+async function rejoin(agent: AgentProcess, uid: number, sponsor: AgentProcess): Promise<void> {
   const cluster = nodesOf(sponsor);
-  const { state, error_details } = await untilOver(agent, "join_cluster", {
+  const { state, error_details } = await runBootstrap(agent, "join_cluster", {
     cluster,
     node: { identity: { uid } },
   });
@@ -96,7 +96,7 @@ async function rejoins(agent: AgentProcess, uid: number, sponsor: AgentProcess):
 }
 
 /** Asserts that every agent still has the data from before the recovery and accepts writes. */
-async function expectKept(agents: readonly AgentProcess[], zones: number): Promise<void> {
+async function expectDataPreserved(agents: readonly AgentProcess[], zones: number): Promise<void> {
   for (const agent of agents) {
     await write(agent, `after, at ${agent.name}`);
     const now = await zonesAt(agent);
@@ -119,8 +119,8 @@ test("the survivor of three hosts recovers all data, and the others rejoin as re
 
   // An agent is guaranteed to hold the writes it acknowledged, so write through the survivor.
   for (let i = 11; i <= 20; i += 1) await write(survivor, `zone ${i}`);
-  await Promise.all([second, third].map(burn));
-  await untilLost(survivor);
+  await Promise.all([second, third].map(destroyHost));
+  await untilQuorumLost(survivor);
   const plan = await survivor.post("/v1/bootstrap/validate/recover_cluster", { action: "recover_cluster" });
   expect([plan.status, plan.json]).toEqual([
     200,
@@ -135,7 +135,7 @@ test("the survivor of three hosts recovers all data, and the others rejoin as re
 
   expect(await recover(survivor)).toMatchObject({ state: "completed" });
   expect(await incarnationAt(survivor)).toBe(2);
-  await expectKept([survivor], 20);
+  await expectDataPreserved([survivor], 20);
   expect((await stepsOf(survivor)).steps).toEqual(["preflight", "survey", "backup", "write", "start"]);
   expect((await readdir(join(survivor.dir, "persist", "backups"))).length).toBeGreaterThan(0);
 
@@ -144,12 +144,12 @@ test("the survivor of three hosts recovers all data, and the others rejoin as re
   expect([again.status, again.json.error_code]).toEqual([409, "already_in_cluster"]);
 
   await Promise.all([second, third].map((agent) => agent.start()));
-  const plain = await untilOver(second, "join_cluster", { cluster: nodesOf(survivor) });
+  const plain = await runBootstrap(second, "join_cluster", { cluster: nodesOf(survivor) });
   expect(plain).toMatchObject({ state: "error", error_code: "repair_required" });
-  await rejoins(second, Number(plain.error_details?.["replace_candidate"]), survivor);
+  await rejoin(second, Number(plain.error_details?.["replace_candidate"]), survivor);
   const left = uids.find((uid) => uid !== Number(plain.error_details?.["replace_candidate"]));
-  await rejoins(third, Number(left), second);
-  await untilWhole(survivor, 3);
+  await rejoin(third, Number(left), second);
+  await untilClusterHealthy(survivor, 3);
   const names = (await zonesAt(third)).map(({ name }) => name);
   expect(names).toContain("zone 20");
 });
@@ -161,28 +161,28 @@ test("an empty host recovers from a backup file, and the others rejoin with thei
   const saved = await third.get("/muster/v1/backup?consistency=linearizable");
   expect(saved.status).toBe(200);
   await write(first, "after the backup");
-  await Promise.all(agents.map(burn));
+  await Promise.all(agents.map(destroyHost));
 
   const file = join(fleet.root, "saved.backup");
   await Promise.all(agents.map((agent) => agent.start()));
   await writeFile(file, saved.text, { mode: 0o600 });
-  const wrong = await untilOver(second, "recover_cluster", {
+  const wrong = await runBootstrap(second, "recover_cluster", {
     recovery_filename: file,
     credentials: { username: "admin@example.com", password: "not it" },
   });
   expect(wrong).toMatchObject({ state: "error", error_code: "access_denied" });
   const body = { recovery_filename: file, node: { identity: { uid: uids[1] } } };
-  expect(await untilOver(second, "recover_cluster", body)).toMatchObject({ state: "completed" });
+  expect(await runBootstrap(second, "recover_cluster", body)).toMatchObject({ state: "completed" });
   expect(await uidOf(second)).toBe(uids[1]);
   expect((await zonesAt(second)).map(({ name }) => name)).not.toContain("after the backup");
-  await rejoins(first, Number(uids[0]), second);
-  await rejoins(third, Number(uids[2]), second);
-  await untilWhole(second, 3);
-  await expectKept(agents, 5);
+  await rejoin(first, Number(uids[0]), second);
+  await rejoin(third, Number(uids[2]), second);
+  await untilClusterHealthy(second, 3);
+  await expectDataPreserved(agents, 5);
 });
 
 test("recovery uses another survivor's newer registry, and that survivor must rejoin", async () => {
-  const agents = await fleet.formed(5);
+  const agents = await fleet.startCluster(5);
   const leader = await leaderOf(agents);
   const [behind, ahead, ...lost] = agents.filter((agent) => agent !== leader) as [AgentProcess, AgentProcess];
   await write(ahead, "zone 1");
@@ -190,38 +190,38 @@ test("recovery uses another survivor's newer registry, and that survivor must re
   await write(ahead, "zone 2");
   const uid = await uidOf(ahead);
   const peer = await peerOf(ahead);
-  await Promise.all([...lost, leader].map(burn));
+  await Promise.all([...lost, leader].map(destroyHost));
   await behind.start();
 
-  await untilLost(ahead); // Recovery is rejected while the other survivor still reports a leader.
+  await untilQuorumLost(ahead); // Recovery is rejected while the other survivor still reports a leader.
   const done = await recover(behind, { cluster: nodesOf(ahead) });
   expect(done).toMatchObject({ state: "completed" });
   expect((await zonesAt(behind)).map(({ name }) => name)).toEqual(["zone 1", "zone 2"]);
 
   // A host on the old incarnation detects the recovery, reports it, and rejoins with its uid.
-  expect(await untilOut(ahead, peer)).toContain(
+  expect(await untilRemoved(ahead, peer)).toContain(
     `recovered without this host (incarnation 2); join it again with node.identity.uid ${uid}`,
   );
   await write(behind, "zone 3");
-  await rejoins(ahead, uid, behind);
+  await rejoin(ahead, uid, behind);
   expect((await zonesAt(ahead)).map(({ name }) => name)).toEqual(["zone 1", "zone 2", "zone 3"]);
 });
 
 test("a host that returns with its old disk after a recovery is fenced and can rejoin", async () => {
   const agents = await clusterWith(3);
-  const [survivor, straggler, burnt] = agents;
+  const [survivor, straggler, destroyed] = agents;
   const uid = await uidOf(straggler);
   const peer = await peerOf(straggler);
   await straggler.stop("SIGKILL");
-  await burn(burnt);
+  await destroyHost(destroyed);
   expect(await recover(survivor)).toMatchObject({ state: "completed" });
   await write(survivor, "in the new one");
 
   await straggler.start();
-  expect(await untilOut(straggler, peer)).toContain("recovered without this host");
+  expect(await untilRemoved(straggler, peer)).toContain("recovered without this host");
   expect((await straggler.call("/muster/v1/members")).status).toBe(503);
-  await rejoins(straggler, uid, survivor);
-  await expectKept([survivor, straggler], 3);
+  await rejoin(straggler, uid, survivor);
+  await expectDataPreserved([survivor, straggler], 3);
   expect((await zonesAt(straggler)).map(({ name }) => name)).toContain("in the new one");
 });
 
@@ -257,17 +257,19 @@ test("after a partitioned host is recovered by mistake, both sides keep their da
 
   // Yield to the recovered side: the other hosts list the records that only they had, then rejoin.
   const yielded = JSON.parse(
-    await typedOn(second, `${printed("OUTAGE", "muster cluster yield")} --json`),
+    await runShellOn(second, `${printed("OUTAGE", "muster cluster yield")} --json`),
   ) as YieldedCluster;
   expect(yielded).toMatchObject({ incarnation: 2, not_reached: [] });
   for (const { only_here } of yielded.hosts) {
     expect(only_here?.records).toEqual(expect.arrayContaining(["zones/kept", "zones/goes on"]));
   }
   for (const [i, agent] of living.entries()) {
-    expect(await untilOut(agent, String(peers[i]))).toContain("recovered without this host (incarnation 2)");
-    await rejoins(agent, Number(uids[i]), mistaken);
+    expect(await untilRemoved(agent, String(peers[i]))).toContain(
+      "recovered without this host (incarnation 2)",
+    );
+    await rejoin(agent, Number(uids[i]), mistaken);
   }
-  await expectKept(agents, 2);
+  await expectDataPreserved(agents, 2);
   expect((await zonesAt(first)).map(({ name }) => name)).toContain("by mistake");
   const [backup] = yielded.hosts;
   expect((await readdir(join(second.dir, "persist", "backups"))).map((name) => `/${name}`)).toContainEqual(
@@ -278,20 +280,20 @@ test("after a partitioned host is recovered by mistake, both sides keep their da
 test("an agent killed at any recovery step restarts in either the old or the new incarnation", async () => {
   const agents = await clusterWith(4);
   const [survivor, ...others] = agents;
-  await Promise.all(others.map(burn));
+  await Promise.all(others.map(destroyHost));
   await survivor.stop("SIGKILL");
-  const kept = join(fleet.root, "kept");
+  const savedDir = join(fleet.root, "kept");
   // Skip the killed agent's leftover socket, which cannot be copied.
   const copied = { recursive: true, filter: (path: string) => !path.endsWith(".sock") };
-  await cp(survivor.dir, kept, copied);
+  await cp(survivor.dir, savedDir, copied);
 
   const found: number[] = [];
   for (const step of ["preflight", "survey", "backup", "write", "start", "the end"]) {
     await rm(survivor.dir, { recursive: true });
-    await cp(kept, survivor.dir, copied);
+    await cp(savedDir, survivor.dir, copied);
     await survivor.start();
-    await untilLost(survivor);
-    await ask(survivor, "recover_cluster", {});
+    await untilQuorumLost(survivor);
+    await postBootstrap(survivor, "recover_cluster", {});
     await survivor.until(`is at ${step}`, async () => {
       const { state, steps } = await stepsOf(survivor);
       return steps.includes(step) || state === "completed" || state === "error";

@@ -50,9 +50,9 @@ async function untilActive(agent: AgentProcess, uid: number): Promise<Endpoint> 
 test("a database is created, written to without a password, updated and deleted", async () => {
   const [first, second] = agents;
   const size = 100 * 2 ** 20;
-  const wish = { name: "test-database", type: "redis", memory_size: size, port: 12_000, replication: true };
-  const made = await send(first, "POST", "/v1/bdbs", wish);
-  expect([made.status, made.json.uid], made.text).toEqual([200, 1]);
+  const spec = { name: "test-database", type: "redis", memory_size: size, port: 12_000, replication: true };
+  const created = await send(first, "POST", "/v1/bdbs", spec);
+  expect([created.status, created.json.uid], created.text).toEqual([200, 1]);
   const { dns_name, port, addr } = await untilActive(second, 1);
   expect([port, addr.length]).toEqual([12_000, 3]);
   await using client = new RedisClient(null);
@@ -65,8 +65,8 @@ test("a database is created, written to without a password, updated and deleted"
   await untilActive(first, 1);
   expect((await send(first, "GET", `/v1/actions/${changed.json.action_uid}`)).json.status).toBe("completed");
   await using later = new RedisClient({ name: "default", password: "later" });
-  await using stranger = new RedisClient(null);
-  await expect(stranger.write(`${dns_name}:${port}`, "a", "y")).rejects.toThrow("NOAUTH");
+  await using anonymous = new RedisClient(null);
+  await expect(anonymous.write(`${dns_name}:${port}`, "a", "y")).rejects.toThrow("NOAUTH");
   await vi.waitFor(() => later.write(`${dns_name}:${port}`, "b", "x"), LONG);
   expect(await later.missing(`${dns_name}:${port}`, ["a", "b"])).toEqual([]);
   expect((await send(first, "GET", "/v1/bdbs/1")).json).toMatchObject({
@@ -84,46 +84,46 @@ test.each([
   [{ data_persistence: "aof" }, true],
   [{ data_persistence: "disabled" }, false],
   [{ data_persistence: "disabled", replication: true }, true],
-])("%j: accepts writes again after Redis is killed; data retained: %s", async (more, stays) => {
+])("%j: accepts writes again after Redis is killed; data retained: %s", async (more, keepsData) => {
   const [first] = agents;
   const name = `keeps-${JSON.stringify(more).length}`;
-  const made = await send(first, "POST", "/v1/bdbs", { name, memory_size: 100 * 2 ** 20, ...more });
-  const { dns_name, port } = await untilActive(first, made.json.uid as number);
+  const created = await send(first, "POST", "/v1/bdbs", { name, memory_size: 100 * 2 ** 20, ...more });
+  const { dns_name, port } = await untilActive(first, created.json.uid as number);
   await using client = new RedisClient(null);
   await client.write(`${dns_name}:${port}`, "a", "x");
-  const [master, replica] = (await first.get(`/muster/v1/databases/sets/${name}`)).json.nodes;
+  const [primary, replica] = (await first.get(`/muster/v1/databases/sets/${name}`)).json.nodes;
   if (replica !== undefined)
     await vi.waitFor(async () => expect(await client.missing(replica.address, ["a"])).toEqual([]), LONG);
-  const host = agents.find((agent) => agent.name === master.host) as AgentProcess;
+  const host = agents.find((agent) => agent.name === primary.host) as AgentProcess;
   const { pid } = JSON.parse(await readFile(join(host.dir, "databases", name, "muster.pid"), "utf8")) as {
     pid: number;
   };
   process.kill(pid, "SIGKILL");
   await vi.waitFor(async () => {
-    await using anew = new RedisClient(null);
-    await anew.write(`${dns_name}:${port}`, "b", "x");
-    expect(await anew.missing(`${dns_name}:${port}`, ["a"])).toEqual(stays ? [] : ["a"]);
+    await using reconnected = new RedisClient(null);
+    await reconnected.write(`${dns_name}:${port}`, "b", "x");
+    expect(await reconnected.missing(`${dns_name}:${port}`, ["a"])).toEqual(keepsData ? [] : ["a"]);
   }, LONG);
 });
 
 test("a replicated database requires its password, and keeps its uid through a failover", async () => {
   const [first, second] = agents;
-  const wish = {
+  const spec = {
     name: "kept",
     memory_size: 100 * 2 ** 20,
     replication: true,
     authentication_redis_pass: "of-the-script",
     data_persistence: "disabled",
   };
-  const made = await send(first, "POST", "/v1/bdbs", wish);
-  const { uid } = made.json as { uid: number };
-  expect(made.status, made.text).toBe(200);
+  const created = await send(first, "POST", "/v1/bdbs", spec);
+  const { uid } = created.json as { uid: number };
+  expect(created.status, created.text).toBe(200);
   const { addr, port } = await untilActive(second, uid);
   expect((await first.get("/muster/v1/jobs/1")).text).not.toContain("of-the-script");
   await using client = new RedisClient({ name: "default", password: "of-the-script" });
-  await using stranger = new RedisClient(null);
+  await using anonymous = new RedisClient(null);
   await client.write(`${addr[0]}:${port}`, "a", "x");
-  await expect(stranger.write(`${addr[0]}:${port}`, "a", "y")).rejects.toThrow("NOAUTH");
+  await expect(anonymous.write(`${addr[0]}:${port}`, "a", "y")).rejects.toThrow("NOAUTH");
 
   const { nodes } = (await first.get("/muster/v1/databases/sets/kept")).json as {
     nodes: { host: string; address: string }[];
@@ -133,12 +133,12 @@ test("a replicated database requires its password, and keeps its uid through a f
     async () => expect(await client.missing(nodes[1]?.address ?? "", ["a"])).toEqual([]),
     LONG,
   );
-  const master = agents.find(({ name }) => name === nodes[0]?.host) as AgentProcess;
-  const other = agents.find((agent) => agent !== master) as AgentProcess;
-  await master.stop("SIGKILL");
+  const primary = agents.find(({ name }) => name === nodes[0]?.host) as AgentProcess;
+  const other = agents.find((agent) => agent !== primary) as AgentProcess;
+  await primary.stop("SIGKILL");
   await vi.waitFor(async () => {
     const [first] = (await other.get("/muster/v1/databases/sets/kept")).json.nodes;
-    expect([first.takes_writes, first.host !== master.name]).toEqual([true, true]);
+    expect([first.takes_writes, first.host !== primary.name]).toEqual([true, true]);
   }, LONG);
   const endpoint = `${other.address}:${port}`;
   await vi.waitFor(() => client.write(endpoint, "b", "x"), LONG);
@@ -147,5 +147,5 @@ test("a replicated database requires its password, and keeps its uid through a f
   // With the agent dead, only the lease watchdog fences the old primary. It also disconnects clients, so the write may
   // fail with a closed socket.
   await expect(client.write(nodes[0]?.address ?? "", "c", "x")).rejects.toThrow(/NOREPLICAS|Socket closed/);
-  await master.start();
+  await primary.start();
 });

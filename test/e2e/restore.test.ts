@@ -10,8 +10,8 @@ import { AUTH, formCluster, TestFleet, type AgentProcess } from "#test/support/a
 import { APPLICATION } from "#test/support/application.ts";
 import {
   addDatabaseHost,
-  detected,
-  killWithGuard,
+  waitForDetection,
+  killWithWatchdog,
   KINDS,
   stageSet,
   type Database,
@@ -27,13 +27,13 @@ let clients: Record<Kind, TestClient>;
 let agents: readonly AgentProcess[] = [];
 
 /** Starts a local S3 server and returns the agent settings for storing backups in it. */
-async function startBucket(folder: string): Promise<Readonly<Record<string, string>>> {
+async function startBucket(dir: string): Promise<Readonly<Record<string, string>>> {
   const configureBuckets = [{ name: "backups" }];
-  const directory = join(folder, "bucket");
+  const directory = join(dir, "bucket");
   const server = new S3rver({ address: "127.0.0.1", port: 0, silent: true, directory, configureBuckets });
   const { port } = await server.run();
   stack.defer(() => server.close());
-  const keyFile = join(folder, "bucket-key");
+  const keyFile = join(dir, "bucket-key");
   await writeFile(keyFile, "S3RVER:S3RVER\n");
   return {
     MUSTER_DATABASE_BACKUP_S3_ENDPOINT: `http://127.0.0.1:${port}`,
@@ -47,7 +47,7 @@ beforeAll(async () => {
   const bucket = await startBucket(fleet.root);
   stack.defer(async () => {
     await Promise.all(agents.map((agent) => agent.stop("SIGKILL")));
-    for (const database of KINDS.flatMap((kind) => sets[kind])) await killWithGuard(database);
+    for (const database of KINDS.flatMap((kind) => sets[kind])) await killWithWatchdog(database);
   });
   const hosts = [await addDatabaseHost(fleet), await addDatabaseHost(fleet), await addDatabaseHost(fleet)];
   for (const database of hosts.flat()) sets[database.kind].push(database);
@@ -65,13 +65,13 @@ afterAll(() => stack.disposeAsync(), 60_000);
 
 async function call(path: string, body?: unknown, method = "POST") {
   const [agent] = agents as [AgentProcess];
-  const answer = await agent.call(path, { method, body, auth: AUTH });
-  expect(answer.status, answer.text).toBeLessThan(300);
-  return answer.json;
+  const response = await agent.call(path, { method, body, auth: AUTH });
+  expect(response.status, response.text).toBeLessThan(300);
+  return response.json;
 }
 
 /** Waits for a job to end and asserts that it succeeded. */
-async function done({ job }: { readonly job: number }): Promise<void> {
+async function expectJobSuccess({ job }: { readonly job: number }): Promise<void> {
   const ended = await vi.waitFor(async () => {
     const found = await call(`/muster/v1/jobs/${job}`, undefined, "GET");
     expect(found.ended_at_ms).not.toBeNull();
@@ -83,32 +83,32 @@ async function done({ job }: { readonly job: number }): Promise<void> {
 describe.each(KINDS)("a set with %s", (kind) => {
   const databases = sets[kind];
   let uuids: readonly string[];
-  const reads = (key: string, value: string | null) =>
+  const untilAllRead = (key: string, value: string | null) =>
     Promise.all(
       databases.map(({ address }) =>
         vi.waitFor(async () => expect(await clients[kind].read(address, key)).toBe(value), LONG),
       ),
     );
-  const writes = (at: number, key: string) =>
+  const untilWritten = (at: number, key: string) =>
     vi.waitFor(() => clients[kind].write((databases[at] as Database).address, key, "x"), LONG);
 
   test("restores a backup on all hosts and makes the target node the primary", async () => {
-    uuids = await detected(agents[0] as AgentProcess, databases);
+    uuids = await waitForDetection(agents[0] as AgentProcess, databases);
     await stageSet(agents[0] as AgentProcess, databases, uuids);
     await call("/api/v1/version");
-    await writes(0, "first");
-    await reads("first", "x");
-    await done(await call(`/muster/v1/databases/${uuids[0]}/backup`));
+    await untilWritten(0, "first");
+    await untilAllRead("first", "x");
+    await expectJobSuccess(await call(`/muster/v1/databases/${uuids[0]}/backup`));
     const { backups } = await call("/muster/v1/databases/backups", undefined, "GET");
     const backup = backups.find(({ engine }: { engine: string }) => engine === kind).id;
-    await writes(0, "mistake");
-    await reads("mistake", "x");
+    await untilWritten(0, "mistake");
+    await untilAllRead("mistake", "x");
 
-    await done(await call(`/muster/v1/databases/${uuids[1]}/restore`, { backup }));
-    await writes(1, "after");
-    await reads("mistake", null);
-    await reads("first", "x");
-    await reads("after", "x");
+    await expectJobSuccess(await call(`/muster/v1/databases/${uuids[1]}/restore`, { backup }));
+    await untilWritten(1, "after");
+    await untilAllRead("mistake", null);
+    await untilAllRead("first", "x");
+    await untilAllRead("after", "x");
     await expect(clients[kind].write((databases[0] as Database).address, "k", "x")).rejects.toThrow();
   }, 240_000);
 
@@ -118,7 +118,7 @@ describe.each(KINDS)("a set with %s", (kind) => {
     // replica set would wait for this host instead of failing over.
     await pause(3000);
     await host.stop("SIGKILL");
-    await killWithGuard(databases[1] as Database);
+    await killWithWatchdog(databases[1] as Database);
     await vi.waitFor(
       () =>
         Promise.any(
@@ -127,8 +127,8 @@ describe.each(KINDS)("a set with %s", (kind) => {
       LONG,
     );
     await host.start();
-    await reads("later", "x");
-    await reads("after", "x");
-    await reads("mistake", null);
+    await untilAllRead("later", "x");
+    await untilAllRead("after", "x");
+    await untilAllRead("mistake", null);
   }, 240_000);
 });

@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, expect, test } from "vitest";
 
-import { LEVEL_KNOWN } from "#shared/registry/level.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/level.ts";
 import { AUTH, TestFleet, untilVoters, type AgentProcess } from "#test/support/agents.ts";
 
 // Tests that an acknowledged user change takes effect on all agents at once, despite replication lag.
@@ -12,11 +12,11 @@ let agents: AgentProcess[] = [];
 
 beforeAll(async () => {
   fleet = await TestFleet.create();
-  agents = await fleet.formed(3);
+  agents = await fleet.startCluster(3);
   await untilVoters(agents, 3);
   for (const agent of agents)
     await agent.until("goes by the newest rules", async () => {
-      return (await agent.get("/muster/v1/status")).json.cluster.level === LEVEL_KNOWN;
+      return (await agent.get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL;
     });
 });
 
@@ -30,17 +30,17 @@ async function addAdmin(
   name: string,
 ): Promise<{ readonly uid: number; readonly auth: string }> {
   const email = `${name}@example.com`;
-  const made = await at.post("/v1/users", { email, password: "Much-to-look-at-1", name, role: "admin" });
-  expect(made.status).toBe(200);
-  return { uid: made.json.uid, auth: `${email}:Much-to-look-at-1` };
+  const created = await at.post("/v1/users", { email, password: "Much-to-look-at-1", name, role: "admin" });
+  expect(created.status).toBe(200);
+  return { uid: created.json.uid, auth: `${email}:Much-to-look-at-1` };
 }
 
 test("a new user can log in on every agent immediately", async () => {
   const [first, ...others] = agents as [AgentProcess, ...AgentProcess[]];
   for (let round = 0; round < ROUNDS; round += 1) {
     const { auth } = await addAdmin(first, `new-${round}`);
-    const answers = await Promise.all(others.map((agent) => agent.call("/api/v1/zone", { auth })));
-    expect(answers.map(({ status }) => status)).toEqual(others.map(() => 200));
+    const responses = await Promise.all(others.map((agent) => agent.call("/api/v1/zone", { auth })));
+    expect(responses.map(({ status }) => status)).toEqual(others.map(() => 200));
   }
 });
 
@@ -64,7 +64,7 @@ test.each([
       const late = await Promise.all(
         others.map((agent) => write(agent, `late ${what} ${round} ${agent.name}`)),
       );
-      expect(late.map((answer) => answer.status)).toEqual(others.map(() => status));
+      expect(late.map((response) => response.status)).toEqual(others.map(() => status));
     }
   },
 );

@@ -1,18 +1,18 @@
 import { expect, test, vi } from "vitest";
 
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
-import { LEVEL_KNOWN } from "#shared/registry/level.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/level.ts";
 import { RedisClient } from "#test/engines/clients.ts";
-import { formCluster, MAIN, TestFleet, untilDone, type AgentProcess } from "#test/support/agents.ts";
-import { Ledger } from "#test/support/ledger.ts";
-import { Released } from "#test/support/released.ts";
+import { formCluster, MAIN, TestFleet, untilJobSucceeds, type AgentProcess } from "#test/support/agents.ts";
+import { RecordingWriter } from "#test/support/ledger.ts";
+import { ReleasedAgent } from "#test/support/released.ts";
 
-import { untilWhole } from "./cluster-view.ts";
+import { untilClusterHealthy } from "./cluster-view.ts";
 
 const LONG = { timeout: 60_000, interval: 200 };
 
 test("a `safe` Redis loses no writes in an upgrade from 0.3.0, then accepts writes only through its proxy", async () => {
-  await using released = await Released.unpack("0.3.0");
+  await using released = await ReleasedAgent.unpack("0.3.0");
   await using fleet = await TestFleet.create({ main: released.main });
   for (let n = 0; n < 3; n += 1) await fleet.add();
   const { agents } = fleet;
@@ -24,8 +24,8 @@ test("a `safe` Redis loses no writes in an upgrade from 0.3.0, then accepts writ
   await Promise.all(agents.map((agent) => agent.start()));
   await formCluster(agents);
   await untilLevel(3);
-  const wish = { name: "ledger", engine: "redis", copies: 3, promise: "safe" };
-  await untilDone(asked, await asked.post("/muster/v1/databases", wish));
+  const spec = { name: "ledger", engine: "redis", copies: 3, promise: "safe" };
+  await untilJobSucceeds(asked, await asked.post("/muster/v1/databases", spec));
 
   const access = async () => (await asked.get("/muster/v1/databases/sets/ledger")).json as DatabaseAccess;
   const { user, password, port, nodes } = await access();
@@ -38,7 +38,9 @@ test("a `safe` Redis loses no writes in an upgrade from 0.3.0, then accepts writ
   // One writer per host, to cover each combination of old and new proxies and primaries.
   await using writers = new AsyncDisposableStack();
   const ledgers = agents.map(({ name, address }) =>
-    writers.use(new Ledger(name, [{ name, write: (key) => client.write(`${address}:${port}`, key, "x") }])),
+    writers.use(
+      new RecordingWriter(name, [{ name, write: (key) => client.write(`${address}:${port}`, key, "x") }]),
+    ),
   );
   const untilAllWrite = () => Promise.all(ledgers.map((ledger) => ledger.untilMore(10)));
 
@@ -48,9 +50,9 @@ test("a `safe` Redis loses no writes in an upgrade from 0.3.0, then accepts writ
     await agent.stop();
     agent.main = MAIN;
     await agent.start();
-    await untilWhole(agent, agents.length);
+    await untilClusterHealthy(agent, agents.length);
   }
-  await untilLevel(LEVEL_KNOWN);
+  await untilLevel(SUPPORTED_LEVEL);
   await vi.waitFor(() => expect(writeDirectly()).rejects.toThrow("NOPERM"), LONG);
   await untilAllWrite();
 

@@ -5,8 +5,8 @@ import { createClient } from "redis";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
-import { LEVEL_KNOWN } from "#shared/registry/level.ts";
-import { formCluster, TestFleet, untilDone, type AgentProcess } from "#test/support/agents.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/level.ts";
+import { formCluster, TestFleet, untilJobSucceeds, type AgentProcess } from "#test/support/agents.ts";
 
 // Redis acknowledges writes before replicating them. In `safe` durability mode, no write acknowledged through the proxy
 // port may be lost, even if the primary's host crashes.
@@ -14,9 +14,9 @@ import { formCluster, TestFleet, untilDone, type AgentProcess } from "#test/supp
 const ROUNDS = Number(process.env["FAILOVERS"] ?? 3);
 const WRITERS = 8;
 /** Concurrent writes per client. */
-const AT_ONCE = 10;
+const WRITES_IN_FLIGHT = 10;
 /** How long the replicas are paused before the primary's host is killed. Redis keeps acknowledging writes. */
-const BEHIND_MS = 300;
+const REPLICA_PAUSE_MS = 300;
 const LONG = { timeout: 90_000, interval: 200 };
 
 const stack = new AsyncDisposableStack();
@@ -30,7 +30,7 @@ beforeAll(async () => {
   await formCluster(agents);
   for (const agent of agents)
     await agent.until("goes by the newest rules", async () => {
-      return (await agent.get("/muster/v1/status")).json.cluster.level === LEVEL_KNOWN;
+      return (await agent.get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL;
     });
 });
 afterAll(async () => {
@@ -71,9 +71,9 @@ const clientAt = (host: string, port = access.port) => {
 };
 
 /** Waits until both replicas have resynced. A set cannot fail over while both of them lack data. */
-const untilWhole = (through: AgentProcess) =>
+const untilReplicasOnline = (proxyHost: AgentProcess) =>
   vi.waitFor(async () => {
-    const client = clientAt(through.address);
+    const client = clientAt(proxyHost.address);
     try {
       await client.connect();
       expect((await client.info("replication")).match(/state=online/g)).toHaveLength(2);
@@ -83,19 +83,24 @@ const untilWhole = (through: AgentProcess) =>
   }, LONG);
 
 /** Writes through a host's proxy until aborted, reconnecting whenever the connection drops. */
-async function write(at: () => string, answered: string[], name: string, over: AbortSignal): Promise<void> {
+async function write(
+  at: () => string,
+  acknowledged: string[],
+  name: string,
+  over: AbortSignal,
+): Promise<void> {
   for (let n = 0; !over.aborted;) {
     const host = at();
     const client = clientAt(host);
     try {
       await client.connect();
       while (!over.aborted && host === at()) {
-        const keys = Array.from({ length: AT_ONCE }, (_, i) => `${name}:${n + i}`);
-        n += AT_ONCE;
+        const keys = Array.from({ length: WRITES_IN_FLIGHT }, (_, i) => `${name}:${n + i}`);
+        n += WRITES_IN_FLIGHT;
         await Promise.all(
           keys.map(async (key) => {
             await client.set(key, "x");
-            answered.push(key);
+            acknowledged.push(key);
           }),
         );
       }
@@ -109,49 +114,49 @@ async function write(at: () => string, answered: string[], name: string, over: A
 
 test("no acknowledged write is lost when the primary's host crashes", async () => {
   const [asked] = agents as [AgentProcess];
-  const wish = { name: "ledger", engine: "redis", copies: 3, promise: "safe" };
-  await untilDone(asked, await asked.post("/muster/v1/databases", wish));
+  const spec = { name: "ledger", engine: "redis", copies: 3, promise: "safe" };
+  await untilJobSucceeds(asked, await asked.post("/muster/v1/databases", spec));
   access = await seenBy(asked);
 
-  const answered: string[] = [];
-  let through = asked;
+  const acknowledged: string[] = [];
+  let proxyHost = asked;
   const over = new AbortController();
   const writers = Array.from({ length: WRITERS }, (_, n) =>
-    write(() => through.address, answered, `writer ${n}`, over.signal),
+    write(() => proxyHost.address, acknowledged, `writer ${n}`, over.signal),
   );
   const more = async (): Promise<void> => {
-    const before = answered.length;
-    await vi.waitFor(() => expect(answered.length).toBeGreaterThan(before + 1000), LONG);
+    const before = acknowledged.length;
+    await vi.waitFor(() => expect(acknowledged.length).toBeGreaterThan(before + 1000), LONG);
   };
-  const masterNow = () =>
+  const primaryNow = () =>
     vi.waitFor(async () => {
-      const [first] = (await seenBy(through)).nodes;
+      const [first] = (await seenBy(proxyHost)).nodes;
       expect(first?.takes_writes).toBe(true);
       return agents.find(({ name }) => name === first?.host) as AgentProcess;
     }, LONG);
 
   for (let round = 0; round < ROUNDS; round += 1) {
-    const master = await masterNow();
-    const others = agents.filter((agent) => agent !== master) as [AgentProcess, AgentProcess];
-    [through] = others;
-    await untilWhole(through);
+    const primary = await primaryNow();
+    const others = agents.filter((agent) => agent !== primary) as [AgentProcess, AgentProcess];
+    [proxyHost] = others;
+    await untilReplicasOnline(proxyHost);
     await more();
     for (const other of others) await signalAll(other, "SIGSTOP", "databases/ledger/");
-    await new Promise((resolve) => setTimeout(resolve, BEHIND_MS));
-    await master.stop("SIGKILL");
-    await signalAll(master, "SIGKILL");
+    await new Promise((resolve) => setTimeout(resolve, REPLICA_PAUSE_MS));
+    await primary.stop("SIGKILL");
+    await signalAll(primary, "SIGKILL");
     for (const other of others) await signalAll(other, "SIGCONT", "databases/ledger/");
     await more();
-    await master.start();
+    await primary.start();
   }
   over.abort();
   await Promise.all(writers);
 
-  const client = clientAt(through.address);
+  const client = clientAt(proxyHost.address);
   await client.connect();
   const missing: string[] = [];
-  for (let at = 0; at < answered.length; at += 1000) {
-    const keys = answered.slice(at, at + 1000);
+  for (let at = 0; at < acknowledged.length; at += 1000) {
+    const keys = acknowledged.slice(at, at + 1000);
     const values = await client.mGet(keys);
     missing.push(...keys.filter((_, i) => values[i] === null));
   }
@@ -159,9 +164,9 @@ test("no acknowledged write is lost when the primary's host crashes", async () =
   expect(missing).toEqual([]);
 
   // Direct writes must fail: a client may have cached the primary's address from when it was a replica.
-  const [primary] = (await seenBy(through)).nodes.map(({ address }) => new URL(`redis://${address}`));
+  const [primary] = (await seenBy(proxyHost)).nodes.map(({ address }) => new URL(`redis://${address}`));
   const direct = await clientAt(primary?.hostname ?? "", Number(primary?.port)).connect();
   await expect(direct.set("direct", "x")).rejects.toThrow("NOPERM");
-  expect(await direct.get(answered[0] ?? "")).toBe("x");
+  expect(await direct.get(acknowledged[0] ?? "")).toBe("x");
   direct.destroy();
 });

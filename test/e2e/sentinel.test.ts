@@ -7,21 +7,21 @@ import { promisify } from "node:util";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
-import { LEVEL_KNOWN } from "#shared/registry/level.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/level.ts";
 import { RedisClient } from "#test/engines/clients.ts";
 import { AUTH, formCluster, TestFleet, type AgentProcess } from "#test/support/agents.ts";
 import { APPLICATION } from "#test/support/application.ts";
-import { askSentinel, masterBySentinel } from "#test/support/ask-sentinel.ts";
+import { sendSentinelCommand, primaryBySentinel } from "#test/support/ask-sentinel.ts";
 import {
   declareDatabases,
-  detected,
+  waitForDetection,
   killDatabase,
-  killWithGuard,
+  killWithWatchdog,
   stageSet,
   type Database,
 } from "#test/support/databases.ts";
 import { freePort } from "#test/support/free-port.ts";
-import { Application, installedClients } from "#test/support/redis-clients/clients.ts";
+import { RedisClientApp, installedClients } from "#test/support/redis-clients/clients.ts";
 
 // Tests unmodified Redis Sentinel clients against three hosts with one Redis each. Tests run in order.
 
@@ -39,15 +39,15 @@ let uuids: readonly string[] = [];
 
 const api = async (path: string, body?: unknown) => {
   const [agent] = agents as [AgentProcess];
-  const answer = await agent.call(path, { method: "POST", body, auth: AUTH });
-  expect(answer.status, answer.text).toBe(200);
+  const response = await agent.call(path, { method: "POST", body, auth: AUTH });
+  expect(response.status, response.text).toBe(200);
 };
 
 beforeAll(async () => {
   fleet = stack.use(await TestFleet.create());
   stack.defer(async () => {
     await Promise.all(agents.map((agent) => agent.stop("SIGKILL")));
-    for (const database of databases) await killWithGuard(database);
+    for (const database of databases) await killWithWatchdog(database);
   });
   agents = [await fleet.add(), await fleet.add(), await fleet.add()];
   for (const agent of agents)
@@ -60,16 +60,16 @@ beforeAll(async () => {
 afterAll(() => stack.disposeAsync());
 
 /** Waits until all running agents report the same primary, and returns its index in `databases`. */
-const theMaster = () =>
+const agreedPrimaryIndex = () =>
   vi.waitFor(async () => {
     const running = agents.filter((agent) => agent.running);
-    const named = await Promise.all(running.map(({ address }) => masterBySentinel(address, "shop")));
-    const [master, ...others] = new Set(named);
-    if (master === undefined || master === null || others.length > 0) throw new Error(named.join());
-    return databases.findIndex(({ address }) => address === master);
+    const named = await Promise.all(running.map(({ address }) => primaryBySentinel(address, "shop")));
+    const [primary, ...others] = new Set(named);
+    if (primary === undefined || primary === null || others.length > 0) throw new Error(named.join());
+    return databases.findIndex(({ address }) => address === primary);
   }, LONG);
-const otherMaster = (before: number, after: string) =>
-  vi.waitFor(async () => expect(await theMaster(), after).not.toBe(before), LONG);
+const untilPrimaryChanges = (before: number, after: string) =>
+  vi.waitFor(async () => expect(await agreedPrimaryIndex(), after).not.toBe(before), LONG);
 
 /**
  * Waits until both replicas are in sync. Otherwise a killed primary may have no failover candidate, and correctly
@@ -89,7 +89,7 @@ interface Target {
 }
 
 /** Events that cause a change of primary. */
-const FAULTS: readonly (readonly [what: string, happens: (target: Target) => Promise<unknown>])[] = [
+const FAULTS: readonly (readonly [what: string, inject: (target: Target) => Promise<unknown>])[] = [
   ["master killed", ({ database }) => killDatabase(database)],
   // The switchover may target the node that was just killed and has yet to be reinitialized.
   [
@@ -106,26 +106,26 @@ const FAULTS: readonly (readonly [what: string, happens: (target: Target) => Pro
 const median = (all: readonly number[]) => all.toSorted((a, b) => a - b)[Math.floor(all.length / 2)] ?? 0;
 
 test("the Sentinel port is closed while there is no Redis replica set", async () => {
-  await expect(askSentinel(agents[0]?.address ?? "", "PING")).rejects.toThrow("ECONNREFUSED");
+  await expect(sendSentinelCommand(agents[0]?.address ?? "", "PING")).rejects.toThrow("ECONNREFUSED");
 });
 
 test("every agent resolves a set's primary by name on both Sentinel ports", async () => {
   const [agent] = agents as [AgentProcess];
-  uuids = await detected(agent, databases);
+  uuids = await waitForDetection(agent, databases);
   await api("/api/v1/zone", { name: "zone" });
   await agent.until("all rules are known", async () => {
-    return (await agent.get("/muster/v1/status")).json?.cluster?.level === LEVEL_KNOWN;
+    return (await agent.get("/muster/v1/status")).json?.cluster?.level === SUPPORTED_LEVEL;
   });
   await stageSet(agent, databases, uuids, { name: "shop" });
   await api("/api/v1/version");
   set = Object.keys((await agent.get("/api/v1/replicaset")).json?.data as object)[0] ?? "";
-  const [master] = databases as [Database];
+  const [primary] = databases as [Database];
   await vi.waitFor(async () => {
-    expect(databases[await theMaster()]).toBe(master);
+    expect(databases[await agreedPrimaryIndex()]).toBe(primary);
     for (const { address } of agents) {
-      const flags = await askSentinel(address, "sentinel master shop", 8001);
+      const flags = await sendSentinelCommand(address, "sentinel master shop", 8001);
       expect(flags.split("\r\n")).toContain("master");
-      expect(await askSentinel(address, "SENTINEL CKQUORUM shop")).toMatch(/^\+OK 3 usable/);
+      expect(await sendSentinelCommand(address, "SENTINEL CKQUORUM shop")).toMatch(/^\+OK 3 usable/);
     }
   }, LONG);
 });
@@ -183,16 +183,16 @@ test("HAProxy follows the primary through the health checks", async () => {
   await using client = new RedisClient(APPLICATION);
   const write = (value: string) => client.write(`127.0.0.1:${port}`, "balanced", value);
   await vi.waitFor(() => write("1"), LONG);
-  const at = await theMaster();
+  const at = await agreedPrimaryIndex();
   await FAULTS[1]?.[1]({
     database: databases[at] as Database,
     agent: agents[at] as AgentProcess,
     next: uuids[(at + 1) % uuids.length],
   });
-  await otherMaster(at, "master switched");
+  await untilPrimaryChanges(at, "master switched");
   await vi.waitFor(() => write("2"), LONG);
-  const master = databases[await theMaster()] as Database;
-  expect(await client.read(master.address, "balanced")).toBe("2");
+  const primary = databases[await agreedPrimaryIndex()] as Database;
+  expect(await client.read(primary.address, "balanced")).toBe("2");
 });
 
 test(
@@ -200,27 +200,27 @@ test(
   { timeout: 900_000 },
   async () => {
     const { name, password } = APPLICATION;
-    const places = agents.map(({ address }) => `${address}:26379`).join();
+    const sentinelAddresses = agents.map(({ address }) => `${address}:26379`).join();
     const applications = installedClients().map((client) =>
-      stack.use(new Application(client, [places, "shop", name, password])),
+      stack.use(new RedisClientApp(client, [sentinelAddresses, "shop", name, password])),
     );
     expect(applications.map((one) => one.name)).toContain("node-redis");
     const writeSince = (sinceMs: number) =>
       vi.waitFor(() => {
         const late = applications.filter(({ written }) => (written.at(-5) ?? 0) <= sinceMs);
-        expect(late.map((one) => `${one.name}: ${one.words}`)).toEqual([]);
+        expect(late.map((one) => `${one.name}: ${one.stderrTail}`)).toEqual([]);
       }, LONG);
     await writeSince(0);
     const pauses = new Map(applications.map((one) => [one.name, new Map<string, number[]>()]));
     for (let n = 0; n < FAILOVERS; n += 1) {
-      const [what, happens] = FAULTS[n % FAULTS.length] as (typeof FAULTS)[number];
+      const [what, inject] = FAULTS[n % FAULTS.length] as (typeof FAULTS)[number];
       if (what !== "master switched") await untilAllFollow();
-      const at = await theMaster();
+      const at = await agreedPrimaryIndex();
       const [database, agent] = [databases[at], agents[at]] as [Database, AgentProcess];
       const next = uuids[(at + 1) % uuids.length];
       const fromMs = Date.now();
-      await happens({ database, agent, next });
-      await otherMaster(at, `${n + 1}: ${what}`);
+      await inject({ database, agent, next });
+      await untilPrimaryChanges(at, `${n + 1}: ${what}`);
       await writeSince(Date.now());
       for (const one of applications) {
         const known = pauses.get(one.name);

@@ -23,7 +23,7 @@ test("a service is reported down, then up again, after a crash, a hang and a hos
     const server = new WebServer(join(fleet.root, `nginx-${n}`), `${fleet.net.address(n)}:14000`);
     servers.push(server);
     await server.start();
-    agents.push(await fleet.add({ MUSTER_SERVICES: server.declared }));
+    agents.push(await fleet.add({ MUSTER_SERVICES: server.servicesSetting }));
   }
   await Promise.all(agents.map((agent) => agent.start()));
   await formCluster(agents);

@@ -4,17 +4,17 @@ import { connect, createServer, type Socket } from "node:net";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
-import { LEVEL_KNOWN } from "#shared/registry/level.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/level.ts";
 import { RedisClient, TarantoolClient, type TestClient } from "#test/engines/clients.ts";
 import {
   AUTH,
   formCluster,
   leaderOf,
   TestFleet,
-  untilDone,
+  untilJobSucceeds,
   type AgentProcess,
 } from "#test/support/agents.ts";
-import type { Answer } from "#test/support/http.ts";
+import type { ApiResponse } from "#test/support/http.ts";
 
 // Tests stable database endpoints: every host listens on a replica set's port and proxies to the primary.
 
@@ -30,12 +30,12 @@ beforeAll(async () => {
   await formCluster(agents);
   for (const agent of agents)
     await agent.until("goes by the newest rules", async () => {
-      return (await agent.get("/muster/v1/status")).json.cluster.level === LEVEL_KNOWN;
+      return (await agent.get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL;
     });
 });
 afterAll(() => stack.disposeAsync());
 
-const done = (answer: Answer) => untilDone(agents[0], answer);
+const done = (response: ApiResponse) => untilJobSucceeds(agents[0], response);
 
 const accessTo = async (agent: AgentProcess, name: string): Promise<DatabaseAccess> =>
   (await agent.get(`/muster/v1/databases/sets/${name}`)).json as DatabaseAccess;
@@ -51,7 +51,7 @@ async function connectTo(host: string, port: number): Promise<Socket> {
   return socket;
 }
 
-const masterOf = (agent: AgentProcess, name: string, other = "") =>
+const primaryOf = (agent: AgentProcess, name: string, other = "") =>
   vi.waitFor(async () => {
     const [first] = (await accessTo(agent, name)).nodes;
     expect([first?.takes_writes, first?.host !== other]).toEqual([true, true]);
@@ -85,18 +85,18 @@ test.each(["redis", "tarantool"])(
     // Proxied connections survive an agent restart. Avoid restarting the leader: on a busy machine the election can
     // outlast the primary's lease, and a failover closes connections.
     const leader = await leaderOf(agents);
-    const beside = agents.find(
+    const bystander = agents.find(
       (agent) => agent !== leader && agent.name !== access.nodes[0]?.host,
     ) as AgentProcess;
-    const through = await connectTo(beside.address, access.port ?? 0);
-    await beside.stop("SIGKILL");
-    await beside.start();
-    expect(through.readable && through.writable).toBe(true);
+    const proxied = await connectTo(bystander.address, access.port ?? 0);
+    await bystander.stop("SIGKILL");
+    await bystander.start();
+    expect(proxied.readable && proxied.writable).toBe(true);
     if (engine === "redis") {
-      through.write("PING\r\n");
-      expect(String((await once(through, "data"))[0])).toMatch(/NOAUTH/);
+      proxied.write("PING\r\n");
+      expect(String((await once(proxied, "data"))[0])).toMatch(/NOAUTH/);
     }
-    through.destroy();
+    proxied.destroy();
 
     // Simulate an application whose only failover handling is to reconnect.
     const written: string[] = [];
@@ -121,7 +121,7 @@ test.each(["redis", "tarantool"])(
     };
 
     await more();
-    const before = await masterOf(first, name);
+    const before = await primaryOf(first, name);
     const { replicaset } = access;
     const all = (await first.get("/muster/v1/databases")).json.databases as {
       uuid: string;
@@ -134,7 +134,7 @@ test.each(["redis", "tarantool"])(
     });
     expect(switched.status, switched.text).toBe(200);
     await first.post("/api/v1/version", undefined);
-    const after = await masterOf(first, name, before);
+    const after = await primaryOf(first, name, before);
     await more();
 
     // Move the client to a host that stays up.
@@ -143,7 +143,7 @@ test.each(["redis", "tarantool"])(
     host.at = left[0];
     await more();
     await killed.stop();
-    await masterOf(left[0], name, after);
+    await primaryOf(left[0], name, after);
     await more();
     over.abort();
     await writing;

@@ -7,25 +7,25 @@ import { connect as connectTls } from "node:tls";
 
 import { afterAll, beforeAll, expect, test } from "vitest";
 
-import { formCluster, otherClock, TestFleet, type AgentProcess } from "#test/support/agents.ts";
+import { formCluster, skewedClockEnv, TestFleet, type AgentProcess } from "#test/support/agents.ts";
 
 // Checks that settings take effect in a running agent. Only these tests catch a setting that is parsed and validated
 // but never used. They run in order, on a cluster of two and one non-member.
 
 /** A non-loopback address of this machine, on which clients count as remote. */
-const outside = Object.values(networkInterfaces())
+const externalAddress = Object.values(networkInterfaces())
   .flatMap((list) => list ?? [])
   .find(({ family, internal }) => family === "IPv4" && !internal)?.address;
 
 /** Forwards a local TCP port to another address, to simulate NAT. */
-class Detour implements AsyncDisposable {
-  callers = 0;
+class PortForward implements AsyncDisposable {
+  connectionCount = 0;
   readonly #server: Server;
   readonly #open = new Set<Socket>();
 
   constructor(to: { readonly host: string; readonly port: number }) {
     this.#server = createServer((caller) => {
-      this.callers += 1;
+      this.connectionCount += 1;
       const called = connect(to);
       for (const [one, other] of [
         [caller, called],
@@ -53,19 +53,19 @@ class Detour implements AsyncDisposable {
 }
 
 let fleet: TestFleet;
-let founder: AgentProcess;
+let first: AgentProcess;
 let second: AgentProcess;
-let detour: Detour;
-let detourPort: number;
+let portForward: PortForward;
+let forwardedPort: number;
 
 beforeAll(async () => {
   // Use a higher scrypt cost: a joining agent accepts the cheapest hash only when configured to.
   fleet = await TestFleet.create({ env: { MUSTER_PASSWORD_SCRYPT_N: "16384" } });
-  founder = await fleet.add({ MUSTER_LOG_LEVEL: "warn", ...otherClock() });
-  detour = new Detour({ host: founder.address, port: founder.meshPort });
-  detourPort = await detour.listen();
-  founder.env["MUSTER_MESH_ADVERTISE"] = `127.0.0.1:${detourPort}`;
-  founder.env["MUSTER_API_ADVERTISE"] = "https://muster.example.com:8443";
+  first = await fleet.add({ MUSTER_LOG_LEVEL: "warn", ...skewedClockEnv() });
+  portForward = new PortForward({ host: first.address, port: first.meshPort });
+  forwardedPort = await portForward.listen();
+  first.env["MUSTER_MESH_ADVERTISE"] = `127.0.0.1:${forwardedPort}`;
+  first.env["MUSTER_API_ADVERTISE"] = "https://muster.example.com:8443";
   for (const path of ["disk-1/persistent", "disk-2/ephemeral", "disk-3/flash"])
     await mkdir(join(fleet.root, path), { recursive: true });
   second = await fleet.add({
@@ -73,8 +73,8 @@ beforeAll(async () => {
     MUSTER_EPHEMERAL_PATH: join(fleet.root, "disk-2/ephemeral"),
     MUSTER_BIGSTORE_PATH: join(fleet.root, "disk-3/flash"),
   });
-  await Promise.all([founder.start(), second.start()]);
-  await formCluster([founder, second]);
+  await Promise.all([first.start(), second.start()]);
+  await formCluster([first, second]);
 });
 
 afterAll(async () => {
@@ -82,12 +82,12 @@ afterAll(async () => {
 });
 
 test("mesh_advertise, api_advertise: peers list and use the advertised addresses", async () => {
-  expect(detour.callers).toBeGreaterThan(0);
+  expect(portForward.connectionCount).toBeGreaterThan(0);
   const { members } = (await second.get("/muster/v1/members")).json;
   expect(members).toMatchObject([
     {
-      name: founder.name,
-      mesh_addrs: [`/ip4/127.0.0.1/tcp/${detourPort}`],
+      name: first.name,
+      mesh_addrs: [`/ip4/127.0.0.1/tcp/${forwardedPort}`],
       api_urls: ["https://muster.example.com:8443"],
     },
     {
@@ -96,11 +96,11 @@ test("mesh_advertise, api_advertise: peers list and use the advertised addresses
       api_urls: [second.url, second.plainUrl],
     },
   ]);
-  expect((await founder.get("/v1/cluster")).json.cnm_https_port).toBe(8443);
+  expect((await first.get("/v1/cluster")).json.cnm_https_port).toBe(8443);
 });
 
 test("password.scrypt_n: sets the cost of stored password verifiers", async () => {
-  const backup = await founder.get("/muster/v1/backup");
+  const backup = await first.get("/muster/v1/backup");
   expect(backup.text).toMatch(/"kdf":"scrypt","n":16384\b/);
 });
 
@@ -114,52 +114,53 @@ test("persistent_path, ephemeral_path, bigstore_path: their disks appear in the 
 });
 
 test("name: appears in the agent's certificate", async () => {
-  const { address: host, apiPort: port } = founder;
+  const { address: host, apiPort: port } = first;
   const socket = connectTls({ host, port, rejectUnauthorized: false });
   await once(socket, "secureConnect");
-  expect(socket.getPeerCertificate().subjectaltname).toContain(`DNS:${founder.name}, `);
+  expect(socket.getPeerCertificate().subjectaltname).toContain(`DNS:${first.name}, `);
   socket.destroy();
 });
 
 test("log.level: suppresses less severe messages", async () => {
-  await second.untilSaid('"level":"info"');
-  expect(founder.output).not.toContain('"level":"info"');
+  await second.untilLogged('"level":"info"');
+  expect(first.output).not.toContain('"level":"info"');
 });
 
 test("backup.interval_h: a member takes backups automatically", async () => {
-  await founder.until("has made one", async () => {
-    founder.signal("SIGUSR2");
-    return (await readdir(join(founder.dir, "persist"))).includes("backups");
+  await first.until("has made one", async () => {
+    first.signal("SIGUSR2");
+    return (await readdir(join(first.dir, "persist"))).includes("backups");
   });
 });
 
 test("mesh_seeds: members reconnect through a seed after all addresses change", async () => {
-  await Promise.all([founder.stop(), second.stop()]);
-  await detour[Symbol.asyncDispose]();
-  delete founder.env["MUSTER_MESH_ADVERTISE"];
-  founder.address = fleet.net.address(101);
+  await Promise.all([first.stop(), second.stop()]);
+  await portForward[Symbol.asyncDispose]();
+  delete first.env["MUSTER_MESH_ADVERTISE"];
+  first.address = fleet.net.address(101);
   second.address = fleet.net.address(102);
-  second.env["MUSTER_MESH_SEEDS"] = `${founder.address}:${founder.meshPort}`;
-  founder.env["MUSTER_BOOTSTRAP_CLOCK_LIMIT_MS"] = "100";
-  await Promise.all([founder.start(), second.start()]);
+  second.env["MUSTER_MESH_SEEDS"] = `${first.address}:${first.meshPort}`;
+  first.env["MUSTER_BOOTSTRAP_CLOCK_LIMIT_MS"] = "100";
+  await Promise.all([first.start(), second.start()]);
   await second.until("reads what the founder has now", async () => {
     return (await second.get("/api/v1/zone?consistency=linearizable")).status === 200;
   });
 });
 
-const only = outside === undefined ? " (not from elsewhere: this machine has no other address)" : "";
-test(`bootstrap.allow_from, bootstrap.clock_limit_ms: a remote join request fails on clock skew${only}`, async () => {
-  const host = await fleet.add(otherClock(3000));
-  if (outside !== undefined) {
-    host.address = outside;
-    host.env["MUSTER_BOOTSTRAP_ALLOW_FROM"] = `${outside}/32`;
+const titleSuffix =
+  externalAddress === undefined ? " (not from elsewhere: this machine has no other address)" : "";
+test(`bootstrap.allow_from, bootstrap.clock_limit_ms: a remote join request fails on clock skew${titleSuffix}`, async () => {
+  const host = await fleet.add(skewedClockEnv(3000));
+  if (externalAddress !== undefined) {
+    host.address = externalAddress;
+    host.env["MUSTER_BOOTSTRAP_ALLOW_FROM"] = `${externalAddress}/32`;
   }
   await host.start();
-  const answer = await host.post("/v1/bootstrap/validate/join_cluster", {
+  const response = await host.post("/v1/bootstrap/validate/join_cluster", {
     action: "join_cluster",
-    cluster: { nodes: [`${founder.address}:${founder.apiPort}`] },
+    cluster: { nodes: [`${first.address}:${first.apiPort}`] },
     credentials: { username: "admin@example.com", password: "correct horse battery" },
   });
-  expect(answer.json).toMatchObject({ error_code: "time_not_sync", error_details: { limit_ms: 100 } });
-  expect(answer.status).toBe(406);
+  expect(response.json).toMatchObject({ error_code: "time_not_sync", error_details: { limit_ms: 100 } });
+  expect(response.status).toBe(406);
 });

@@ -1,6 +1,6 @@
 import { execFile } from "node:child_process";
 
-export interface Curl {
+export interface CurlResult {
   /** curl's exit code: 0 for any response, 22 for a status of 400 or more with `-f`, 7 if it cannot connect. */
   readonly code: number;
   /** Standard output: the response body, or the output of curl's `-w` format. */
@@ -8,7 +8,7 @@ export interface Curl {
 }
 
 /** Runs curl silently and without certificate checks, as the bootstrap scripts do. Never rejects. */
-export function curl(...args: string[]): Promise<Curl> {
+export function curl(...args: string[]): Promise<CurlResult> {
   return new Promise((resolve) => {
     execFile("curl", ["-s", "-k", "--max-time", "20", ...args], (error, out) => {
       resolve({ code: error === null ? 0 : Number(error.code ?? 1), out });
@@ -39,10 +39,10 @@ export function jq(text: string, path: string): string {
  * Polls until `check` returns a value, for up to a minute. Replaces the bootstrap scripts' retry loops, which sleep for
  * seconds and limit the number of attempts.
  */
-export async function poll<T>(what: string, look: () => Promise<T | undefined>, everyMs = 150): Promise<T> {
+export async function poll<T>(what: string, check: () => Promise<T | undefined>, everyMs = 150): Promise<T> {
   const deadline = Date.now() + 60_000;
   while (Date.now() < deadline) {
-    const found = await look();
+    const found = await check();
     if (found !== undefined) return found;
     await new Promise((resolve) => setTimeout(resolve, everyMs));
   }

@@ -1,18 +1,18 @@
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
-import { judge } from "#test/netns/judge.ts";
+import { checkConsistency } from "#test/netns/judge.ts";
 import { Load } from "#test/netns/load.ts";
 import { leaderOf, MAIN, TestFleet, type AgentProcess } from "#test/support/agents.ts";
-import { Released } from "#test/support/released.ts";
+import { ReleasedAgent } from "#test/support/released.ts";
 
-import { untilWhole } from "./cluster-view.ts";
+import { untilClusterHealthy } from "./cluster-view.ts";
 import {
   expectAgreement,
   expectNoGroups,
-  expectNoTrouble,
+  expectNoDivergence,
   expectRefusals,
-  lead,
-  untilForgotten,
+  makeLeader,
+  untilLogCompacted,
   untilGroup,
   untilSnapshot,
 } from "./upgrades.ts";
@@ -20,10 +20,10 @@ import {
 // Tests a rolling agent upgrade while clients write through every agent. No acknowledged write may be lost, and old and
 // new agents must hold the same state throughout.
 
-let released: Released;
+let released: ReleasedAgent;
 
 beforeAll(async () => {
-  released = await Released.unpack();
+  released = await ReleasedAgent.unpack();
 });
 
 afterAll(async () => {
@@ -31,9 +31,9 @@ afterAll(async () => {
 });
 
 /** Starts a cluster of three old-version agents with a write load on each. */
-async function underWay(): Promise<{ fleet: TestFleet; agents: AgentProcess[]; load: Load }> {
+async function startUnderLoad(): Promise<{ fleet: TestFleet; agents: AgentProcess[]; load: Load }> {
   const fleet = await TestFleet.create({ main: released.main });
-  const agents = await fleet.formed(3);
+  const agents = await fleet.startCluster(3);
   const load = new Load(agents, { writers: 1, pauseMs: 100 });
   load.start();
   await load.untilMore(10);
@@ -65,9 +65,9 @@ async function untilCaughtUp(agent: AgentProcess, main: string): Promise<void> {
 }
 
 /** Stops the load and asserts that every agent's state matches the responses that clients received. */
-async function expectAll(load: Load, agents: readonly AgentProcess[]): Promise<void> {
+async function expectNoLostWrites(load: Load, agents: readonly AgentProcess[]): Promise<void> {
   await load.stop();
-  expect({ ...(await judge(load, agents)), surprises: load.surprises }).toEqual({
+  expect({ ...(await checkConsistency(load, agents)), surprises: load.surprises }).toEqual({
     lost: [],
     doubled: [],
     untrue: [],
@@ -83,7 +83,7 @@ describe("upgrading the leader last", () => {
   let load: Load;
 
   beforeAll(async () => {
-    ({ fleet, agents, load } = await underWay());
+    ({ fleet, agents, load } = await startUnderLoad());
   });
 
   afterAll(async () => {
@@ -99,8 +99,8 @@ describe("upgrading the leader last", () => {
       await load.untilMore(3, [agent]);
     }
     await untilGroup(agents);
-    await expectAll(load, agents);
-    expectNoTrouble(agents);
+    await expectNoLostWrites(load, agents);
+    expectNoDivergence(agents);
   });
 
   test("an old agent started on new data reports that it needs an upgrade, and loses nothing", async () => {
@@ -115,7 +115,7 @@ describe("upgrading the leader last", () => {
     await expect(replace(withSnapshot, released.main)).rejects.toThrow("upgrade this agent");
     await start(withSnapshot, MAIN);
     await untilGroup(agents);
-    await expectAll(load, agents);
+    await expectNoLostWrites(load, agents);
   });
 
   test("an old agent can no longer join, and gets a version error", async () => {
@@ -137,7 +137,7 @@ describe("upgrading the leader first, with a long mixed-version phase", () => {
 
   beforeAll(async () => {
     let agents: AgentProcess[];
-    ({ fleet, agents, load } = await underWay());
+    ({ fleet, agents, load } = await startUnderLoad());
     first = await leaderOf(agents);
     [second, third] = others(agents, first);
   });
@@ -149,13 +149,13 @@ describe("upgrading the leader first, with a long mixed-version phase", () => {
 
   test("a new agent installs a snapshot from old agents and accepts writes", async () => {
     expect(await first.stop()).toBe(0);
-    await untilForgotten([second, third]);
+    await untilLogCompacted([second, third]);
     await untilCaughtUp(first, MAIN);
     await load.untilMore(3, [first]);
   });
 
   test("under a new leader, all agents accept writes and agree on state, including rejected commands", async () => {
-    await lead(first);
+    await makeLeader(first);
     for (const agent of [first, second, third]) await load.untilMore(3, [agent]);
     for (const agent of [first, second]) await expectRefusals(agent);
     await expectAgreement([first, second, third]);
@@ -164,7 +164,7 @@ describe("upgrading the leader first, with a long mixed-version phase", () => {
   test("an old agent installs a snapshot from new agents", async () => {
     await replace(second, MAIN);
     expect(await third.stop()).toBe(0);
-    await untilForgotten([first, second]);
+    await untilLogCompacted([first, second]);
     await untilCaughtUp(third, released.main);
     await load.untilMore(3, [third]);
   });
@@ -175,7 +175,7 @@ describe("upgrading the leader first, with a long mixed-version phase", () => {
     expect((await fourth.join([third])).status).toBe(200);
     expect((await fifth.join([first])).status).toBe(200);
     await Promise.all([fourth, fifth].map((agent) => agent.untilState("completed")));
-    for (const agent of fleet.agents) await untilWhole(agent, 5);
+    for (const agent of fleet.agents) await untilClusterHealthy(agent, 5);
     for (const agent of [fourth, fifth]) {
       await load.writeOnce(agent, `through ${agent.name}`);
       expect(load.newest([agent]).name).toBe(`through ${agent.name}`);
@@ -193,7 +193,7 @@ describe("upgrading the leader first, with a long mixed-version phase", () => {
   test("finishing the upgrade loses no writes and enables new features", async () => {
     for (const agent of fleet.agents.filter(({ main }) => main !== MAIN)) await replace(agent, MAIN);
     await untilGroup(fleet.agents);
-    await expectAll(load, fleet.agents);
-    expectNoTrouble(fleet.agents);
+    await expectNoLostWrites(load, fleet.agents);
+    expectNoDivergence(fleet.agents);
   });
 });

@@ -2,41 +2,43 @@ import { expect } from "vitest";
 
 import { AUTH, type AgentProcess } from "#test/support/agents.ts";
 
-export async function lead(agent: AgentProcess): Promise<void> {
+export async function makeLeader(agent: AgentProcess): Promise<void> {
   await agent.until("leads", async () => {
     return (await agent.post("/muster/v1/leader", { to: agent.name })).status === 200;
   });
 }
 
 /** Padding for a command that will be rejected, so that it grows the log but not the registry state. */
-const BALLAST = 450_000;
-const AT_ONCE = 4;
+const PADDING_CHARS = 450_000;
+const CONCURRENT_WRITES = 4;
 
 /** Writes until the agents have compacted all current log entries, so a lagging peer needs a snapshot. */
-export async function untilForgotten(agents: readonly AgentProcess[]): Promise<void> {
-  const [asked] = agents as [AgentProcess];
-  const { applied } = (await asked.get("/muster/v1/status")).json.registry as { applied: number };
+export async function untilLogCompacted(agents: readonly AgentProcess[]): Promise<void> {
+  const [first] = agents as [AgentProcess];
+  const { applied } = (await first.get("/muster/v1/status")).json.registry as { applied: number };
   await untilSnapshot(agents, ({ upTo }) => upTo > applied);
 }
 
 /** Writes until each agent takes a snapshot that satisfies `matches`. `upTo` is the last compacted index. */
 export async function untilSnapshot(
   agents: readonly AgentProcess[],
-  fits: (taken: { readonly upTo: number }) => boolean = () => true,
+  matches: (taken: { readonly upTo: number }) => boolean = () => true,
 ): Promise<void> {
-  const [asked] = agents as [AgentProcess];
+  const [first] = agents as [AgentProcess];
   const missing = new Set(agents);
   using watching = new DisposableStack();
   for (const agent of agents) {
     const onLine = (line: string): void => {
       if (!line.includes("took a snapshot of the registry")) return;
-      if (fits(JSON.parse(line) as { upTo: number })) missing.delete(agent);
+      if (matches(JSON.parse(line) as { upTo: number })) missing.delete(agent);
     };
     watching.use(agent.onLine(onLine));
   }
-  const weights = { ["x".repeat(BALLAST)]: {} };
-  await asked.until("enough is written for a snapshot", async () => {
-    const writes = Array.from({ length: AT_ONCE }, () => asked.post("/api/v1/zones/weights", { weights }));
+  const weights = { ["x".repeat(PADDING_CHARS)]: {} };
+  await first.until("enough is written for a snapshot", async () => {
+    const writes = Array.from({ length: CONCURRENT_WRITES }, () =>
+      first.post("/api/v1/zones/weights", { weights }),
+    );
     for (const { status, text } of await Promise.all(writes)) expect(status, text).toBe(400);
     return missing.size === 0;
   });
@@ -62,15 +64,15 @@ export async function expectRefusals(agent: AgentProcess): Promise<void> {
 
 /** Asserts that all agents have the same state hash at a common log index and that none has halted. */
 export async function expectAgreement(agents: readonly AgentProcess[]): Promise<void> {
-  const [asked] = agents as [AgentProcess];
+  const [first] = agents as [AgentProcess];
   /**
    * Log index → agent → state hash. Under load, agents are rarely at the same index, so they are polled until one index
    * has been seen on all.
    */
   const seen = new Map<number, Map<string, string>>();
   let common: ReadonlyMap<string, string> = new Map();
-  await asked.until("all were seen at the same index", async () => {
-    for (const { name, index, hash } of await Promise.all(agents.map(copyOf))) {
+  await first.until("all were seen at the same index", async () => {
+    for (const { name, index, hash } of await Promise.all(agents.map(stateDigestOf))) {
       const there = seen.get(index) ?? new Map<string, string>();
       seen.set(index, there.set(name, hash));
       if (there.size === agents.length) common = there;
@@ -86,12 +88,12 @@ export async function expectAgreement(agents: readonly AgentProcess[]): Promise<
 }
 
 /** Matches log lines of an agent whose registry has diverged or that cannot apply a committed entry. */
-const TROUBLE = /quarantine|stands still|differs/;
+const DIVERGENCE_PATTERN = /quarantine|stands still|has halted|differs/;
 
 /** Asserts that no agent has ever logged a diverged or halted registry, even temporarily. */
-export function expectNoTrouble(agents: readonly AgentProcess[]): void {
+export function expectNoDivergence(agents: readonly AgentProcess[]): void {
   const lines = agents.flatMap(({ output }) => output.split("\n"));
-  expect(lines.filter((line) => TROUBLE.test(line))).toEqual([]);
+  expect(lines.filter((line) => DIVERGENCE_PATTERN.test(line))).toEqual([]);
 }
 
 /** Asserts that upgraded agents refuse to create a node group, listing the agents too old to support it. */
@@ -110,10 +112,10 @@ export async function expectNoGroups(agents: readonly AgentProcess[], old: strin
 
 /** Creates a node group, which old agents do not support, once allowed. Waits until all agents have it. */
 export async function untilGroup(agents: readonly AgentProcess[]): Promise<void> {
-  const [asked] = agents as [AgentProcess];
-  await asked.until("has made a node group", async () => {
+  const [first] = agents as [AgentProcess];
+  await first.until("has made a node group", async () => {
     return [201, 409].includes(
-      (await asked.post("/muster/v1/groups", { name: "spare", tags: ["hall-2"] })).status,
+      (await first.post("/muster/v1/groups", { name: "spare", tags: ["hall-2"] })).status,
     );
   });
   for (const agent of agents) {
@@ -127,16 +129,16 @@ export async function untilGroup(agents: readonly AgentProcess[]): Promise<void>
   }
 }
 
-interface Copy {
+interface StateDigest {
   readonly name: string;
   readonly index: number;
   readonly hash: string;
 }
 
 /** Returns the agent's log index and state hash from a backup, which is a header line and then the state. */
-async function copyOf(agent: AgentProcess): Promise<Copy> {
+async function stateDigestOf(agent: AgentProcess): Promise<StateDigest> {
   const { status, text } = await agent.get("/muster/v1/backup");
   expect(status, text).toBe(200);
-  const { index, hash } = JSON.parse(text.slice(text.indexOf("\n"))) as Omit<Copy, "name">;
+  const { index, hash } = JSON.parse(text.slice(text.indexOf("\n"))) as Omit<StateDigest, "name">;
   return { name: agent.name, index, hash };
 }

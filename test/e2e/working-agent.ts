@@ -1,10 +1,10 @@
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 
-import { startAgent, type BuildWorks } from "#agent/agent.ts";
+import { startAgent, type BuildTaskHandlers } from "#agent/agent.ts";
 import { readConfig } from "#agent/config/read.ts";
 import { createLog } from "#agent/log/logger.ts";
-import { jobCommand, type StepWish } from "#shared/jobs/wish.ts";
+import { jobCommand, type StepSpec } from "#shared/jobs/wish.ts";
 
 // Agent entry point with a test task handler, which records each task as a line in the file `made` in the data
 // directory. SIGUSR2 submits a job with every step type.
@@ -15,18 +15,18 @@ if (outcome.type !== "run") throw new Error("the agent has nothing to run");
 const { config } = outcome;
 
 // Register early: the API is up before task handlers exist, and an unhandled signal kills the process.
-const built = Promise.withResolvers<Parameters<BuildWorks>[0]>();
+const built = Promise.withResolvers<Parameters<BuildTaskHandlers>[0]>();
 process.on("SIGUSR2", () => void submit());
 
 async function submit(): Promise<void> {
   const { registry } = await built.promise;
   const { members, nextZoneId, nextJobId } = registry.state;
-  const commands = (name: string): StepWish => ({
+  const commands = (name: string): StepSpec => ({
     do: "commands",
     commands: [{ type: "zone.create", name: `${name} ${nextJobId}` }],
   });
   /** Returns a job step that waits until the test creates the named zone with the expected id. */
-  const until = (name: string, place: number): StepWish => {
+  const until = (name: string, place: number): StepSpec => {
     const is = { field: "name", in: [`${name} ${nextJobId}`] };
     return {
       do: "until",
@@ -36,22 +36,22 @@ async function submit(): Promise<void> {
   };
   const params = { thing: `thing ${nextJobId}` };
   const tasks = [...members.keys()].map((peer) => ({ peer, params }));
-  const hosts: StepWish = { do: "hosts", work: "make", timeout_ms: 60_000, tasks };
+  const hosts: StepSpec = { do: "hosts", work: "make", timeout_ms: 60_000, tasks };
   const steps = [commands("begun"), until("go", 1), hosts, until("end", 2), commands("done")];
   const command = jobCommand({ ops: [{ name: "TEST", params: {}, steps }] }, { name: "agent" });
   await registry.submit(command, { by: "agent", timeoutMs: 60_000 });
 }
 
-const works: BuildWorks = (parts) => {
+const works: BuildTaskHandlers = (parts) => {
   built.resolve(parts);
-  return [{ name: "make", carryOut: async ({ params }) => make(String(params["thing"])) }];
+  return [{ name: "make", execute: async ({ params }) => recordOnce(String(params["thing"])) }];
 };
 
 /** Appends a line to the `made` file unless it is already present. */
-function make(thing: string): void {
+function recordOnce(thing: string): void {
   const file = join(config.dataDir, "made");
-  const made = linesOf(file);
-  if (!made.includes(thing)) writeFileSync(file, [...made, thing].join("\n"));
+  const recorded = linesOf(file);
+  if (!recorded.includes(thing)) writeFileSync(file, [...recorded, thing].join("\n"));
 }
 
 function linesOf(file: string): string[] {

@@ -11,16 +11,16 @@ import { SystemClock } from "#agent/clock/system-clock.ts";
 import type { RedisFiles } from "#agent/ports/engines.ts";
 import { Supervisor } from "#agent/supervision/supervisor.ts";
 import { uptimeMs } from "#agent/supervision/uptime.ts";
-import type { Engine, WantedEngine } from "#agent/databases/engines/engine.ts";
+import type { Engine, DesiredEngineState } from "#agent/databases/engines/engine.ts";
 import type { HostedEngine } from "#agent/databases/engines/kind.ts";
 import { DRIVERS } from "#agent/databases/engines/kinds.ts";
 import { APPLICATION } from "#test/support/application.ts";
-import { issue } from "#test/support/certificates.ts";
+import { issueTestCertificate } from "#test/support/certificates.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
-import { OthersRedis } from "./others-redis.ts";
+import { UnmanagedRedis } from "./others-redis.ts";
 
 const LONG = { timeout: 30_000, interval: 100 };
-const WANTED: WantedEngine = {
+const DESIRED: DesiredEngineState = {
   user: APPLICATION,
   replUser: { name: "copier", password: "kept-by-the-copier" },
   cfg: { hz: 20 },
@@ -37,12 +37,12 @@ describe("adopting an unmanaged Redis", () => {
 
   /** Returns the agent's engine driver for an unmanaged Redis. */
   const adopt = async (
-    redis: Pick<OthersRedis, "folder" | "port">,
+    redis: Pick<UnmanagedRedis, "directory" | "port">,
     files: RedisFiles = {},
   ): Promise<Engine> => (await adoptWithGuard(redis, files)).engine;
 
   const adoptWithGuard = async (
-    { folder, port }: Pick<OthersRedis, "folder" | "port">,
+    { directory, port }: Pick<UnmanagedRedis, "directory" | "port">,
     files: RedisFiles,
   ): Promise<HostedEngine> => {
     const supervisor = stack.use(new Supervisor({ clock, log: new RecordingLog() }));
@@ -50,7 +50,7 @@ describe("adopting an unmanaged Redis", () => {
       engine: "redis",
       name: "old",
       uuid: null,
-      workDir: folder,
+      workDir: directory,
       listen: { address: "127.0.0.1", port },
       command: null,
       managed: false,
@@ -58,27 +58,27 @@ describe("adopting an unmanaged Redis", () => {
     } as const;
     const hosted = await DRIVERS[setting.engine].host({ clock, supervisor }, setting, {
       uuid: "old",
-      folder,
+      directory,
       locate: locatorOf(setting, "/dev"),
       watcher: {},
     });
     stack.use(hosted.engine);
-    stack.defer(() => supervisor.end(join(folder, "guard"), { timeoutMs: 5000 }));
+    stack.defer(() => supervisor.end(join(directory, "guard"), { timeoutMs: 5000 }));
     return hosted;
   };
-  const guardsFile = ({ folder }: OthersRedis, name: string) => join(folder, "guard", name);
+  const guardsFile = ({ directory }: UnmanagedRedis, name: string) => join(directory, "guard", name);
 
   test("authenticates with `login_file`, and names that setting in errors", async () => {
-    const old = stack.use(await OthersRedis.start(["requirepass Old-pass-1"]));
+    const old = stack.use(await UnmanagedRedis.start(["requirepass Old-pass-1"]));
     const advice = "`login_file` has to name a file with a login";
-    await expect((await adopt(old)).configure(WANTED)).rejects.toThrow(advice);
-    const login_file = join(old.folder, "login");
+    await expect((await adopt(old)).configure(DESIRED)).rejects.toThrow(advice);
+    const login_file = join(old.directory, "login");
     const engine = await adopt(old, { login_file });
-    await expect(engine.configure(WANTED)).rejects.toThrow(`\`login_file\`: ${login_file} cannot be read`);
+    await expect(engine.configure(DESIRED)).rejects.toThrow(`\`login_file\`: ${login_file} cannot be read`);
     await writeFile(login_file, "default:Wrong");
-    await expect(engine.configure(WANTED)).rejects.toThrow(advice);
+    await expect(engine.configure(DESIRED)).rejects.toThrow(advice);
     await writeFile(login_file, "\uFEFFdefault:Old-pass-1\r\n");
-    expect(await engine.configure(WANTED)).toContain("hz");
+    expect(await engine.configure(DESIRED)).toContain("hz");
     expect((await stat(guardsFile(old, "access"))).mode & 0o777).toBe(0o600);
     expect(await readFile(guardsFile(old, "access"), "utf8")).toBe(
       `host 127.0.0.1\nport ${old.port}\nuser default\npassword Old-pass-1\n`,
@@ -87,11 +87,11 @@ describe("adopting an unmanaged Redis", () => {
 
   test("warns in `safe` mode about users that can write directly", async () => {
     const lines = ["requirepass Old-pass-1", "user queue on >q ~* +@list", "user viewer on >v ~* +@read"];
-    const old = stack.use(await OthersRedis.start(lines, { files: { login: "default:Old-pass-1" } }));
-    const engine = await adopt(old, { login_file: join(old.folder, "login") });
+    const old = stack.use(await UnmanagedRedis.start(lines, { files: { login: "default:Old-pass-1" } }));
+    const engine = await adopt(old, { login_file: join(old.directory, "login") });
     const master = { uuid: "old", address: `127.0.0.1:${old.port}` };
     await engine.configure({
-      ...WANTED,
+      ...DESIRED,
       replicaSet: { uuid: "set", master, peers: [], promise: "safe", writesViaPort: true },
     });
     expect((await engine.report()).warning).toContain("writes as default, queue at its own address");
@@ -100,27 +100,27 @@ describe("adopting an unmanaged Redis", () => {
   test("reports included config files that would undo muster's settings", async () => {
     const include = ["include FOLDER/more.conf"];
     const users = { "more.conf": "user other on nopass ~* +@all\n" };
-    const named = stack.use(await OthersRedis.start(include, { files: users }));
-    const advice = `Redis would not start again with users in ${join(named.folder, "more.conf")}`;
-    await expect((await adopt(named)).configure(WANTED)).rejects.toThrow(advice);
+    const named = stack.use(await UnmanagedRedis.start(include, { files: users }));
+    const advice = `Redis would not start again with users in ${join(named.directory, "more.conf")}`;
+    await expect((await adopt(named)).configure(DESIRED)).rejects.toThrow(advice);
     const files = { "more.conf": "replicaof 127.0.0.1 1\n" };
-    const replica = stack.use(await OthersRedis.start(include, { files }));
+    const replica = stack.use(await UnmanagedRedis.start(include, { files }));
     const engine = await adopt(replica);
-    await engine.configure(WANTED);
+    await engine.configure(DESIRED);
     expect((await engine.report()).warning).toContain("it follows another master after a restart");
   });
 
   test("stays logged in as the administrator when anonymous reads are allowed", async () => {
     const lines = ["user admin on >Of-the-admin ~* &* +@all", "user default on nopass ~* &* -@all +get"];
-    const old = stack.use(await OthersRedis.start(lines, { files: { login: "admin:Of-the-admin\n" } }));
-    const engine = await adopt(old, { login_file: join(old.folder, "login") });
-    await engine.configure(WANTED);
-    expect(await engine.configure({ ...WANTED, cfg: { hz: 30 } })).toEqual(["hz"]);
+    const old = stack.use(await UnmanagedRedis.start(lines, { files: { login: "admin:Of-the-admin\n" } }));
+    const engine = await adopt(old, { login_file: join(old.directory, "login") });
+    await engine.configure(DESIRED);
+    expect(await engine.configure({ ...DESIRED, cfg: { hz: 30 } })).toEqual(["hz"]);
   });
 
   test("supports a TLS-only server that requires client certificates", async () => {
-    const ca = await issue({ name: "authority", ca: true });
-    const own = await issue({ name: "redis", issuer: ca, hosts: ["redis.example.com"] });
+    const ca = await issueTestCertificate({ name: "authority", ca: true });
+    const own = await issueTestCertificate({ name: "redis", issuer: ca, hosts: ["redis.example.com"] });
     const files = { "ca.crt": ca.certificate, "redis.crt": own.certificate, "redis.key": own.key };
     const lines = [
       "port 0",
@@ -129,24 +129,24 @@ describe("adopting an unmanaged Redis", () => {
       "tls-cert-file FOLDER/redis.crt",
       "tls-key-file FOLDER/redis.key",
     ];
-    const old = stack.use(await OthersRedis.start(lines, { files }));
+    const old = stack.use(await UnmanagedRedis.start(lines, { files }));
     await expect((await adopt(old)).report()).rejects.toThrow("`tls_ca_file` has to name its authority");
-    const tls_ca_file = join(old.folder, "ca.crt");
+    const tls_ca_file = join(old.directory, "ca.crt");
     const anonymous = await adopt(old, { tls_ca_file });
     await expect(anonymous.report()).rejects.toThrow("it may want `tls_cert_file` and `tls_key_file`");
     const all = {
       tls_ca_file,
-      tls_cert_file: join(old.folder, "redis.crt"),
-      tls_key_file: join(old.folder, "redis.key"),
+      tls_cert_file: join(old.directory, "redis.crt"),
+      tls_key_file: join(old.directory, "redis.key"),
     };
     const engine = await adopt(old, all);
-    expect(await engine.configure(WANTED)).toContain("hz");
+    expect(await engine.configure(DESIRED)).toContain("hz");
     expect((await engine.report()).tls).toBe(true);
     // A second TLS-only Redis can replicate from the first.
-    const other = stack.use(await OthersRedis.start(lines, { files }));
+    const other = stack.use(await UnmanagedRedis.start(lines, { files }));
     const replica = await adopt(other, all);
     const master = { uuid: "another", address: `127.0.0.1:${old.port}` };
-    await replica.configure({ ...WANTED, replicaSet: { uuid: "s", master, peers: [master] } });
+    await replica.configure({ ...DESIRED, replicaSet: { uuid: "s", master, peers: [master] } });
     await vi.waitFor(async () => {
       expect((await replica.report()).replication).toMatchObject([{ state: "up", address: master.address }]);
       const address = `127.0.0.1:${other.port}`;
@@ -160,8 +160,8 @@ describe("adopting an unmanaged Redis", () => {
   });
 
   test("the lease watchdog fences a server with TLS, a password and renamed commands", async () => {
-    const ca = await issue({ name: "authority", ca: true });
-    const own = await issue({ name: "redis", issuer: ca, hosts: ["redis.example.com"] });
+    const ca = await issueTestCertificate({ name: "authority", ca: true });
+    const own = await issueTestCertificate({ name: "redis", issuer: ca, hosts: ["redis.example.com"] });
     const files = {
       "ca.crt": ca.certificate,
       "redis.crt": own.certificate,
@@ -173,17 +173,17 @@ describe("adopting an unmanaged Redis", () => {
     const lines = ["port 0", "tls-port PORT", "tls-auth-clients no", 'requirepass "two  words"'];
     const renamed = files.renamed.split("\n");
     const old = stack.use(
-      await OthersRedis.start([...lines, ...tls.map((line) => `tls-${line}`), ...renamed], { files }),
+      await UnmanagedRedis.start([...lines, ...tls.map((line) => `tls-${line}`), ...renamed], { files }),
     );
     const hosted = await adoptWithGuard(old, {
-      tls_ca_file: join(old.folder, "ca.crt"),
-      login_file: join(old.folder, "login"),
-      renamed_commands_file: join(old.folder, "renamed"),
+      tls_ca_file: join(old.directory, "ca.crt"),
+      login_file: join(old.directory, "login"),
+      renamed_commands_file: join(old.directory, "renamed"),
     });
     const replicaSet = { uuid: "s", master: { uuid: "old", address: `127.0.0.1:${old.port}` }, peers: [] };
     const { engine } = hosted;
     await engine.configure({ user: null, replUser: null, cfg: {}, replicaSet });
-    hosted.guard();
+    hosted.startWatchdog();
     const takesWrites = async () => (await engine.report()).takesWrites;
     await vi.waitFor(async () => {
       const lease = { term: 1, untilMs: uptimeMs() + 3000 };
@@ -195,10 +195,10 @@ describe("adopting an unmanaged Redis", () => {
 
   test("reads renamed commands from redis.conf", async () => {
     const renamed = ["rename-command CONFIG cfg-7f3a", 'rename-command REPLICAOF "follow"'];
-    const old = stack.use(await OthersRedis.start(renamed));
-    const engine = await adopt(old, { renamed_commands_file: join(old.folder, "redis.conf") });
-    expect(await engine.configure(WANTED)).toContain("hz");
-    expect(await engine.configure(WANTED)).toEqual([]);
+    const old = stack.use(await UnmanagedRedis.start(renamed));
+    const engine = await adopt(old, { renamed_commands_file: join(old.directory, "redis.conf") });
+    expect(await engine.configure(DESIRED)).toContain("hz");
+    expect(await engine.configure(DESIRED)).toEqual([]);
     expect(await readFile(guardsFile(old, "access"), "utf8")).toContain(
       "\ncommand:CONFIG cfg-7f3a\ncommand:REPLICAOF follow\n",
     );
@@ -209,7 +209,7 @@ describe("adopting an unmanaged Redis", () => {
     await once(server, "listening");
     stack.defer(() => void server.close());
     const { port } = server.address() as AddressInfo;
-    const { folder } = stack.use(await OthersRedis.start());
-    await expect((await adopt({ folder, port })).report()).rejects.toThrow("is no Redis");
+    const { directory } = stack.use(await UnmanagedRedis.start());
+    await expect((await adopt({ directory, port })).report()).rejects.toThrow("is no Redis");
   });
 });

@@ -9,11 +9,11 @@ import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 
 
 import { AdminConsole } from "#agent/databases/engines/tarantool/console.ts";
 import { fetchBackup } from "#agent/databases/backups/fetching.ts";
-import { FolderStore } from "#agent/databases/backups/folder-store.ts";
-import { openDump } from "#agent/databases/backups/opening.ts";
+import { DirectoryStore } from "#agent/databases/backups/folder-store.ts";
+import { verifyDump } from "#agent/databases/backups/opening.ts";
 import { runEngine } from "#agent/databases/engines/run-engine.ts";
 import type { DatabaseBackup } from "#shared/model/database-backups.ts";
-import { BACK_UP } from "#shared/databases/orders.ts";
+import { BACKUP_TASK } from "#shared/databases/orders.ts";
 import { APPLICATION } from "#test/support/application.ts";
 import { TarantoolClient, RedisClient, type TestClient } from "./clients.ts";
 import { SET, TestHosts, type TestHost } from "./hosts.ts";
@@ -30,7 +30,7 @@ describe.each([
   let client: TestClient;
   let [a, b] = [] as unknown as [TestHost, TestHost];
   const storeOf = (host: TestHost) =>
-    new FolderStore({ folder: host.backups, dataDir: host.setting.workDir });
+    new DirectoryStore({ directory: host.backups, dataDir: host.setting.workDir });
   let first: DatabaseBackup;
 
   beforeAll(async () => {
@@ -44,17 +44,17 @@ describe.each([
   afterAll(() => stack.disposeAsync(), 60_000);
 
   test("a backup task on a replica is idempotent and produces a loadable backup", async () => {
-    const said = await b.carryOut(BACK_UP, 7);
-    expect(await b.carryOut(BACK_UP, 7)).toEqual(said);
+    const taskResult = await b.runTask(BACKUP_TASK, 7);
+    expect(await b.runTask(BACKUP_TASK, 7)).toEqual(taskResult);
     const backups = await storeOf(b).list();
     expect(backups).toMatchObject([
-      { replicaset: SET, node: b.setting.name, engine, checked: "opened", job: 7, ...(said as object) },
+      { replicaset: SET, node: b.setting.name, engine, checked: "opened", job: 7, ...(taskResult as object) },
     ]);
     first = backups[0] as DatabaseBackup;
-    const folder = join(b.backups, "fetched");
-    await fetchBackup(storeOf(b), first, folder, signal);
-    const dump = { ...first, folder, files: first.files.map(({ name }) => name) };
-    expect(await openDump(dump, { scratch: join(b.backups, "scratch"), signal })).toBe("opened");
+    const directory = join(b.backups, "fetched");
+    await fetchBackup(storeOf(b), first, directory, signal);
+    const dump = { ...first, directory, files: first.files.map(({ name }) => name) };
+    expect(await verifyDump(dump, { scratch: join(b.backups, "scratch"), signal })).toBe("opened");
     expect(await readdir(b.setting.workDir)).not.toContain("muster-backup");
   }, 60_000);
 
@@ -73,10 +73,10 @@ describe.each([
       onTestFinished(() => void unsubscribe("child_process", onProcess));
       const dump = {
         ...first,
-        folder: join(b.backups, first.id),
+        directory: join(b.backups, first.id),
         files: first.files.map(({ name }) => name),
       };
-      await expect(openDump(dump, { scratch, signal: AbortSignal.timeout(30_000) })).rejects.toThrow(
+      await expect(verifyDump(dump, { scratch, signal: AbortSignal.timeout(30_000) })).rejects.toThrow(
         "was removed",
       );
     }, 60_000);
@@ -92,16 +92,16 @@ describe.each([
         box.backup.start = function() box.backup.start = start return {name, unpack(start())} end
         return require('digest').base64_encode('true')`;
         await new AdminConsole(join(workDir, "admin.sock")).run(program, [name, {}], 10_000);
-        await expect(b.carryOut(BACK_UP, 20)).rejects.toThrow("outside");
+        await expect(b.runTask(BACKUP_TASK, 20)).rejects.toThrow("outside");
       },
       60_000,
     );
 
   test("two backups requested in the same second are both stored", async () => {
     vi.spyOn(all.clock, "now").mockReturnValue(all.clock.now());
-    const said = await Promise.all([8, 9].map((job) => a.carryOut(BACK_UP, job)));
+    const taskResult = await Promise.all([8, 9].map((job) => a.runTask(BACKUP_TASK, job)));
     vi.restoreAllMocks();
-    const ids = said.map((one) => (one as { readonly id: string }).id);
+    const ids = taskResult.map((one) => (one as { readonly id: string }).id);
     expect(new Set(ids).size).toBe(2);
     expect((await storeOf(a).list()).map(({ id }) => id)).toEqual(expect.arrayContaining(ids));
     for (const id of ids) await storeOf(a).remove(id);
@@ -111,10 +111,10 @@ describe.each([
     const store = storeOf(a);
     const foreign = "2020-01-01T000000Z-host-shop.0123456789";
     const expired = first.id.replace(/^\d+/, "2020");
-    const source = { folder: join(b.backups, first.id), files: first.files.map(({ name }) => name) };
-    await store.save({ ...source, about: { ...first, id: foreign, at: 1, job: 10 } }, signal);
-    await store.save({ ...source, about: { ...first, id: expired, at: 1 } }, signal);
-    const { id } = (await a.carryOut(BACK_UP, 10)) as { readonly id: string };
+    const source = { directory: join(b.backups, first.id), files: first.files.map(({ name }) => name) };
+    await store.save({ ...source, manifest: { ...first, id: foreign, at: 1, job: 10 } }, signal);
+    await store.save({ ...source, manifest: { ...first, id: expired, at: 1 } }, signal);
+    const { id } = (await a.runTask(BACKUP_TASK, 10)) as { readonly id: string };
     expect(await readdir(a.backups)).toEqual([foreign, id]);
     for (const one of [foreign, id]) await store.remove(one);
   }, 60_000);
@@ -125,9 +125,13 @@ describe.each([
     const data = await readFile(path);
     await writeFile(path, data.fill("?", Math.floor(data.length / 2)));
     await expect(fetchBackup(storeOf(b), first, join(b.backups, "again"), signal)).rejects.toThrow("damaged");
-    const dump = { ...first, folder: join(b.backups, first.id), files: first.files.map((file) => file.name) };
+    const dump = {
+      ...first,
+      directory: join(b.backups, first.id),
+      files: first.files.map((file) => file.name),
+    };
     const options = { scratch: join(b.backups, "scratch"), signal };
-    await expect(openDump(dump, options)).rejects.toThrow("cannot be opened");
+    await expect(verifyDump(dump, options)).rejects.toThrow("cannot be opened");
   }, 60_000);
 
   // Scheduled backups take a minute to test and are engine-independent, so only Redis is tested.
@@ -147,18 +151,18 @@ describe.each([
         },
         { ...LONG, timeout: 100_000 },
       );
-      const made = [...(await storeOf(a).list()), ...(await storeOf(b).list())];
-      expect(made).toHaveLength(1);
-      const master = all.hosts.find(({ uuid }) => uuid === all.registry.state.masters.get(SET)?.node);
-      expect(made[0]?.node).not.toBe(master?.setting.name);
+      const stored = [...(await storeOf(a).list()), ...(await storeOf(b).list())];
+      expect(stored).toHaveLength(1);
+      const primary = all.hosts.find(({ uuid }) => uuid === all.registry.state.masters.get(SET)?.node);
+      expect(stored[0]?.node).not.toBe(primary?.setting.name);
     },
     120_000,
   );
 });
 
 test("damage to Tarantool's files is found without loading them", async () => {
-  const folder = await mkdtemp(join(tmpdir(), "muster-snapshot-"));
-  onTestFinished(() => rm(folder, { recursive: true }));
+  const directory = await mkdtemp(join(tmpdir(), "muster-snapshot-"));
+  onTestFinished(() => rm(directory, { recursive: true }));
   const program = `box.cfg({feedback_enabled = false, checkpoint_count = 1, log_level = 1})
     for _, engine in ipairs({'memtx', 'vinyl'}) do
       local space = box.schema.space.create(engine, {engine = engine})
@@ -168,12 +172,12 @@ test("damage to Tarantool's files is found without loading them", async () => {
     box.snapshot()
     io.write(table.concat(box.backup.start(), ' '))
     os.exit()`;
-  const files = (await runEngine(["tarantool", "-e", program], { cwd: folder, signal })).split(" ");
-  const dump = { engine: "tarantool", folder, files, memoryBytes: 2 ** 50 } as const;
-  const check = () => openDump(dump, { scratch: join(folder, "scratch"), signal });
+  const files = (await runEngine(["tarantool", "-e", program], { cwd: directory, signal })).split(" ");
+  const dump = { engine: "tarantool", directory, files, memoryBytes: 2 ** 50 } as const;
+  const check = () => verifyDump(dump, { scratch: join(directory, "scratch"), signal });
   expect(await check()).toBe("read");
   for (const ending of [".snap", ".run"]) {
-    const path = join(folder, files.find((name) => name.endsWith(ending)) ?? "");
+    const path = join(directory, files.find((name) => name.endsWith(ending)) ?? "");
     const intact = await readFile(path);
     for (const damaged of [Buffer.from(intact).fill(0, 500_000, 500_016), intact.subarray(0, 500_000)]) {
       await writeFile(path, damaged);

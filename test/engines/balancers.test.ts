@@ -18,7 +18,7 @@ import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
 import { FakeMembership } from "#test/support/fake-membership.ts";
 import { freePort } from "#test/support/free-port.ts";
 import { call } from "#test/support/http.ts";
-import { offers } from "#test/support/instances.ts";
+import { makeHostView } from "#test/support/instances.ts";
 import { LocalRegistry } from "#test/support/local-registry.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
@@ -36,7 +36,7 @@ const BINDING = {
   address: "127.0.0.1",
 } as const;
 
-let folder: string;
+let directory: string;
 let port: number;
 let registry: LocalRegistry;
 let log: RecordingLog;
@@ -46,21 +46,23 @@ let balancers: Balancers;
 let servers: Server[];
 
 /** A clock that suppresses the periodic resync, so changes must be picked up through events. */
-class EndlessClock extends SystemClock {
+class NoResyncClock extends SystemClock {
   override sleep(ms: number, signal?: AbortSignal): Promise<void> {
     return super.sleep(ms < 10_000 ? ms : 3_600_000, signal);
   }
 }
 
 beforeEach(async () => {
-  folder = await mkdtemp(join(tmpdir(), "muster-balancers-"));
+  directory = await mkdtemp(join(tmpdir(), "muster-balancers-"));
   port = await freePort();
   registry = new LocalRegistry();
   log = new RecordingLog();
   membership = new FakeMembership(SELF);
   const member = makeMember(1, { peer: SELF, addr: "127.0.0.1", software_version: "0.2.0" });
   await submit(makeCluster(member), { type: "level.raise", to: 2 });
-  servers = [0, 1, 2].map((n) => createServer((_, answer) => answer.end(String(n))).listen(0, "127.0.0.1"));
+  servers = [0, 1, 2].map((n) =>
+    createServer((_, response) => response.end(String(n))).listen(0, "127.0.0.1"),
+  );
   await Promise.all(servers.map((server) => once(server, "listening")));
   const own = { metadata: {}, by: "a" };
   const type = "muster.instance-1.0";
@@ -92,12 +94,12 @@ afterEach(async () => {
   await vi.waitFor(async () => expect(await pid()).toBeUndefined(), LONG);
   await balancers[Symbol.asyncDispose]();
   for (const server of servers) server.close();
-  await rm(folder, { recursive: true });
+  await rm(directory, { recursive: true });
 });
 
 async function start(): Promise<void> {
-  const deps = { registry, membership, clock: new EndlessClock(), log, self: SELF };
-  const opened = await Balancers.open(deps, { listen: "127.0.0.1", folder });
+  const deps = { registry, membership, clock: new NoResyncClock(), log, self: SELF };
+  const opened = await Balancers.open(deps, { listen: "127.0.0.1", directory });
   if (opened === null) throw new Error("there is no haproxy");
   balancers = opened;
   await balancers.start();
@@ -117,76 +119,76 @@ async function attach(): Promise<void> {
 }
 
 /** Injects a host report with the given instance states, in node order. */
-function hear(...states: readonly InstanceReport["state"][]): void {
+function reportStates(...states: readonly InstanceReport["state"][]): void {
   const instances = nodesOfCluster(registry.state, "farm").map(({ instance }, i) => {
     const state = states[i] ?? "up";
     return { uuid: instance, state, memory: 0, vcpus: 1, why: "" };
   });
-  const { report } = offers({ instances });
+  const { report } = makeHostView({ instances });
   if (report === null) throw new Error("nothing is said");
-  membership.hear({ peer: SELF, name: "host", apiUrls: [], meshAddrs: [], ...report });
+  membership.receive({ peer: SELF, name: "host", apiUrls: [], meshAddrs: [], ...report });
 }
 
-const pid = async (): Promise<number | undefined> => (await readPidFile(join(folder, "farm")))?.pid;
-const ask = async (): Promise<string> => (await call(`http://127.0.0.1:${port}/`)).text;
+const pid = async (): Promise<number | undefined> => (await readPidFile(join(directory, "farm")))?.pid;
+const sendRequest = async (): Promise<string> => (await call(`http://127.0.0.1:${port}/`)).text;
 
 /** Waits until exactly the given backends receive requests. */
-async function untilAnswered(...numbers: readonly string[]): Promise<void> {
+async function untilServedBy(...numbers: readonly string[]): Promise<void> {
   await vi.waitFor(async () => {
-    const answers = await Promise.all(Array.from({ length: 12 }, ask));
-    expect([...new Set(answers)].toSorted((a, b) => a.localeCompare(b))).toEqual(numbers);
+    const responses = await Promise.all(Array.from({ length: 12 }, sendRequest));
+    expect([...new Set(responses)].toSorted((a, b) => a.localeCompare(b))).toEqual(numbers);
   }, LONG);
 }
 
 test("routes to the current nodes across restarts of the agent and of HAProxy", async () => {
   await attach();
-  await untilAnswered("0", "1", "2");
+  await untilServedBy("0", "1", "2");
   const [first] = nodesOfCluster(registry.state, "farm");
   await submit({ type: "elasticnode.drain", nodes: [first?.id ?? ""], action: "a" });
-  await untilAnswered("1", "2");
+  await untilServedBy("1", "2");
 
   const before = await pid();
   await balancers[Symbol.asyncDispose]();
-  expect(["1", "2"]).toContain(await ask());
+  expect(["1", "2"]).toContain(await sendRequest());
   // End the action without deleting the drained node, which returns it to service.
   await submit({ type: "elasticcluster.end", id: "farm", action: "a" });
   await start();
-  await untilAnswered("0", "1", "2");
+  await untilServedBy("0", "1", "2");
   expect(await pid()).toBe(before);
 
   process.kill(before ?? 0, "SIGKILL");
   await vi.waitFor(async () => expect(await pid()).not.toBe(before), LONG);
-  await untilAnswered("0", "1", "2");
+  await untilServedBy("0", "1", "2");
 });
 
 test("an instance reported down gets no requests until it is up again", async () => {
   await attach();
-  await untilAnswered("0", "1", "2");
-  hear("up", "failed");
-  await untilAnswered("0", "2");
-  hear();
-  await untilAnswered("0", "1", "2");
+  await untilServedBy("0", "1", "2");
+  reportStates("up", "failed");
+  await untilServedBy("0", "2");
+  reportStates();
+  await untilServedBy("0", "1", "2");
 });
 
 test("an installed registry snapshot takes effect immediately", async () => {
   await attach();
-  await untilAnswered("0", "1", "2");
+  await untilServedBy("0", "1", "2");
   const before = decodeState(encodeState(registry.state));
   const [first] = nodesOfCluster(registry.state, "farm");
   await submit({ type: "elasticnode.drain", nodes: [first?.id ?? ""], action: "a" });
-  await untilAnswered("1", "2");
+  await untilServedBy("1", "2");
   registry.replace(before);
-  await untilAnswered("0", "1", "2");
+  await untilServedBy("0", "1", "2");
 });
 
 test("a reattached policy resumes balancing, and one detached while the agent was down stops it", async () => {
   await attach();
-  await untilAnswered("0", "1", "2");
+  await untilServedBy("0", "1", "2");
   await submit({ type: "elasticcluster.detach", id: "farm", policy: "lb" });
   // Reattach the policy while the balancer's directory is still being removed.
   while ((await pid()) !== undefined) await setImmediate();
   await submit(BINDING);
-  await untilAnswered("0", "1", "2");
+  await untilServedBy("0", "1", "2");
 
   await balancers[Symbol.asyncDispose]();
   await submit({ type: "elasticcluster.detach", id: "farm", policy: "lb" });
@@ -199,8 +201,10 @@ test("logs a port conflict, and listens once the port is free", async () => {
   const other = createServer().listen(port, "127.0.0.1");
   await once(other, "listening");
   await attach();
-  await vi.waitFor(() => expect(log.matching("is not balanced")).toHaveLength(1), LONG);
-  expect(JSON.stringify(log.matching("is not balanced"))).toContain("Address already in use");
+  await vi.waitFor(() => expect(log.matching("failed to configure the load balancer")).toHaveLength(1), LONG);
+  expect(JSON.stringify(log.matching("failed to configure the load balancer"))).toContain(
+    "Address already in use",
+  );
   other.close();
-  await untilAnswered("0", "1", "2");
+  await untilServedBy("0", "1", "2");
 });

@@ -15,7 +15,7 @@ import { afterAll, beforeAll, beforeEach, describe, expect, test, vi } from "vit
 import { SystemClock } from "#agent/clock/system-clock.ts";
 import type { BucketSetting } from "#agent/ports/database-backups.ts";
 import type { Clock } from "#agent/ports/clock.ts";
-import { BucketClient, textsIn } from "#agent/databases/backups/bucket-client.ts";
+import { BucketClient, xmlTexts } from "#agent/databases/backups/bucket-client.ts";
 import { BucketStore } from "#agent/databases/backups/bucket-store.ts";
 import { fetchBackup } from "#agent/databases/backups/fetching.ts";
 import type { NewBackup } from "#agent/databases/backups/store.ts";
@@ -29,30 +29,30 @@ const clock = new SystemClock();
 const later = { sleep: async () => {}, now: () => epochMs(clock.now() + 2 * 86_400_000) } as unknown as Clock;
 const { signal } = new AbortController();
 const stack = new AsyncDisposableStack();
-let folder: string;
+let directory: string;
 let setting: BucketSetting;
 let store: BucketStore;
 
 beforeAll(async () => {
-  folder = await mkdtemp(join(tmpdir(), "muster-bucket-"));
-  stack.defer(() => rm(folder, { recursive: true }));
+  directory = await mkdtemp(join(tmpdir(), "muster-bucket-"));
+  stack.defer(() => rm(directory, { recursive: true }));
   const server = new S3rver({
     address: "127.0.0.1",
     port: 0,
     silent: true,
-    directory: join(folder, "server"),
+    directory: join(directory, "server"),
     configureBuckets: [{ name: "backups" }],
   });
   const { port } = await server.run();
   stack.defer(() => server.close());
-  await writeFile(join(folder, "key"), "S3RVER:S3RVER\r\n");
+  await writeFile(join(directory, "key"), "S3RVER:S3RVER\r\n");
   setting = {
     endpoint: new URL(`http://127.0.0.1:${port}`),
     region: "us-east-1",
     bucket: "backups",
     prefix: "muster/one cluster",
     inHostName: false,
-    keyFile: join(folder, "key"),
+    keyFile: join(directory, "key"),
   };
 });
 afterAll(() => stack.disposeAsync());
@@ -60,13 +60,13 @@ beforeEach(() => {
   store = new BucketStore({ clock }, setting);
 });
 
-async function made(id: string, files: Readonly<Record<string, Uint8Array>>): Promise<NewBackup> {
-  const source = join(folder, id);
+async function createBackup(id: string, files: Readonly<Record<string, Uint8Array>>): Promise<NewBackup> {
+  const source = join(directory, id);
   for (const [name, data] of Object.entries(files)) {
     await mkdir(join(source, name, ".."), { recursive: true });
     await writeFile(join(source, name), data);
   }
-  const about = {
+  const manifest = {
     version: 1,
     id,
     replicaset: "set",
@@ -80,7 +80,7 @@ async function made(id: string, files: Readonly<Record<string, Uint8Array>>): Pr
     checked: "opened",
     job: null,
   } as const;
-  return { folder: source, files: Object.keys(files), about };
+  return { directory: source, files: Object.keys(files), manifest };
 }
 
 test("saves, fetches and removes a backup with empty, small and multipart files", async () => {
@@ -90,9 +90,9 @@ test("saves, fetches and removes a backup with empty, small and multipart files"
     "512/0/1 (copy)+'x'.run": randomBytes(100),
     "empty.vylog": Buffer.alloc(0),
   };
-  const backup = await store.save(await made("first", files), signal);
+  const backup = await store.save(await createBackup("first", files), signal);
   expect(await store.list(signal)).toEqual([backup]);
-  const fetched = join(folder, "fetched");
+  const fetched = join(directory, "fetched");
   await fetchBackup(new BucketStore({ clock }, setting), backup, fetched, signal);
   expect((await readdir(fetched, { recursive: true })).toSorted()).toEqual([
     "1.snap",
@@ -106,7 +106,7 @@ test("saves, fetches and removes a backup with empty, small and multipart files"
 }, 60_000);
 
 /** Starts a proxy in front of the S3 server that alters requests and responses as `change` specifies. */
-async function through(change: {
+async function startFaultProxy(change: {
   readonly sent?: (body: Buffer) => Buffer;
   readonly etag?: string;
   /** A status and an error code to respond with; false: the request is passed on. */
@@ -122,11 +122,11 @@ async function through(change: {
       }
       const { method = "", url: path = "", headers } = request;
       const { hostname, port } = setting.endpoint;
-      const onward = requestHttp({ hostname, port, method, path, headers }, (answer) => {
-        const { etag } = answer.headers;
-        const told = etag === undefined || change.etag === undefined ? {} : { etag: change.etag };
-        response.writeHead(answer.statusCode ?? 500, { ...answer.headers, ...told });
-        answer.pipe(response);
+      const onward = requestHttp({ hostname, port, method, path, headers }, (reply) => {
+        const { etag } = reply.headers;
+        const etagOverride = etag === undefined || change.etag === undefined ? {} : { etag: change.etag };
+        response.writeHead(reply.statusCode ?? 500, { ...reply.headers, ...etagOverride });
+        reply.pipe(response);
       });
       onward.end(method === "PUT" ? (change.sent?.(body) ?? body) : body);
     })();
@@ -143,16 +143,16 @@ async function through(change: {
 
 test("a backup corrupted during upload fails and is not listed", async () => {
   const flipped = (body: Buffer) => Buffer.from(body.map((byte, at) => (at === 3 ? byte ^ 1 : byte)));
-  await using changed = await through({ sent: flipped });
-  const backup = await made("spoilt", { "1.snap": randomBytes(100) });
+  await using changed = await startFaultProxy({ sent: flipped });
+  const backup = await createBackup("spoilt", { "1.snap": randomBytes(100) });
   await expect(new BucketStore({ clock }, changed).save(backup, signal)).rejects.toThrow("does not keep");
   expect(await store.list(signal)).toEqual([]);
 });
 
 test("verifies an upload by reading it back when the ETag is not a checksum", async () => {
-  await using encrypting = await through({ etag: '"of what is stored"' });
+  await using encrypting = await startFaultProxy({ etag: '"of what is stored"' });
   const backup = await new BucketStore({ clock }, encrypting).save(
-    await made("sealed", { "1.snap": randomBytes(5 * 2 ** 20) }),
+    await createBackup("sealed", { "1.snap": randomBytes(5 * 2 ** 20) }),
     signal,
   );
   expect(await store.list(signal)).toEqual([backup]);
@@ -160,7 +160,7 @@ test("verifies an upload by reading it back when the ETag is not a checksum", as
 });
 
 test("reports a wrong key without leaking it", async () => {
-  const keyFile = join(folder, "wrong");
+  const keyFile = join(directory, "wrong");
   await writeFile(keyFile, "S3RVER:not-the-Secret");
   const failure = await new BucketStore({ clock }, { ...setting, keyFile }).list(signal).catch(String);
   expect(failure).toMatch(/the bucket backups at 127\.0\.0\.1:\d+ answers SignatureDoesNotMatch/);
@@ -176,8 +176,8 @@ test.each([
   [400, "RequestTimeout"],
 ] as const)("status %i with %s is retried", async (status, code) => {
   let tries = 0;
-  await using flaky = await through({ fails: () => (tries += 1) === 1 && [status, code] });
-  const { body } = await new BucketClient({ clock: later }, flaky).ask(
+  await using flaky = await startFaultProxy({ fails: () => (tries += 1) === 1 && [status, code] });
+  const { body } = await new BucketClient({ clock: later }, flaky).request(
     "POST",
     "big",
     { query: { uploads: "" } },
@@ -187,7 +187,7 @@ test.each([
 });
 
 test("uploads carry the checksum for Object Lock, and a 404 for a delete is no failure", async () => {
-  await using strict = await through({
+  await using strict = await startFaultProxy({
     fails: ({ method, headers }, body) => {
       if (method === "DELETE") return [404, "NoSuchKey"];
       return (
@@ -197,21 +197,21 @@ test("uploads carry the checksum for Object Lock, and a 404 for a delete is no f
     },
   });
   const locked = new BucketStore({ clock }, { ...strict, prefix: "locked" });
-  await locked.save(await made("locked", { "1.snap": randomBytes(9) }), signal);
+  await locked.save(await createBackup("locked", { "1.snap": randomBytes(9) }), signal);
   await expect(locked.remove("missing", signal)).resolves.toBeUndefined();
 });
 
 test("an archived backup is skipped and kept, but a new backup has to be readable", async () => {
-  await using cold = await through({
+  await using cold = await startFaultProxy({
     fails: ({ method, url = "" }) =>
       method === "GET" && url.includes("/archived") && [403, "InvalidObjectState"],
   });
   const files = { "1.snap": randomBytes(9) };
   const direct = new BucketStore({ clock }, { ...setting, prefix: "cold" });
-  const archived = await direct.save(await made("archived", files), signal);
+  const archived = await direct.save(await createBackup("archived", files), signal);
   const tiered = new BucketStore({ clock: later }, { ...cold, prefix: "cold" });
-  const fresh = await tiered.save(await made("fresh", files), signal);
-  await expect(tiered.save(await made("archived-at-once", files), signal)).rejects.toThrow(
+  const fresh = await tiered.save(await createBackup("fresh", files), signal);
+  await expect(tiered.save(await createBackup("archived-at-once", files), signal)).rejects.toThrow(
     "InvalidObjectState",
   );
   expect(await tiered.list(signal)).toEqual([fresh]);
@@ -220,9 +220,9 @@ test("an archived backup is skipped and kept, but a new backup has to be readabl
 });
 
 test("a session token is sent and signed", async () => {
-  const keyFile = join(folder, "temporary");
+  const keyFile = join(directory, "temporary");
   await writeFile(keyFile, "S3RVER:S3RVER\r\nFwoG/token+1==\r\n");
-  await using sts = await through({
+  await using sts = await startFaultProxy({
     fails: ({ headers }) =>
       (headers["x-amz-security-token"] !== "FwoG/token+1==" ||
         !String(headers.authorization).includes("security-token")) && [403, "InvalidToken"],
@@ -234,34 +234,34 @@ describe.runIf(HAS_SEAWEED)("SeaweedFS", () => {
   let real: BucketSetting;
   let client: BucketClient;
   const keys = async (query: Readonly<Record<string, string>>) =>
-    textsIn(String((await client.ask("GET", "", { query }, signal)).body), "Key");
+    xmlTexts(String((await client.request("GET", "", { query }, signal)).body), "Key");
 
   beforeAll(async () => {
-    const { endpoint, keyFile } = stack.use(await startSeaweed(join(folder, "seaweed")));
+    const { endpoint, keyFile } = stack.use(await startSeaweed(join(directory, "seaweed")));
     real = { ...setting, endpoint, keyFile };
     client = new BucketClient({ clock: later }, real);
-    const patiently = { timeout: 90_000, interval: 200 };
-    await vi.waitFor(() => client.ask("PUT", "", {}, signal), patiently);
-    await vi.waitFor(() => client.ask("PUT", "ready", { body: "x" }, signal), patiently);
+    const longWait = { timeout: 90_000, interval: 200 };
+    await vi.waitFor(() => client.request("PUT", "", {}, signal), longWait);
+    await vi.waitFor(() => client.request("PUT", "ready", { body: "x" }, signal), longWait);
   }, 180_000);
 
   test("a bucket with Object Lock takes a multipart backup and returns it", async () => {
     const bucket = { ...real, bucket: "locked" };
     const admin = new BucketClient({ clock }, bucket);
-    await admin.ask("PUT", "", { headers: { "x-amz-bucket-object-lock-enabled": "true" } }, signal);
+    await admin.request("PUT", "", { headers: { "x-amz-bucket-object-lock-enabled": "true" } }, signal);
     const rule = "<Rule><DefaultRetention><Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule>";
     const body = `<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>${rule}</ObjectLockConfiguration>`;
-    await admin.ask("PUT", "", { query: { "object-lock": "" }, body }, signal);
+    await admin.request("PUT", "", { query: { "object-lock": "" }, body }, signal);
     const locked = new BucketStore({ clock }, bucket);
     const files = {
       "1.snap": randomBytes(17 * 2 ** 20),
       "512/0/1 (copy)+.run": randomBytes(9),
       "empty.vylog": Buffer.alloc(0),
     };
-    const backup = await locked.save(await made("real", files), signal);
+    const backup = await locked.save(await createBackup("real", files), signal);
     expect(await locked.list(signal)).toEqual([backup]);
-    await fetchBackup(locked, backup, join(folder, "from-seaweed"), signal);
-    expect(await locked.piece("real", "512/0/1 (copy)+.run", 9, signal)).toHaveLength(0);
+    await fetchBackup(locked, backup, join(directory, "from-seaweed"), signal);
+    expect(await locked.readChunk("real", "512/0/1 (copy)+.run", 9, signal)).toHaveLength(0);
     await locked.remove("real", signal);
     expect(await locked.list(signal)).toEqual([]);
   }, 120_000);
@@ -272,8 +272,8 @@ describe.runIf(HAS_SEAWEED)("SeaweedFS", () => {
       const foreign = [`${prefix}postgres/base.tar`, `${prefix}staging/ours/1.snap`, "others/ours/1.snap"];
       const all = [...foreign, `${prefix}ours/1.snap`, `${prefix}ours/512/0/1.run`];
       for (const key of all) {
-        await client.ask("PUT", key, { body: "x" }, signal);
-        await client.ask("POST", key, { query: { uploads: "" } }, signal);
+        await client.request("PUT", key, { body: "x" }, signal);
+        await client.request("POST", key, { query: { uploads: "" } }, signal);
       }
       const left = async (query: Readonly<Record<string, string>>) =>
         [...new Set(all).intersection(new Set(await keys(query)))].toSorted();
@@ -290,12 +290,12 @@ describe.runIf(HAS_SEAWEED)("SeaweedFS", () => {
 });
 
 test("follows a paginated listing to the end", async () => {
-  const asked: string[] = [];
+  const requestedTokens: string[] = [];
   const pages = createServer((request, response) => {
     const { searchParams } = new URL(request.url ?? "", "http://store");
     const token = searchParams.get("continuation-token");
     if (searchParams.get("list-type") !== "2") return response.writeHead(404).end();
-    asked.push(String(token));
+    requestedTokens.push(String(token));
     const isLast = token === "a+b/c= &";
     const more = isLast ? "" : "<NextContinuationToken>a+b/c= &amp;</NextContinuationToken>";
     const prefix = `muster/one cluster/${isLast ? "second" : "first"}/`;
@@ -308,7 +308,7 @@ test("follows a paginated listing to the end", async () => {
   const { port } = pages.address() as AddressInfo;
   const endpoint = new URL(`http://127.0.0.1:${port}`);
   expect(await new BucketStore({ clock }, { ...setting, endpoint }).list(signal)).toEqual([]);
-  expect(asked).toEqual(["null", "a+b/c= &"]);
+  expect(requestedTokens).toEqual(["null", "a+b/c= &"]);
   pages.close();
 });
 

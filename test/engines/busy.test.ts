@@ -18,17 +18,17 @@ test.each([
   async (engine, makeClient) => {
     await using all = await TestHosts.start(engine, 2);
     await using client = await makeClient();
-    const [master] = all.hosts as [TestHost];
-    await all.apply(master);
-    await vi.waitFor(() => client.write(master.address, "before", "x"), LONG);
+    const [primary] = all.hosts as [TestHost];
+    await all.apply(primary);
+    await vi.waitFor(() => client.write(primary.address, "before", "x"), LONG);
     const now = async () => ({
       term: all.registry.state.masters.get(SET)?.term,
-      process: await readPidFile(master.setting.workDir),
+      process: await readPidFile(primary.setting.workDir),
     });
     const before = await now();
-    await client.occupy(master.address, BUSY_S);
-    await vi.waitFor(() => client.write(master.address, "after", "x"), LONG);
+    await client.keepBusy(primary.address, BUSY_S);
+    await vi.waitFor(() => client.write(primary.address, "after", "x"), LONG);
     expect(await now()).toEqual(before);
-    await vi.waitFor(async () => expect((await master.status()).error).toBeNull(), LONG);
+    await vi.waitFor(async () => expect((await primary.status()).error).toBeNull(), LONG);
   },
 );

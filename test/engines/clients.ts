@@ -11,12 +11,12 @@ export interface TestClient extends AsyncDisposable {
   /** Returns the keys that the database does not have. */
   missing(address: string, keys: readonly string[]): Promise<readonly string[]>;
   /** Runs one long command that blocks all other clients of the database. */
-  occupy(address: string, seconds: number): Promise<void>;
+  keepBusy(address: string, seconds: number): Promise<void>;
 }
 
 /** Loop iterations used to calibrate a busy loop, because Redis scripts have no clock. */
-const COUNT = 20_000_000;
-const busy = (count: number) => `for _ = 1, ${Math.ceil(count)} do end`;
+const CALIBRATION_ITERATIONS = 20_000_000;
+const busyLoopScript = (count: number) => `for _ = 1, ${Math.ceil(count)} do end`;
 
 const WRITE = `
   if box.space.kept == nil then
@@ -43,8 +43,8 @@ export class TarantoolClient implements TestClient {
   }
 
   /** @param launcher Command prefix that runs the client on another host; empty for this machine. */
-  static async start(login: Login, elsewhere: readonly string[] = []): Promise<TarantoolClient> {
-    return new TarantoolClient(await TarantoolProcess.start(elsewhere), login);
+  static async start(login: Login, launcher: readonly string[] = []): Promise<TarantoolClient> {
+    return new TarantoolClient(await TarantoolProcess.start(launcher), login);
   }
 
   async write(address: string, key: string, value: string): Promise<void> {
@@ -59,7 +59,7 @@ export class TarantoolClient implements TestClient {
     return (await this.#process.evalAt(address, this.#login, MISSING, keys)) as readonly string[];
   }
 
-  async occupy(address: string, seconds: number): Promise<void> {
+  async keepBusy(address: string, seconds: number): Promise<void> {
     const clock = `local ends = os.clock() + ${seconds} while os.clock() < ends do end`;
     await this.#process.evalAt(address, this.#login, clock);
   }
@@ -101,11 +101,11 @@ export class RedisClient implements TestClient {
     return keys.filter((_, at) => values[at] === null);
   }
 
-  async occupy(address: string, seconds: number): Promise<void> {
+  async keepBusy(address: string, seconds: number): Promise<void> {
     const fromMs = performance.now();
-    await this.#send(address, ["EVAL", busy(COUNT), "0"]);
+    await this.#send(address, ["EVAL", busyLoopScript(CALIBRATION_ITERATIONS), "0"]);
     const tookS = (performance.now() - fromMs) / 1000;
-    await this.#send(address, ["EVAL", busy((COUNT * seconds) / tookS), "0"]);
+    await this.#send(address, ["EVAL", busyLoopScript((CALIBRATION_ITERATIONS * seconds) / tookS), "0"]);
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

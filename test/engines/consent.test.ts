@@ -17,15 +17,15 @@ describe.each([
   const stack = new AsyncDisposableStack();
   let all: TestHosts;
   let client: TestClient;
-  let master: TestHost;
+  let primary: TestHost;
 
   beforeAll(async () => {
     all = stack.use(await TestHosts.start(engine, 3));
     client = stack.use(await makeClient());
-    [master] = all.hosts as [TestHost];
-    await all.apply(master);
-    await vi.waitFor(() => client.write(master.address, "first", "x"), LONG);
-    const others = all.hosts.filter((host) => host !== master).map(({ uuid }) => uuid);
+    [primary] = all.hosts as [TestHost];
+    await all.apply(primary);
+    await vi.waitFor(() => client.write(primary.address, "first", "x"), LONG);
+    const others = all.hosts.filter((host) => host !== primary).map(({ uuid }) => uuid);
     await vi.waitFor(() => expect(all.registry.state.masters.get(SET)?.among).toEqual(others), LONG);
     all.registry.quorum = false;
   }, 60_000);
@@ -33,19 +33,20 @@ describe.each([
 
   test("accepts writes beyond the lease duration", async () => {
     const untilMs = performance.now() + 3 * ENGINE_LEASE_MS;
-    for (let n = 0; performance.now() < untilMs; n += 1) await client.write(master.address, `more-${n}`, "x");
+    for (let n = 0; performance.now() < untilMs; n += 1)
+      await client.write(primary.address, `more-${n}`, "x");
   });
 
   test("rejects writes while a replica's host is unreachable, and resumes afterwards", async () => {
     const [, other] = all.hosts as [TestHost, TestHost];
-    all.mesh.cut([other.peer], [master.peer]);
-    await vi.waitFor(() => expect(client.write(master.address, "late", "x")).rejects.toThrow(), LONG);
+    all.mesh.cut([other.peer], [primary.peer]);
+    await vi.waitFor(() => expect(client.write(primary.address, "late", "x")).rejects.toThrow(), LONG);
     await vi.waitFor(
       async () =>
-        expect((await master.status()).error).toMatch(/^it may not take writes: .*others of the set agree/),
+        expect((await primary.status()).error).toMatch(/^it may not take writes: .*others of the set agree/),
       LONG,
     );
     all.mesh.heal();
-    await vi.waitFor(() => client.write(master.address, "again", "x"), LONG);
+    await vi.waitFor(() => client.write(primary.address, "again", "x"), LONG);
   });
 });

@@ -22,30 +22,30 @@ import {
 } from "#shared/instances/work.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { driverSuite } from "#test/suites/instance-drivers.ts";
-import { CONTAINER_COMMAND, makeRootArchive, WITHOUT_CONTAINERS } from "#test/support/container.ts";
-import { expectUse, USE } from "#test/support/instance-use.ts";
-import { wantInstance } from "#test/support/instances.ts";
-import { LONG, LoneHost, SELF } from "#test/support/lone-host.ts";
+import { CONTAINER_COMMAND, makeRootArchive, CONTAINER_SKIP_REASON } from "#test/support/container.ts";
+import { expectWorkloadUsage, WORKLOAD_SCRIPT } from "#test/support/instance-use.ts";
+import { makeInstanceSpec } from "#test/support/instances.ts";
+import { LONG, SingleHostCluster, SELF } from "#test/support/lone-host.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 
 // Tests containers with real runc. Bridged NICs and crun are covered by test/systemd/guests.test.ts.
 
-let folder: string;
+let directory: string;
 let image: string;
 
 const systemOf = (name: string, more: object = {}): SystemSetting =>
   parseSystem({ name, image, command: CONTAINER_COMMAND, ...more }, 1) as SystemSetting;
 
-describe.skipIf(WITHOUT_CONTAINERS !== null)(WITHOUT_CONTAINERS ?? "containers", () => {
+describe.skipIf(CONTAINER_SKIP_REASON !== null)(CONTAINER_SKIP_REASON ?? "containers", () => {
   beforeAll(async () => {
-    folder = await mkdtemp(join(tmpdir(), "muster-containers-"));
-    image = makeRootArchive(folder);
+    directory = await mkdtemp(join(tmpdir(), "muster-containers-"));
+    image = makeRootArchive(directory);
   });
-  afterAll(() => rm(folder, { recursive: true }));
+  afterAll(() => rm(directory, { recursive: true }));
 
   describe("driver", () => {
     driverSuite(async () => {
-      const dataDir = await mkdtemp(join(folder, "host-"));
+      const dataDir = await mkdtemp(join(directory, "host-"));
       await mkdir(join(dataDir, "instances"));
       const deps = { clock: new SystemClock(), log: new RecordingLog(), onEnd: () => undefined };
       const options = { self: SELF, dataDir, systems: [systemOf("small")], local: dataDir, homeMb: 0 };
@@ -66,7 +66,7 @@ describe.skipIf(WITHOUT_CONTAINERS !== null)(WITHOUT_CONTAINERS ?? "containers",
           return { uuid, name: `box${n}`, system: "small", untilMs: null, ...place, ...same };
         },
         [Symbol.asyncDispose]: async () => {
-          for (const uuid of await driver.known()) {
+          for (const uuid of await driver.list()) {
             await driver.kill(uuid);
             await driver.remove(uuid);
           }
@@ -77,50 +77,52 @@ describe.skipIf(WITHOUT_CONTAINERS !== null)(WITHOUT_CONTAINERS ?? "containers",
 
   describe("on a host", () => {
     const diskOf = (n: number, size = 32) => ({ uuid: `box-disk-${n}`, name: null, size });
-    let host: LoneHost;
+    let host: SingleHostCluster;
 
     beforeAll(async () => {
-      await writeFile(join(folder, "text"), "no archive".repeat(100));
-      await writeFile(join(folder, "oci-layout"), "{}");
-      execFileSync("tar", ["-cf", "layers.tar", "oci-layout"], { cwd: folder });
+      await writeFile(join(directory, "text"), "no archive".repeat(100));
+      await writeFile(join(directory, "oci-layout"), "{}");
+      execFileSync("tar", ["-cf", "layers.tar", "oci-layout"], { cwd: directory });
       const systems = [
         systemOf("small"),
-        systemOf("text", { image: join(folder, "text") }),
-        systemOf("layers", { image: join(folder, "layers.tar") }),
+        systemOf("text", { image: join(directory, "text") }),
+        systemOf("layers", { image: join(directory, "layers.tar") }),
       ];
-      host = await LoneHost.create({ systems, level: 3 });
+      host = await SingleHostCluster.create({ systems, level: 3 });
     });
     afterAll(() => host[Symbol.asyncDispose]());
 
     const create = (n: number, more?: Partial<NewInstance>) => {
       const same = { kind: "container", system: "small", disk_template: "file" } as const;
-      const wish = wantInstance(n, { ...same, disks: [diskOf(n)], ...more });
-      return host.order(createInstance(host.scene, wish, { ignorePolicy: true }));
+      const spec = makeInstanceSpec(n, { ...same, disks: [diskOf(n)], ...more });
+      return host.runJob(createInstance(host.clusterView, spec, { ignorePolicy: true }));
     };
-    const box = (n = 1): Instance => host.registry.state.instances.get(`i-${n}`) as Instance;
-    const report = () => instanceView(host.scene, box()).report;
-    const succeeds = async (work: Parameters<LoneHost["order"]>[0]) =>
-      expect((await host.order(work)).ops).toMatchObject([{ status: "success" }]);
+    const container = (n = 1): Instance => host.registry.state.instances.get(`i-${n}`) as Instance;
+    const report = () => instanceView(host.clusterView, container()).report;
+    const succeeds = async (work: Parameters<SingleHostCluster["runJob"]>[0]) =>
+      expect((await host.runJob(work)).ops).toMatchObject([{ status: "success" }]);
     const printed = () => readFile(join(host.root, "instances", "i-1", "output.log"), "utf8");
     let runs = 0;
 
     /** Restarts the container with `script`, leaves it running, and returns the script's output. */
-    async function told(script: string): Promise<string> {
+    async function runInContainer(script: string): Promise<string> {
       runs += 1;
       const params = { do: `echo "<${runs}"; { ${script}; } 2>&1; echo "${runs}>"; sleep 100000 & wait` };
-      await succeeds(stopInstance(host.scene, box()));
-      await succeeds(changeInstance(host.scene, box(), { params }));
-      await succeeds(startInstance(host.scene, box()));
+      await succeeds(stopInstance(host.clusterView, container()));
+      await succeeds(changeInstance(host.clusterView, container(), { params }));
+      await succeeds(startInstance(host.clusterView, container()));
       return vi.waitFor(async () => {
-        const [, said] = new RegExp(`<${runs}\n(.*)${runs}>\n`, "s").exec(await printed()) ?? [];
-        return said?.trim() ?? Promise.reject(new Error(await printed()));
+        const [, output] = new RegExp(`<${runs}\n(.*)${runs}>\n`, "s").exec(await printed()) ?? [];
+        return output?.trim() ?? Promise.reject(new Error(await printed()));
       }, LONG);
     }
 
     test("a container has its image's files and owners, and its own hostname", async () => {
       expect(await create(1)).toMatchObject({ status: "success" });
       expect(
-        await told("cat /etc/note; stat -c '%u %g %a' /etc/note; id -u; hostname; echo $DISK_0_PATH"),
+        await runInContainer(
+          "cat /etc/note; stat -c '%u %g %a' /etc/note; id -u; hostname; echo $DISK_0_PATH",
+        ),
       ).toBe("shipped\n33 34 4640\n0\nweb1.example.com\n/");
     });
 
@@ -136,7 +138,7 @@ describe.skipIf(WITHOUT_CONTAINERS !== null)(WITHOUT_CONTAINERS ?? "containers",
         `kill -0 ${process.pid}`,
       ];
       const script = tries.map((one) => `(${one}) >/dev/null 2>&1 && echo 'could ${one}'`).join("; ");
-      expect(await told(`mkdir -p /mnt; ${script}; echo $(cat /proc/self/uid_map)`)).toMatch(
+      expect(await runInContainer(`mkdir -p /mnt; ${script}; echo $(cat /proc/self/uid_map)`)).toMatch(
         /^0 1\d{9} 65536$/,
       );
     });
@@ -148,40 +150,44 @@ describe.skipIf(WITHOUT_CONTAINERS !== null)(WITHOUT_CONTAINERS ?? "containers",
       const firstId = (map: string): number => Number(/0 +(\d+) +65536/.exec(map)?.[1] ?? expect.fail(map));
       const log = join(host.root, "instances", "i-3", "output.log");
       const other = await vi.waitFor(async () => firstId(await readFile(log, "utf8")), LONG);
-      const own = firstId(await told("touch /made; cat /proc/self/uid_map"));
-      await succeeds(deleteInstance(host.scene, box(3), { graceS: 0 }));
+      const own = firstId(await runInContainer("touch /made; cat /proc/self/uid_map"));
+      await succeeds(deleteInstance(host.clusterView, container(3), { graceS: 0 }));
       expect(Math.abs(own - other)).toBeGreaterThanOrEqual(65_536);
-      await succeeds(stopInstance(host.scene, box()));
+      await succeeds(stopInstance(host.clusterView, container()));
       const disk = join(host.root, "disks", "i-1", `disk-${diskOf(1).uuid}`);
       const stored = execFileSync("/sbin/debugfs", ["-R", "stat /made", disk], { stdio: "pipe" });
       expect(stored.toString()).toContain("User: 1878982656");
     });
 
     test("a container without a bridged NIC serves on a host port across an agent restart", async () => {
-      await told("httpd -p 127.0.0.1:$PORT -h /etc");
+      await runInContainer("httpd -p 127.0.0.1:$PORT -h /etc");
       const url = `http://127.0.0.1:${report()?.port}/note`;
       await host.stop();
-      await host.begin();
+      await host.start();
       expect(await (await fetch(url)).text()).toBe("shipped\n");
     });
 
     test("storage is limited to the disks, and grown or added disks apply at the next start", async () => {
-      expect(await told("dd if=/dev/zero of=/big bs=1M count=40; rm /big")).toContain("No space left");
-      await succeeds(growDisk(host.scene, box(), 0, 64));
-      await succeeds(changeInstance(host.scene, box(), { disks: [...box().disks, diskOf(9)] }));
+      expect(await runInContainer("dd if=/dev/zero of=/big bs=1M count=40; rm /big")).toContain(
+        "No space left",
+      );
+      await succeeds(growDisk(host.clusterView, container(), 0, 64));
+      await succeeds(
+        changeInstance(host.clusterView, container(), { disks: [...container().disks, diskOf(9)] }),
+      );
       const script = "dd if=/dev/zero of=/big bs=1M count=40 2>/dev/null && echo fits >$DISK_1_PATH/note";
-      expect(await told(`${script}; rm /big; cat /mnt/disk1/note`)).toBe("fits");
+      expect(await runInContainer(`${script}; rm /big; cat /mnt/disk1/note`)).toBe("fits");
     });
 
     test("a stop sends SIGTERM, and writes made during shutdown persist", async () => {
-      await told("trap 'echo asked >/etc/last; exit' TERM");
-      expect(await told("cat /etc/last")).toBe("asked");
+      await runInContainer("trap 'echo asked >/etc/last; exit' TERM");
+      expect(await runInContainer("cat /etc/last")).toBe("asked");
     });
 
     test("a forced stop leaves no processes or loop devices, and an intact disk", async () => {
       // The background process clears its environment, so nothing there identifies its instance.
-      await told("echo kept >/etc/note; trap '' TERM; (env -i setsid sleep 100077 &)");
-      await succeeds(stopInstance(host.scene, box(), { graceS: 0 }));
+      await runInContainer("echo kept >/etc/note; trap '' TERM; (env -i setsid sleep 100077 &)");
+      await succeeds(stopInstance(host.clusterView, container(), { graceS: 0 }));
       expect(execFileSync("ps", ["-eo", "args"], { encoding: "utf8" })).not.toContain("sleep 100077");
       expect(execFileSync("losetup", { encoding: "utf8" })).not.toContain("box-disk-");
       const disk = join(host.root, "disks", "i-1", `disk-${diskOf(1).uuid}`);
@@ -191,38 +197,40 @@ describe.skipIf(WITHOUT_CONTAINERS !== null)(WITHOUT_CONTAINERS ?? "containers",
     });
 
     test("the program's exit is reported, and a reinstall restores the image", async () => {
-      await succeeds(changeInstance(host.scene, box(), { params: { do: "cat /etc/note; exit 7" } }));
-      await succeeds(reinstallInstance(host.scene, box()));
-      await host.order(startInstance(host.scene, box()));
+      await succeeds(
+        changeInstance(host.clusterView, container(), { params: { do: "cat /etc/note; exit 7" } }),
+      );
+      await succeeds(reinstallInstance(host.clusterView, container()));
+      await host.runJob(startInstance(host.clusterView, container()));
       const end = { code: 7, said: expect.stringMatching(/shipped$/) };
       await vi.waitFor(() => expect(report()).toMatchObject({ end }), LONG);
     });
 
     test("resource usage is counted although the container has its own session", async () => {
-      await succeeds(growDisk(host.scene, box(), 0, 128));
-      await told(USE);
+      await succeeds(growDisk(host.clusterView, container(), 0, 128));
+      await runInContainer(WORKLOAD_SCRIPT);
       await host.stop();
-      await host.begin();
+      await host.start();
       const [used] = host.instances.usage;
-      expectUse(used);
+      expectWorkloadUsage(used);
       expect(used?.stored).toBeGreaterThan(64 * 2 ** 20);
     });
 
     test("the memory limit is enforced, and can be raised without a restart", async () => {
       const holds = (mib: number) => `dd if=/dev/zero of=/dev/null bs=${mib}M count=1 2>/dev/null`;
       const script = `until ${holds(150)}; do echo refused; sleep 0.3; done; echo granted; exec ${holds(300)}`;
-      await succeeds(stopInstance(host.scene, box()));
-      await succeeds(changeInstance(host.scene, box(), { params: { do: script } }));
-      await succeeds(startInstance(host.scene, box()));
+      await succeeds(stopInstance(host.clusterView, container()));
+      await succeeds(changeInstance(host.clusterView, container(), { params: { do: script } }));
+      await succeeds(startInstance(host.clusterView, container()));
       await vi.waitFor(async () => expect(await printed()).toContain("refused"), LONG);
       expect(await printed()).not.toContain("granted");
-      await succeeds(changeInstance(host.scene, box(), { memory: { min: 256, max: 256 } }));
+      await succeeds(changeInstance(host.clusterView, container(), { memory: { min: 256, max: 256 } }));
       const end = { why: "it took more than 256 MiB of memory", said: expect.stringContaining("granted") };
       await vi.waitFor(() => expect(report()).toMatchObject({ end }), LONG);
     });
 
     test("container systems are not reported at an older rules level", async () => {
-      await using older = await LoneHost.create({ systems: [systemOf("small")] });
+      await using older = await SingleHostCluster.create({ systems: [systemOf("small")] });
       expect(older.instances.reports().systems).toEqual([]);
     });
 
@@ -234,7 +242,7 @@ describe.skipIf(WITHOUT_CONTAINERS !== null)(WITHOUT_CONTAINERS ?? "containers",
     ])("%j is refused: %s", async (more, reason) => {
       const { status, ops } = await create(2, more);
       expect([status, JSON.stringify(ops)]).toEqual(["error", expect.stringContaining(reason)]);
-      await succeeds(deleteInstance(host.scene, box(2), { graceS: 0 }));
+      await succeeds(deleteInstance(host.clusterView, container(2), { graceS: 0 }));
     });
   });
 });

@@ -9,7 +9,7 @@ import { ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
 import { APPLICATION } from "#test/support/application.ts";
 import { writeEverywhere } from "#test/support/write-everywhere.ts";
 import { SET, TestHosts, type TestHost } from "./hosts.ts";
-import { OthersRedis } from "./others-redis.ts";
+import { UnmanagedRedis } from "./others-redis.ts";
 import { TarantoolClient, RedisClient, type TestClient } from "./clients.ts";
 
 const LONG = { timeout: 40_000, interval: 100 };
@@ -30,7 +30,7 @@ describe.each([
   }, 60_000);
   afterAll(() => stack.disposeAsync(), 60_000);
 
-  const writes = (at: TestHost, key: string) =>
+  const untilWritten = (at: TestHost, key: string) =>
     vi
       .waitFor(() => client.write(at.address, key, "x"), LONG)
       .catch((error: unknown) => {
@@ -38,14 +38,14 @@ describe.each([
           `${String(error)}\n${all.hosts.map(({ log }) => JSON.stringify(log.lines.slice(-12), null, 1)).join("\n")}`,
         );
       });
-  const arrives = (at: TestHost, key: string) =>
+  const untilReplicated = (at: TestHost, key: string) =>
     vi.waitFor(async () => expect(await client.read(at.address, key)).toBe("x"), LONG);
 
   test("an applied set has one primary, whose writes reach all replicas", async () => {
     await all.apply(a);
-    await writes(a, "first");
+    await untilWritten(a, "first");
     for (const host of [b, c]) {
-      await arrives(host, "first");
+      await untilReplicated(host, "first");
       await expect(client.write(host.address, "second", "x")).rejects.toThrow();
     }
     for (const host of all.hosts) {
@@ -65,7 +65,7 @@ describe.each([
       return lines.slice(before).flatMap(({ fields }) => (fields as { changed: string[] }).changed);
     });
   /** Waits until every database has applied the latest configuration version. */
-  const followAll = () =>
+  const untilAllApplied = () =>
     vi.waitFor(async () => {
       for (const host of all.hosts)
         expect(await host.status()).toMatchObject({
@@ -73,16 +73,16 @@ describe.each([
           error: null,
         });
     }, LONG);
-  const masters = async () => {
+  const primaries = async () => {
     const statuses = await Promise.all(all.hosts.map((host) => host.status()));
     return all.hosts.filter((_, at) => statuses[at]?.report?.takesWrites);
   };
   /** Waits for a writable primary, since a failover may be in progress on a busy machine. */
-  const theMaster = () =>
+  const untilPrimary = () =>
     vi.waitFor(async () => {
-      const [master] = await masters();
-      if (master === undefined) throw new Error("no database takes writes");
-      return master;
+      const [primary] = await primaries();
+      if (primary === undefined) throw new Error("no database takes writes");
+      return primary;
     }, LONG);
 
   const writeAtAll = () =>
@@ -119,11 +119,11 @@ describe.each([
   );
 
   test("a version that changes one option reconfigures only one database", async () => {
-    await followAll();
+    await untilAllApplied();
     changesSince();
     await all.do({ type: "node.update", uuid: b.uuid, cfg: option });
     await all.apply(a);
-    await followAll();
+    await untilAllApplied();
     expect(changesSince()).toEqual([[], Object.keys(option), []]);
   });
 
@@ -133,110 +133,110 @@ describe.each([
     await Promise.all(all.hosts.map((host) => host.stop()));
     await all.clock.sleep(1200);
     for (const host of all.hosts) await host.start();
-    await followAll();
+    await untilAllApplied();
     await all.clock.sleep(2500);
     expect((await writing.stop()).refused).toEqual(new Set([b.peer, c.peer]));
     expect(changesSince()).toEqual([[], [], []]);
-    expect(await masters()).toEqual([a]);
+    expect(await primaries()).toEqual([a]);
   });
 
   test("a switchover fences the old primary first and loses no acknowledged write", async () => {
     const writing = writeAtAll();
     await all.clock.sleep(300);
     await all.apply(b);
-    await vi.waitFor(async () => expect(await masters()).toEqual([b]), LONG);
+    await vi.waitFor(async () => expect(await primaries()).toEqual([b]), LONG);
     await all.clock.sleep(300);
     const { keys } = await writing.stop();
-    await writes(b, "switched");
+    await untilWritten(b, "switched");
     for (const host of all.hosts) {
-      await arrives(host, "switched");
+      await untilReplicated(host, "switched");
       for (const key of keys) expect(await client.read(host.address, key), key).toBe("x");
     }
-    await followAll();
+    await untilAllApplied();
   });
 
   test.each([["ends"], ["does not answer any more"]])("a primary that %s is replaced", async (how) => {
-    const [before] = await masters();
+    const [before] = await primaries();
     if (before === undefined) throw new Error("no master");
-    await writes(before, how);
-    for (const host of all.hosts) await arrives(host, how);
+    await untilWritten(before, how);
+    for (const host of all.hosts) await untilReplicated(host, how);
     const writing = writeAtAll();
     await all.clock.sleep(300);
     before.signal(how === "ends" ? "SIGKILL" : "SIGSTOP");
     const others = all.hosts.filter((host) => host !== before);
     await vi.waitFor(async () => {
-      const [now] = await masters();
+      const [now] = await primaries();
       expect(others).toContain(now);
     }, LONG);
-    const now = await theMaster();
-    await writes(now, `${how}, then`);
-    for (const host of all.hosts) await arrives(host, `${how}, then`);
-    expect(await masters()).toEqual([now]);
+    const now = await untilPrimary();
+    await untilWritten(now, `${how}, then`);
+    for (const host of all.hosts) await untilReplicated(host, `${how}, then`);
+    expect(await primaries()).toEqual([now]);
     await all.clock.sleep(500);
     await writing.stop();
   });
 
   test("a primary that loses its data is replaced instead of emptying its set", async () => {
-    const before = await theMaster();
-    await writes(before, "kept");
-    for (const host of all.hosts) await arrives(host, "kept");
+    const before = await untilPrimary();
+    await untilWritten(before, "kept");
+    for (const host of all.hosts) await untilReplicated(host, "kept");
     before.loseData();
     await vi.waitFor(async () => {
-      const [now] = await masters();
+      const [now] = await primaries();
       expect(all.hosts.filter((host) => host !== before)).toContain(now);
     }, LONG);
-    const now = await theMaster();
-    await writes(now, "kept, too");
+    const now = await untilPrimary();
+    await untilWritten(now, "kept, too");
     for (const host of all.hosts) {
-      await arrives(host, "kept, too");
-      await arrives(host, "kept");
+      await untilReplicated(host, "kept, too");
+      await untilReplicated(host, "kept");
     }
   });
 
   test("without a quorum or a failsafe lease, writes stop at lease expiry and resume after recovery", async () => {
-    const master = await theMaster();
-    const [other] = all.hosts.filter((host) => host !== master) as [TestHost];
-    all.mesh.cut([other.peer], [master.peer]);
+    const primary = await untilPrimary();
+    const [other] = all.hosts.filter((host) => host !== primary) as [TestHost];
+    all.mesh.cut([other.peer], [primary.peer]);
     all.registry.quorum = false;
     await pause(ENGINE_LEASE_MS);
-    await expect(client.write(master.address, "late", "x")).rejects.toThrow();
+    await expect(client.write(primary.address, "late", "x")).rejects.toThrow();
     all.registry.quorum = true;
     all.mesh.heal();
-    await writes(master, "again");
+    await untilWritten(primary, "again");
   });
 
   test("a replica that hangs is restarted, and one that is off does not replicate", async () => {
-    const master = await theMaster();
-    const [hangs, other] = all.hosts.filter((host) => host !== master) as [TestHost, TestHost];
+    const primary = await untilPrimary();
+    const [hangs, other] = all.hosts.filter((host) => host !== primary) as [TestHost, TestHost];
     hangs.signal("SIGSTOP");
-    await writes(master, "while one hangs");
+    await untilWritten(primary, "while one hangs");
     await vi.waitFor(async () => expect(await client.read(hangs.address, "while one hangs")).toBe("x"), {
       ...LONG,
       timeout: 90_000,
     });
-    await all.apply(master, {}, [other]);
+    await all.apply(primary, {}, [other]);
     const off = async () => (await other.status()).report;
     await vi.waitFor(
       async () => expect(await off()).toMatchObject({ replication: [], takesWrites: false }),
       LONG,
     );
-    await writes(master, "without it");
-    await arrives(hangs, "without it");
+    await untilWritten(primary, "without it");
+    await untilReplicated(hangs, "without it");
     expect(await client.read(other.address, "without it")).toBeNull();
-    await all.apply(master);
-    await arrives(other, "without it");
+    await all.apply(primary);
+    await untilReplicated(other, "without it");
   }, 150_000);
 
   test("stopping the primary's agent promotes a replica, which the old primary then follows", async () => {
-    const master = await theMaster();
-    await master.stop();
-    await expect(client.write(master.address, "late", "x")).rejects.toThrow();
-    const others = all.hosts.filter((host) => host !== master);
+    const primary = await untilPrimary();
+    await primary.stop();
+    await expect(client.write(primary.address, "late", "x")).rejects.toThrow();
+    const others = all.hosts.filter((host) => host !== primary);
     const elsewhere = () =>
       Promise.any(others.map(({ address }) => client.write(address, "without it", "x")));
     await vi.waitFor(elsewhere, LONG);
-    await master.start();
-    await arrives(master, "without it");
+    await primary.start();
+    await untilReplicated(primary, "without it");
   });
 });
 
@@ -271,13 +271,13 @@ test("a Redis with existing data keeps it and reports why it cannot join", async
   await using stack = new AsyncDisposableStack();
   const all = stack.use(await TestHosts.start("redis", 2, false));
   const [a, b] = all.hosts as [TestHost, TestHost];
-  const anybody = stack.use(new RedisClient(null));
-  await vi.waitFor(() => anybody.write(b.address, "old", "x"), LONG);
+  const anonymous = stack.use(new RedisClient(null));
+  await vi.waitFor(() => anonymous.write(b.address, "old", "x"), LONG);
   await all.apply(a);
   await vi.waitFor(async () => expect((await b.status()).error).toContain("data of its own"), LONG);
   expect((await b.status()).report?.history).toHaveLength(1);
   const reader = stack.use(new RedisClient(APPLICATION));
-  const read = () => reader.read(b.address, "old").catch(() => anybody.read(b.address, "old"));
+  const read = () => reader.read(b.address, "old").catch(() => anonymous.read(b.address, "old"));
   expect(await read()).toBe("x");
 });
 
@@ -304,19 +304,19 @@ test("a foreign Redis on a database's port is reported and not modified", async 
   await using stack = new AsyncDisposableStack();
   const all = stack.use(await TestHosts.start("redis", 1));
   const [a] = all.hosts as [TestHost];
-  const anybody = stack.use(new RedisClient(null));
+  const anonymous = stack.use(new RedisClient(null));
   await all.apply(a);
   const client = stack.use(new RedisClient(APPLICATION));
   await vi.waitFor(() => client.write(a.address, "k", "x"), LONG);
   await a.stop();
   a.signal("SIGKILL");
-  const others = stack.use(await OthersRedis.start([], { port: a.setting.listen.port }));
+  const others = stack.use(await UnmanagedRedis.start([], { port: a.setting.listen.port }));
   await a.start();
   await vi.waitFor(async () => {
     const error = expect.stringContaining(`is taken by redis-server (process ${others.pid} of`) as string;
     expect(await a.status()).toMatchObject({ report: null, error });
   }, LONG);
   await all.clock.sleep(ENGINE_LEASE_MS);
-  await anybody.write(a.address, "k", "theirs");
-  expect(await readFile(join(others.folder, "redis.conf"), "utf8")).not.toContain("min-replicas");
+  await anonymous.write(a.address, "k", "theirs");
+  expect(await readFile(join(others.directory, "redis.conf"), "utf8")).not.toContain("min-replicas");
 });

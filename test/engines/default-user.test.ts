@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { createClient } from "redis";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
-import type { Login, WantedEngine } from "#agent/databases/engines/engine.ts";
+import type { Login, DesiredEngineState } from "#agent/databases/engines/engine.ts";
 import { APPLICATION } from "#test/support/application.ts";
 import { freePort } from "#test/support/free-port.ts";
 import { HostedInstance } from "./hosted-instance.ts";
@@ -22,14 +22,14 @@ beforeEach(async () => {
 });
 afterEach(() => own[Symbol.asyncDispose]());
 
-const configured = (user: Login | null) => {
+const configureUser = (user: Login | null) => {
   const replUser = { name: "copier", password: "kept-by-the-copier" };
-  const wanted: WantedEngine = { user, replUser, cfg: {}, replicaSet: null };
-  return vi.waitFor(() => own.engine.configure(wanted), LONG);
+  const desired: DesiredEngineState = { user, replUser, cfg: {}, replicaSet: null };
+  return vi.waitFor(() => own.engine.configure(desired), LONG);
 };
 
 /** Sends a command, authenticating first if a password is given. Returns the reply or the error code. */
-async function said(command: readonly string[], password?: string): Promise<string> {
+async function replyTo(command: readonly string[], password?: string): Promise<string> {
   const socket = { host: "127.0.0.1", port, reconnectStrategy: false } as const;
   const client = createClient({ RESP: 2, socket, disableClientInfo: true }).on("error", () => {});
   try {
@@ -48,34 +48,34 @@ const SET = ["SET", "a", "x"];
 async function restart(): Promise<void> {
   const pid = Number(/"pid":(\d+)/.exec(await readFile(join(own.workDir, "muster.pid"), "utf8"))?.[1]);
   process.kill(pid, "SIGKILL");
-  await vi.waitFor(async () => expect(await said(["PING"])).toMatch(/PONG|NOAUTH/), LONG);
+  await vi.waitFor(async () => expect(await replyTo(["PING"])).toMatch(/PONG|NOAUTH/), LONG);
 }
 
 test("the default user can write but not administer, and survives the loss of the agent's local state", async () => {
-  await configured(USER);
-  expect([await said(SET, USER.password), await said(SET, "wrong"), await said(SET)]).toEqual([
+  await configureUser(USER);
+  expect([await replyTo(SET, USER.password), await replyTo(SET, "wrong"), await replyTo(SET)]).toEqual([
     "OK",
     "WRONGPASS",
     "NOAUTH",
   ]);
-  expect(await said(["CONFIG", "SET", "min-replicas-to-write", "0"], USER.password)).toBe("NOPERM");
-  expect(await configured(USER), "nothing is to be changed").toEqual([]);
-  await rm(join(own.folder, "redis.json"));
+  expect(await replyTo(["CONFIG", "SET", "min-replicas-to-write", "0"], USER.password)).toBe("NOPERM");
+  expect(await configureUser(USER), "nothing is to be changed").toEqual([]);
+  await rm(join(own.directory, "redis.json"));
   await own.reopen();
   await restart();
-  await configured(USER);
-  expect(await said(SET, USER.password)).toBe("OK");
+  await configureUser(USER);
+  expect(await replyTo(SET, USER.password)).toBe("OK");
 });
 
 test("an empty password allows anonymous access until another user is configured", async () => {
-  await configured({ ...USER, password: "" });
-  expect(await said(SET)).toBe("OK");
-  expect(await said(["CONFIG", "GET", "port"])).toBe("NOPERM");
+  await configureUser({ ...USER, password: "" });
+  expect(await replyTo(SET)).toBe("OK");
+  expect(await replyTo(["CONFIG", "GET", "port"])).toBe("NOPERM");
   expect((await own.engine.report()).warning).toContain("asks for no login");
   await restart();
-  expect(await said(SET)).toBe("OK");
-  await configured(APPLICATION);
-  expect([await said(SET), await said(SET, "")]).toEqual(["NOAUTH", "WRONGPASS"]);
-  await configured({ ...USER, password: "" });
-  expect(await said(SET)).toBe("OK");
+  expect(await replyTo(SET)).toBe("OK");
+  await configureUser(APPLICATION);
+  expect([await replyTo(SET), await replyTo(SET, "")]).toEqual(["NOAUTH", "WRONGPASS"]);
+  await configureUser({ ...USER, password: "" });
+  expect(await replyTo(SET)).toBe("OK");
 });

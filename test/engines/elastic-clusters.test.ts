@@ -5,22 +5,22 @@ import { join } from "node:path";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
 import { SystemClock } from "#agent/clock/system-clock.ts";
-import { ElasticClusters } from "#agent/duties/elastic-clusters.ts";
-import { Jobs } from "#agent/duties/jobs.ts";
+import { ElasticClusterController } from "#agent/duties/elastic-clusters.ts";
+import { JobController } from "#agent/duties/jobs.ts";
 import { Planner } from "#agent/duties/planner.ts";
-import { LeaseOffice } from "#agent/supervision/lease.ts";
+import { LeaseManager } from "#agent/supervision/lease.ts";
 import { uptimeMs } from "#agent/supervision/uptime.ts";
-import { Instances } from "#agent/instances/instances.ts";
+import { InstanceManager } from "#agent/instances/instances.ts";
 import { readPidFile } from "#agent/supervision/pid-file.ts";
 import { jobCommand } from "#shared/jobs/wish.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
-import { clusterSubject, orderWish, type ElasticOrder } from "#shared/elastic/orders.ts";
+import { clusterSubject, orderJobSpec, type ElasticOrder } from "#shared/elastic/orders.ts";
 import { commands } from "#shared/elastic/plans/action.ts";
 import type { Command } from "#shared/registry/commands.ts";
 import { nodesOfCluster } from "#shared/registry/queries/elastic.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import { FakeMembership } from "#test/support/fake-membership.ts";
-import { offers } from "#test/support/instances.ts";
+import { makeHostView } from "#test/support/instances.ts";
 import { LocalRegistry } from "#test/support/local-registry.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
@@ -32,9 +32,9 @@ const LONG = { timeout: 40_000, interval: 50 };
 
 let root: string;
 let registry: LocalRegistry;
-let instances: Instances;
+let instances: InstanceManager;
 let membership: FakeMembership;
-let lead: () => void;
+let runControllers: () => void;
 const clock = new SystemClock();
 const log = new RecordingLog();
 
@@ -53,27 +53,31 @@ beforeEach(async () => {
   const options = {
     dataDir: root,
     systems,
-    folder: join(root, "disks"),
+    directory: join(root, "disks"),
     exports: join(root, "exports"),
     shared: null,
     secretPath: null,
   };
-  const office = new LeaseOffice({ registry, uptimeMs });
-  instances = await Instances.open({ registry, office, clock, log, transport }, options);
+  const leaseManager = new LeaseManager({ registry, uptimeMs });
+  instances = await InstanceManager.open({ registry, leaseManager, clock, log, transport }, options);
   await submit(makeCluster(makeMember(1, { peer: SELF, software_version: SOFTWARE_VERSION })));
   await submit({ type: "level.raise", to: 2 });
   await submit({ type: "level.raise", to: 3 });
   await instances.start();
-  const tell = (): void => {
-    const { report } = offers(instances.reports());
+  const publishReport = (): void => {
+    const { report } = makeHostView(instances.reports());
     if (report !== null)
-      membership.hear({ peer: SELF, name: "host-1", apiUrls: [], meshAddrs: [], ...report });
+      membership.receive({ peer: SELF, name: "host-1", apiUrls: [], meshAddrs: [], ...report });
   };
-  tell();
-  instances.onChange(tell);
+  publishReport();
+  instances.onChange(publishReport);
   const deps = { registry, membership, clock, log };
-  const [jobs, clusters, planner] = [new Jobs(deps), new ElasticClusters(deps), new Planner(deps)];
-  lead = () => {
+  const [jobs, clusters, planner] = [
+    new JobController(deps),
+    new ElasticClusterController(deps),
+    new Planner(deps),
+  ];
+  runControllers = () => {
     const view = { state: registry.state, nowMs: clock.monotonicMs(), alive: new Set([SELF]) };
     jobs.run(view);
     clusters.run({ ...view, runAgain: () => undefined });
@@ -97,14 +101,14 @@ async function submit(command: Command): Promise<void> {
 }
 
 /** Submits an elastic cluster action and runs the controllers until its job succeeds. */
-async function act(order: ElasticOrder, ...before: Command[]): Promise<void> {
-  const wanted = { action: crypto.randomUUID(), cause: "RPC Request", inputs: {} } as const;
+async function runAction(order: ElasticOrder, ...before: Command[]): Promise<void> {
+  const desired = { action: crypto.randomUUID(), cause: "RPC Request", inputs: {} } as const;
   const subject = clusterSubject({ id: "farm", name: "farm", timeoutS: 60 });
   const first = before.length === 0 ? [] : [commands(...before)];
-  await submit(jobCommand(orderWish(wanted, subject, order, first), { name: "admin@example.com" }));
+  await submit(jobCommand(orderJobSpec(desired, subject, order, first), { name: "admin@example.com" }));
   const id = registry.state.nextJobId - 1;
   await vi.waitFor(() => {
-    lead();
+    runControllers();
     expect(registry.state.jobs.get(id)).toMatchObject({ status: "success" });
   }, LONG);
 }
@@ -113,7 +117,7 @@ const farm = (): ElasticCluster => registry.state.elasticClusters.get("farm") as
 const pidOf = async (instance: string) => (await readPidFile(join(root, "instances", instance)))?.pid ?? 0;
 const pids = async () =>
   Promise.all(nodesOfCluster(registry.state, "farm").map(({ instance }) => pidOf(instance)));
-const runs = (pid: number): boolean => {
+const isRunning = (pid: number): boolean => {
   try {
     return pid > 0 && process.kill(pid, 0);
   } catch {
@@ -124,16 +128,16 @@ const runs = (pid: number): boolean => {
 test("a cluster of processes is created, restarted, scaled, healed and deleted", async () => {
   const sizes = { min_size: 1, max_size: 5, desired_capacity: 2, timeout_s: 60 };
   const own = { id: "farm", name: "farm", profile: "p", metadata: {}, config: {}, by: "a" };
-  await act({ what: "fill" }, { type: "elasticcluster.create", ...own, ...sizes });
+  await runAction({ what: "fill" }, { type: "elasticcluster.create", ...own, ...sizes });
   const first = await pids();
-  expect([first.length, first.every(runs), farm().status]).toEqual([2, true, "active"]);
+  expect([first.length, first.every(isRunning), farm().status]).toEqual([2, true, "active"]);
 
   const nodes = nodesOfCluster(registry.state, "farm").map(({ id }) => id);
-  await act({ what: "operate", operation: "reboot", nodes });
+  await runAction({ what: "operate", operation: "reboot", nodes });
   const second = await pids();
-  expect([second.every(runs), first.some(runs)]).toEqual([true, false]);
+  expect([second.every(isRunning), first.some(isRunning)]).toEqual([true, false]);
 
-  await act({ what: "scale", event: "CLUSTER_SCALE_OUT", count: 1 });
+  await runAction({ what: "scale", event: "CLUSTER_SCALE_OUT", count: 1 });
   const properties = {
     detection: { node_update_timeout: 1, detection_modes: [{ type: "NODE_STATUS_POLLING" }] },
     recovery: { actions: [{ name: "RECREATE" }] },
@@ -151,14 +155,14 @@ test("a cluster of processes is created, restarted, scaled, healed and deleted",
   const [victim] = nodesOfCluster(registry.state, "farm");
   await writeFile(join(root, registry.state.instances.get(victim?.instance ?? "")?.name ?? ""), "");
   await vi.waitFor(() => {
-    lead();
+    runControllers();
     expect(farm().status).toBe("warning");
   }, LONG);
   // Skip the grace period that follows a node change; registry time does not advance in this test.
   vi.spyOn(clock, "now").mockReturnValue((registry.state.at + 60_000) as ReturnType<typeof clock.now>);
   await vi.waitFor(async () => {
-    lead();
-    expect([farm().status, (await pids()).every(runs)]).toEqual(["active", true]);
+    runControllers();
+    expect([farm().status, (await pids()).every(isRunning)]).toEqual(["active", true]);
   }, LONG);
   // The files of the replaced instance are kept.
   await vi.waitFor(
@@ -170,6 +174,6 @@ test("a cluster of processes is created, restarted, scaled, healed and deleted",
   );
 
   const last = await pids();
-  await act({ what: "delete", isForced: false });
-  expect([last.length, last.some(runs), registry.state.elasticNodes.size]).toEqual([3, false, 0]);
+  await runAction({ what: "delete", isForced: false });
+  expect([last.length, last.some(isRunning), registry.state.elasticNodes.size]).toEqual([3, false, 0]);
 });

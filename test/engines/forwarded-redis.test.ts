@@ -4,7 +4,7 @@ import { connect, type Socket } from "node:net";
 import { createClient } from "redis";
 import { afterAll, afterEach, beforeAll, expect, test, vi } from "vitest";
 
-import { SetPort } from "#agent/forwarding/set-port.ts";
+import { ReplicaSetPort } from "#agent/forwarding/set-port.ts";
 import type { Route } from "#shared/forwarding/messages.ts";
 import { freePort } from "#test/support/free-port.ts";
 import { RedisServer } from "./redis-server.ts";
@@ -18,28 +18,28 @@ const LINES = { lines: ["acl-pubsub-default allchannels"] };
 const LONG = { timeout: 15_000, interval: 50 };
 
 const stack = new AsyncDisposableStack();
-let [master, first, second]: RedisServer[] = [];
+let [primary, first, second]: RedisServer[] = [];
 let port: number;
-let set: SetPort;
+let set: ReplicaSetPort;
 
 const route = (term: number): Route => ({
   replicaset: "set",
   port,
-  target: { host: ADDRESS, port: portOf(master as RedisServer) },
+  target: { host: ADDRESS, port: portOf(primary as RedisServer) },
   term,
   safe: { replicas: 1, login: LOGIN },
 });
 const portOf = ({ self }: RedisServer): number => Number(self.address.split(":")[1]);
 
 beforeAll(async () => {
-  [master, first, second] = [
+  [primary, first, second] = [
     stack.use(await RedisServer.start(LINES)),
     stack.use(await RedisServer.start(LINES)),
     stack.use(await RedisServer.start(LINES)),
   ];
-  for (const replica of [first, second]) await replica.send(["REPLICAOF", ADDRESS, String(portOf(master))]);
+  for (const replica of [first, second]) await replica.send(["REPLICAOF", ADDRESS, String(portOf(primary))]);
   port = await freePort();
-  set = new SetPort({ admit: () => () => {}, onChange: () => {} }, route(1));
+  set = new ReplicaSetPort({ admit: () => () => {}, onChange: () => {} }, route(1));
   stack.defer(() => set.close({ hangsUp: true }));
   set.listen([ADDRESS]);
   await vi.waitFor(() => expect(set.report.trouble).toBeNull(), LONG);
@@ -82,9 +82,9 @@ test.each([2, 3] as const)("the proxy is transparent to a RESP%i client", async 
   expect(await popped).toMatchObject({ key: "list", element: "x" });
   await client.hSet("h", { a: "1", b: "2" });
   expect(await client.hGetAll("h")).toEqual({ a: "1", b: "2" });
-  const heard = new Promise((resolve) => void other.client.subscribe("news", resolve));
+  const received = new Promise((resolve) => void other.client.subscribe("news", resolve));
   await vi.waitFor(async () => expect(await client.publish("news", "hello")).toBe(1));
-  expect(await heard).toBe("hello");
+  expect(await received).toBe("hello");
   const long = "x".repeat(3_000_000);
   await client.set("long", long);
   expect((await client.getDel("long")) === long).toBe(true);
@@ -121,8 +121,8 @@ test("a pending write fails when the primary dies, and the proxy reconnects afte
   const write = one.client.set("a", "1");
   const settled = write.then(String, () => "no answer");
   await new Promise((resolve) => setTimeout(resolve, 100));
-  await master?.kill();
-  await master?.restart();
+  await primary?.kill();
+  await primary?.restart();
   expect(await settled).toBe("no answer");
   first?.thaw();
   second?.thaw();

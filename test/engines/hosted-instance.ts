@@ -14,14 +14,14 @@ import { RecordingLog } from "#test/support/recording-log.ts";
 export class HostedInstance implements AsyncDisposable {
   readonly uuid = "cc6568a2-63ca-413d-8e39-704b20adb7ae";
   readonly workDir: string;
-  readonly folder: string;
+  readonly directory: string;
   readonly #setting: EngineSetting;
   readonly #supervisor: Supervisor;
   #engine: Engine | null = null;
 
   private constructor(root: string, setting: Partial<EngineSetting> & Pick<EngineSetting, "listen">) {
     this.workDir = join(root, "work");
-    this.folder = join(root, "agent");
+    this.directory = join(root, "agent");
     this.#supervisor = new Supervisor({ clock: new SystemClock(), log: new RecordingLog() });
     this.#setting = {
       engine: "redis",
@@ -40,7 +40,7 @@ export class HostedInstance implements AsyncDisposable {
     before: (workDir: string) => Promise<void> = async () => {},
   ): Promise<HostedInstance> {
     const hosted = new HostedInstance(await mkdtemp(join(tmpdir(), "muster-hosted-")), setting);
-    await mkdir(hosted.folder);
+    await mkdir(hosted.directory);
     await mkdir(hosted.workDir);
     await before(hosted.workDir);
     await hosted.reopen();
@@ -57,7 +57,7 @@ export class HostedInstance implements AsyncDisposable {
     await this.#engine?.[Symbol.asyncDispose]();
     const options = {
       uuid: this.uuid,
-      folder: this.folder,
+      directory: this.directory,
       locate: locatorOf(this.#setting, "/dev"),
       watcher: {},
     };
@@ -70,6 +70,6 @@ export class HostedInstance implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#engine?.[Symbol.asyncDispose]();
     if (this.#setting.managed) await this.#supervisor.end(this.workDir, { timeoutMs: 5000 });
-    await rm(join(this.folder, ".."), { recursive: true });
+    await rm(join(this.directory, ".."), { recursive: true });
   }
 }

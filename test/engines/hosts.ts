@@ -3,7 +3,7 @@ import { cp, mkdir, mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { basename, join } from "node:path";
 
-import { LeaseOffice } from "#agent/supervision/lease.ts";
+import { LeaseManager } from "#agent/supervision/lease.ts";
 import { uptimeMs } from "#agent/supervision/uptime.ts";
 import { SystemClock } from "#agent/clock/system-clock.ts";
 import type { EngineSetting } from "#agent/ports/engines.ts";
@@ -11,7 +11,7 @@ import type { Privileged } from "#agent/supervision/privileged.ts";
 import { Supervisor } from "#agent/supervision/supervisor.ts";
 import { INIT_FILE } from "#agent/databases/engines/tarantool/driver.ts";
 import { MeshDatabaseBackups } from "#agent/databases/backups/exchange.ts";
-import { MeshConsents } from "#agent/databases/consents.ts";
+import { FailsafeLeaseRpc } from "#agent/databases/consents.ts";
 import { MeshEngineReports } from "#agent/databases/reports.ts";
 import { Databases } from "#agent/databases/databases.ts";
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
@@ -19,11 +19,11 @@ import type { EngineStatus } from "#shared/model/engines.ts";
 import type { Command } from "#shared/registry/commands.ts";
 import { ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
-import { LEVEL_KNOWN } from "#shared/registry/level.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/level.ts";
 import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
-import { RENEW, RESTORE, type RenewParams } from "#shared/databases/orders.ts";
-import type { Master } from "#shared/registry/records/master.ts";
-import { countingReport } from "#shared/databases/generations.ts";
+import { REINITIALIZE_TASK, RESTORE_TASK, type ReinitializeParams } from "#shared/databases/orders.ts";
+import type { Primary } from "#shared/registry/records/master.ts";
+import { currentGenerationReport } from "#shared/databases/generations.ts";
 import { FakeMesh } from "#test/support/fake-mesh.ts";
 import { freePort } from "#test/support/free-port.ts";
 import { LocalRegistry } from "#test/support/local-registry.ts";
@@ -38,16 +38,16 @@ export class TestHost {
   readonly log = new RecordingLog();
   readonly setting: EngineSetting;
   readonly #hosts: TestHosts;
-  readonly #folder: string;
+  readonly #directory: string;
   #databases: Databases | null = null;
 
   constructor(
     hosts: TestHosts,
-    { peer, folder, setting }: { peer: string; folder: string; setting: EngineSetting },
+    { peer, directory, setting }: { peer: string; directory: string; setting: EngineSetting },
   ) {
     this.#hosts = hosts;
     this.peer = peer;
-    this.#folder = folder;
+    this.#directory = directory;
     this.setting = setting;
   }
 
@@ -57,7 +57,7 @@ export class TestHost {
 
   /** Directory of this host's database backups. */
   get backups(): string {
-    return `${this.#folder}-backups`;
+    return `${this.#directory}-backups`;
   }
 
   get uuid(): string {
@@ -68,21 +68,24 @@ export class TestHost {
   async start(backupSetting: { readonly encryptionKeyFile?: string } = {}): Promise<void> {
     const { clock, registry, mesh, privileged } = this.#hosts;
     const transport = mesh.join(this.peer);
-    const [reports, consents] = [new MeshEngineReports({ transport }), new MeshConsents({ transport })];
-    const kept = { place: this.backups, intervalMs: this.#hosts.backupEveryMs, keepMs: 1000 };
+    const [reports, failsafeLeases] = [
+      new MeshEngineReports({ transport }),
+      new FailsafeLeaseRpc({ transport }),
+    ];
+    const backupDefaults = { place: this.backups, intervalMs: this.#hosts.backupEveryMs, keepMs: 1000 };
     const options = {
-      dataDir: this.#folder,
+      dataDir: this.#directory,
       engines: [this.setting],
-      backups: { ...kept, ...backupSetting },
+      backups: { ...backupDefaults, ...backupSetting },
     };
     const backups = new MeshDatabaseBackups({ transport });
-    const office = new LeaseOffice({ registry, uptimeMs });
+    const leaseManager = new LeaseManager({ registry, uptimeMs });
     const deps = {
       registry,
-      office,
+      leaseManager,
       self: this.peer,
       reports,
-      consents,
+      failsafeLeases,
       backups,
       clock,
       log: this.log,
@@ -116,19 +119,19 @@ export class TestHost {
   }
 
   /** Runs the named database task as a job would. */
-  async carryOut(name: string, job: number, params: object = {}): Promise<unknown> {
-    const work = this.#databases?.works.find((one) => one.name === name);
+  async runTask(name: string, job: number, params: object = {}): Promise<unknown> {
+    const work = this.#databases?.taskHandlers.find((one) => one.name === name);
     const { signal } = new AbortController();
-    return work?.carryOut({ job, params: { node: this.uuid, ...params }, signal, tell: () => {} });
+    return work?.execute({ job, params: { node: this.uuid, ...params }, signal, appendLog: () => {} });
   }
 
   /** @param from A host that has access to the backup. */
   restore(backup: string, from: TestHost, job: number): Promise<unknown> {
-    return this.carryOut(RESTORE, job, { backup, from: from.peer });
+    return this.runTask(RESTORE_TASK, job, { backup, from: from.peer });
   }
 
-  renew(params: Omit<RenewParams, "node"> = { keeps: true }, job = 1): Promise<unknown> {
-    return this.carryOut(RENEW, job, params);
+  reinitialize(params: Omit<ReinitializeParams, "node"> = { keeps: true }, job = 1): Promise<unknown> {
+    return this.runTask(REINITIALIZE_TASK, job, params);
   }
 
   async status(): Promise<EngineStatus> {
@@ -151,9 +154,9 @@ export class TestHosts implements AsyncDisposable {
   /** Scheduled backup interval, or 0 for manual backups only. Applies to agents started after it is set. */
   backupEveryMs = 0;
   readonly #root: string;
-  readonly #elsewhere = new Supervisor({ clock: this.clock, log: new RecordingLog() });
-  #chooses: Disposable | null = null;
-  #isOver = false;
+  readonly #externalSupervisor = new Supervisor({ clock: this.clock, log: new RecordingLog() });
+  #electionSubscription: Disposable | null = null;
+  #isDisposed = false;
 
   private constructor(root: string) {
     this.#root = root;
@@ -168,7 +171,7 @@ export class TestHosts implements AsyncDisposable {
       await hosts.do({ type: "member.add", member: member(n) });
       await hosts.do({ type: "member.activate", peer: `peer-${n}` });
     }
-    for (let to = 2; to <= LEVEL_KNOWN; to += 1) await hosts.do({ type: "level.raise", to });
+    for (let to = 2; to <= SUPPORTED_LEVEL; to += 1) await hosts.do({ type: "level.raise", to });
     await hosts.do({ type: "zone.create", name: "zone" });
     for (let n = 1; n <= size; n += 1) await hosts.#add(engine, n, managed);
     return hosts;
@@ -181,7 +184,7 @@ export class TestHosts implements AsyncDisposable {
 
   /** Applies a replica set of all hosts with the given primary, and enables automatic elections. */
   async apply(
-    master: TestHost,
+    primary: TestHost,
     cfg: Readonly<Record<string, unknown>> = {},
     off: readonly TestHost[] = [],
   ): Promise<void> {
@@ -199,14 +202,16 @@ export class TestHosts implements AsyncDisposable {
     }
     const nodes = this.hosts.map((host) => ({
       uuid: host.uuid,
-      master: host === master,
+      master: host === primary,
       off: off.includes(host),
     }));
     const isNew = !this.registry.state.replicaSets.has(SET);
     await this.do({ type: isNew ? "replicaset.create" : "replicaset.update", uuid: SET, nodes });
     await this.do({ type: "config.apply" });
-    this.#chooses ??= this.registry.onChange(() => setImmediate(() => void this.#choose()));
-    await this.#choose();
+    this.#electionSubscription ??= this.registry.onChange(() =>
+      setImmediate(() => void this.#electPrimary()),
+    );
+    await this.#electPrimary();
   }
 
   /** Adds a host whose database directory is a copy of the given host's. */
@@ -222,21 +227,21 @@ export class TestHosts implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    this.#isOver = true;
-    this.#chooses?.[Symbol.dispose]();
+    this.#isDisposed = true;
+    this.#electionSubscription?.[Symbol.dispose]();
     await Promise.all(this.hosts.map((host) => host.stop()));
-    await using _elsewhere = this.#elsewhere;
+    await using _elsewhere = this.#externalSupervisor;
     const { clock, privileged } = this;
     await using supervisor = new Supervisor({ clock, privileged, log: new RecordingLog() });
-    for (const { folder, setting } of this.#folders()) {
-      await supervisor.end(join(folder, "engines", setting.name, "guard"), { timeoutMs: 5000 });
+    for (const { directory, setting } of this.#directories()) {
+      await supervisor.end(join(directory, "engines", setting.name, "guard"), { timeoutMs: 5000 });
       await supervisor.end(setting.workDir, { timeoutMs: 5000 });
     }
     await rm(this.#root, { recursive: true });
   }
 
-  *#folders(): Generator<{ readonly folder: string; readonly setting: EngineSetting }> {
-    for (const { peer, setting } of this.hosts) yield { folder: join(this.#root, peer), setting };
+  *#directories(): Generator<{ readonly directory: string; readonly setting: EngineSetting }> {
+    for (const { peer, setting } of this.hosts) yield { directory: join(this.#root, peer), setting };
   }
 
   async #add(engine: EngineKind, n: number, managed: boolean): Promise<TestHost> {
@@ -250,8 +255,8 @@ export class TestHosts implements AsyncDisposable {
       command: null,
       managed,
     };
-    if (!managed) await this.#runElsewhere(setting);
-    const host = new TestHost(this, { peer, folder: join(this.#root, peer), setting });
+    if (!managed) await this.#runUnmanaged(setting);
+    const host = new TestHost(this, { peer, directory: join(this.#root, peer), setting });
     this.hosts.push(host);
     await host.start();
     const engines = [{ uuid: host.uuid, name: setting.name, engine }];
@@ -259,23 +264,23 @@ export class TestHosts implements AsyncDisposable {
     return host;
   }
 
-  async #runElsewhere({ engine, workDir, listen }: EngineSetting): Promise<void> {
+  async #runUnmanaged({ engine, workDir, listen }: EngineSetting): Promise<void> {
     await mkdir(workDir);
     const file = join(workDir, "redis.conf");
     await writeFile(file, `port ${listen.port}\nbind ${listen.address}\n`);
     const command =
       engine === "redis" ? (["redis-server", file] as const) : (["tarantool", INIT_FILE] as const);
-    this.#elsewhere.run({ command: [...command], workDir });
+    this.#externalSupervisor.run({ command: [...command], workDir });
   }
 
   /** Promotes the node that is being restored once it has loaded the backup. */
-  async #chooseRestored({ term, restore, released }: Master): Promise<void> {
+  async #promoteRestored({ term, restore, released }: Primary): Promise<void> {
     const { state } = this.registry;
     if (!released) await this.clock.sleep(ENGINE_LEASE_MS);
-    while (state.masters.get(SET)?.term === term && !this.#isOver) {
+    while (state.masters.get(SET)?.term === term && !this.#isDisposed) {
       const host = this.hosts.find(({ uuid }) => uuid === restore?.node);
       const report = (await host?.status().catch(() => null))?.report ?? null;
-      const counts = countingReport(state.masters.get(SET), report);
+      const counts = currentGenerationReport(state.masters.get(SET), report);
       if (host !== undefined && counts !== null && counts.history?.length !== 0) {
         if (state.masters.get(SET)?.term !== term) return;
         const { position } = counts;
@@ -293,7 +298,7 @@ export class TestHosts implements AsyncDisposable {
   }
 
   /** Moves the primary role to the node that the latest version specifies, or to another host after a failure. */
-  async #choose(): Promise<void> {
+  async #electPrimary(): Promise<void> {
     const { state } = this.registry;
     const applied = appliedConfiguration(state);
     const set = applied?.replicaSets.find(({ uuid }) => uuid === SET);
@@ -304,7 +309,7 @@ export class TestHosts implements AsyncDisposable {
     if (known === undefined) {
       await this.do({ type: "master.grant", ...of, term: 0, node: set.master, position: null });
     } else if (known.restore?.awaited === true) {
-      await this.#chooseRestored(known);
+      await this.#promoteRestored(known);
     } else if (known.node !== null && known.version < version && known.node !== set.master) {
       await this.do({ type: "master.release", ...of, term: known.term, next: set.master });
     } else if (known.node === null && !known.released) {

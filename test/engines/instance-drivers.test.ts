@@ -8,13 +8,13 @@ import { promisify } from "node:util";
 
 import { describe, expect, test, vi } from "vitest";
 
-import { ApartDriver } from "#agent/instances/drivers/apart.ts";
+import { IsolatedDriver } from "#agent/instances/drivers/apart.ts";
 import { ControlGroups } from "#agent/instances/drivers/control-groups.ts";
-import { delegate } from "#agent/instances/drivers/delegation.ts";
-import type { Driver, Launch } from "#agent/instances/drivers/driver.ts";
+import { delegateControllers } from "#agent/instances/drivers/delegation.ts";
+import type { Driver, LaunchSpec } from "#agent/instances/drivers/driver.ts";
 import { FakeDriver } from "#agent/instances/drivers/fake.ts";
-import { Ports } from "#agent/instances/drivers/ports.ts";
-import { printedIn } from "#agent/instances/drivers/printed.ts";
+import { InstancePortAllocator } from "#agent/instances/drivers/ports.ts";
+import { readOutputLog } from "#agent/instances/drivers/printed.ts";
 import { ProcessDriver } from "#agent/instances/drivers/process.ts";
 import { usageOf } from "#agent/instances/drivers/usage.ts";
 import { FENCE_FILE } from "#agent/instances/leases.ts";
@@ -23,9 +23,9 @@ import { hasProgram } from "#agent/programs/find.ts";
 import { uptimeMs } from "#agent/supervision/uptime.ts";
 import { asUser } from "#agent/supervision/users.ts";
 import { driverSuite, type DriverHarness } from "#test/suites/instance-drivers.ts";
-import { expectUse, USE } from "#test/support/instance-use.ts";
+import { expectWorkloadUsage, WORKLOAD_SCRIPT } from "#test/support/instance-use.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
-import { Units } from "#test/support/units.ts";
+import { FakeSystemdUnits } from "#test/support/units.ts";
 
 const LONG = { timeout: 30_000 };
 const run = promisify(execFile);
@@ -44,46 +44,49 @@ const PROGRAMS: Readonly<Record<string, readonly [string, ...string[]]>> = {
     "import threading as t, time; e = t.Event(); [t.Thread(target=e.wait, daemon=True).start() for _ in range(60)]; print('60 threads', flush=True); time.sleep(1000)",
   ],
   // The file that this program writes stays in the page cache.
-  worker: ["sh", "-c", `${USE}; echo done; sleep 1000`],
+  worker: ["sh", "-c", `${WORKLOAD_SCRIPT}; echo done; sleep 1000`],
   eater: ["sh", "-c", "head -c 300m /dev/zero | tail"],
 };
 
-function launchOf(uuid: string, home: string): Launch {
+function launchOf(uuid: string, home: string): LaunchSpec {
   const same = { name: `${uuid}.example`, run: 7, memory: 128, vcpus: 1, nics: [], params: {}, disks: [] };
   return { uuid, system: "sleeper", installed: 1, cards: [], home, untilMs: null, ...same };
 }
 
 interface ProcessHarness extends DriverHarness {
-  readonly folder: string;
+  readonly directory: string;
   open(user?: string): Driver;
 }
 
-async function processes(groups: ControlGroups | null, units?: Units): Promise<ProcessHarness> {
+async function createProcessHarness(
+  groups: ControlGroups | null,
+  units?: FakeSystemdUnits,
+): Promise<ProcessHarness> {
   const root = await mkdtemp(join(tmpdir(), "muster-instances-"));
   execFileSync("chmod", ["755", root]);
-  const folder = join(root, "run");
+  const directory = join(root, "run");
   const uuids = new Set<string>();
   const open = (user: string | null = null): Driver => {
     const systems = Object.entries(PROGRAMS).map(
       ([name, command]) => ({ name, kind: "process", command, user }) as const,
     );
-    const ports = new Ports();
+    const ports = new InstancePortAllocator();
     const onEnd = (): void => undefined;
     const end = async (uuid: string): Promise<void> => {
-      await run("bash", [FENCE_FILE, folder, uuid]);
+      await run("bash", [FENCE_FILE, directory, uuid]);
     };
-    const beside = new ProcessDriver(
+    const unisolated = new ProcessDriver(
       { log: new RecordingLog(), uptimeMs, end, onEnd },
-      { folder, groups, systems, ports },
+      { directory, groups, systems, ports },
     );
-    if (units === undefined) return beside;
+    if (units === undefined) return unisolated;
     const privileged = units.carryOut;
-    return new ApartDriver({ privileged, beside, ports, onEnd }, { folder, local: root, systems });
+    return new IsolatedDriver({ privileged, unisolated, ports, onEnd }, { directory, local: root, systems });
   };
   const driver = open();
   return {
     driver,
-    folder,
+    directory,
     open,
     reopen: () => open(),
     launch: async (n) => {
@@ -96,7 +99,7 @@ async function processes(groups: ControlGroups | null, units?: Units): Promise<P
     [Symbol.asyncDispose]: async () => {
       for (const uuid of uuids) {
         await driver.kill(uuid);
-        await driver.forget(uuid);
+        await driver.clearState(uuid);
       }
       await rm(root, { recursive: true });
     },
@@ -118,23 +121,23 @@ describe("fake", () => {
 });
 
 describe("process", () => {
-  driverSuite(() => processes(null));
+  driverSuite(() => createProcessHarness(null));
 });
 
-test.for(["end", "ask", "kill"] as const)(
+test.for(["killAndKeepStopped", "requestStop", "kill"] as const)(
   "a program is stopped even if its state files cannot be written: %s",
   LONG,
   async (how) => {
-    await using harness = await processes(null);
-    const { driver, folder } = harness;
+    await using harness = await createProcessHarness(null);
+    const { driver, directory } = harness;
     const launch = await harness.launch(1);
     await driver.start(launch);
     // A directory at each file's path makes writes fail, as a full disk would.
-    const notes = ["asked", "reason"].map((name) => join(folder, launch.uuid, name));
+    const notes = ["asked", "reason"].map((name) => join(directory, launch.uuid, name));
     for (const note of notes) await mkdir(note);
     await driver[how](launch.uuid, "its disk is full");
     await vi.waitFor(
-      async () => expect(await driver.see(launch.uuid)).toMatchObject({ state: "ended" }),
+      async () => expect(await driver.inspect(launch.uuid)).toMatchObject({ state: "ended" }),
       LONG,
     );
     for (const note of notes) await rmdir(note);
@@ -142,14 +145,14 @@ test.for(["end", "ask", "kill"] as const)(
 );
 
 test("a unit's exit code, exit time and last output are reported", async () => {
-  using units = new Units();
-  await using harness = await processes(null, units);
+  using units = new FakeSystemdUnits();
+  await using harness = await createProcessHarness(null, units);
   const before = Date.now();
   await harness.driver.start({ ...(await harness.launch(1)), system: "teller", params: { code: "3" } });
-  await vi.waitFor(async () => expect((await harness.driver.see("drv-1")).state).toBe("ended"), LONG);
-  const ended = await harness.reopen().see("drv-1");
-  const said = expect.stringContaining("OSP_CODE=3") as string;
-  expect(ended).toMatchObject({ well: false, why: "it ended with exit code 3", code: 3, said });
+  await vi.waitFor(async () => expect((await harness.driver.inspect("drv-1")).state).toBe("ended"), LONG);
+  const ended = await harness.reopen().inspect("drv-1");
+  const outputTail = expect.stringContaining("OSP_CODE=3") as string;
+  expect(ended).toMatchObject({ well: false, why: "it ended with exit code 3", code: 3, outputTail });
   const { at = 0 } = ended as { readonly at?: number };
   expect(at).toBeGreaterThanOrEqual(before);
   expect(at).toBeLessThanOrEqual(Date.now());
@@ -157,8 +160,8 @@ test("a unit's exit code, exit time and last output are reported", async () => {
 
 describe("isolated process", () => {
   driverSuite(async () => {
-    const units = new Units();
-    const harness = await processes(null, units);
+    const units = new FakeSystemdUnits();
+    const harness = await createProcessHarness(null, units);
     const dispose = async (): Promise<void> => {
       await harness[Symbol.asyncDispose]();
       units[Symbol.dispose]();
@@ -170,19 +173,19 @@ describe("isolated process", () => {
 test.each(["started.json", "apart.json"])(
   "a program from before a reboot counts as failed even if it exited with 0 (%s)",
   async (file) => {
-    using units = new Units();
-    await using harness = await processes(null, file === "apart.json" ? units : undefined);
+    using units = new FakeSystemdUnits();
+    await using harness = await createProcessHarness(null, file === "apart.json" ? units : undefined);
     const launch = { ...(await harness.launch(1)), system: "teller", params: { code: "0" } };
     await harness.driver.start(launch);
     await vi.waitFor(
-      async () => expect(await harness.driver.see("drv-1")).toMatchObject({ state: "ended", well: true }),
+      async () => expect(await harness.driver.inspect("drv-1")).toMatchObject({ state: "ended", well: true }),
       LONG,
     );
-    const path = join(harness.folder, "drv-1", file);
+    const path = join(harness.directory, "drv-1", file);
     const started = JSON.parse(await readFile(path, "utf8")) as { boot: string };
     expect(started.boot).toContain(readFileSync("/proc/sys/kernel/random/boot_id", "utf8").trim());
     await writeFile(path, JSON.stringify({ ...started, boot: "another one" }));
-    expect(await harness.reopen().see("drv-1")).toMatchObject({
+    expect(await harness.reopen().inspect("drv-1")).toMatchObject({
       state: "ended",
       well: false,
       why: "its host was restarted",
@@ -190,22 +193,22 @@ test.each(["started.json", "apart.json"])(
     // A corrupt start record counts as absent, so it does not block a start.
     await writeFile(path, "\0\0");
     const next = harness.reopen();
-    expect([await next.known(), await next.see("drv-1")]).toEqual([[], { state: "absent" }]);
+    expect([await next.list(), await next.inspect("drv-1")]).toEqual([[], { state: "absent" }]);
   },
 );
 
 describe.skipIf(groups === null)("process in cgroups (skipped if none can be created)", () => {
-  driverSuite(() => processes(groups));
+  driverSuite(() => createProcessHarness(groups));
 
   test("a process that exceeds its memory limit is killed", async () => {
-    await using harness = await processes(groups);
+    await using harness = await createProcessHarness(groups);
     const launch = { ...(await harness.launch(1)), system: "eater", memory: 32 };
     await harness.driver.start(launch);
     await vi.waitFor(async () => {
-      expect((await harness.driver.see(launch.uuid)).state).toBe("ended");
+      expect((await harness.driver.inspect(launch.uuid)).state).toBe("ended");
     }, LONG);
     const why = "it took more than 32 MiB of memory";
-    expect(await harness.driver.see(launch.uuid)).toMatchObject({ well: false, why });
+    expect(await harness.driver.inspect(launch.uuid)).toMatchObject({ well: false, why });
   });
 });
 
@@ -213,34 +216,34 @@ test.each([
   ["where there are any", groups],
   ["without", null],
 ])("resource usage is counted: cgroups %s", async (_how, some) => {
-  await using harness = await processes(some);
+  await using harness = await createProcessHarness(some);
   await harness.driver.start({ ...(await harness.launch(1)), system: "worker", memory: 256 });
-  const output = join(harness.folder, "drv-1", "output.log");
+  const output = join(harness.directory, "drv-1", "output.log");
   await vi.waitFor(async () => expect(await readFile(output, "utf8")).toMatch(/done\n$/), LONG);
-  expectUse((await harness.driver.usage())[0]);
+  expectWorkloadUsage((await harness.driver.usage())[0]);
 });
 
 test("without cgroups, a process that exceeds its memory limit is killed and the reason reported", async () => {
-  await using harness = await processes(null);
+  await using harness = await createProcessHarness(null);
   const launch = { ...(await harness.launch(1)), system: "hoarder", memory: 64 };
   await harness.driver.start(launch);
   await vi.waitFor(async () => {
     const why = "it took more than 64 MiB of memory";
-    expect(await harness.driver.see(launch.uuid)).toMatchObject({ state: "ended", well: false, why });
+    expect(await harness.driver.inspect(launch.uuid)).toMatchObject({ state: "ended", well: false, why });
   }, LONG);
 });
 
 test("idle thread stacks do not count toward the memory limit (needs python3)", async ({ skip }) => {
   skip(!(await hasProgram("python3")), "there is no python3");
-  await using harness = await processes(null);
+  await using harness = await createProcessHarness(null);
   await harness.driver.start({ ...(await harness.launch(1)), system: "pool", memory: 128 });
-  const output = join(harness.folder, "drv-1", "output.log");
+  const output = join(harness.directory, "drv-1", "output.log");
   await vi.waitFor(async () => expect(await readFile(output, "utf8")).toBe("60 threads\n"), LONG);
-  expect((await harness.driver.see("drv-1")).state).toBe("up");
+  expect((await harness.driver.inspect("drv-1")).state).toBe("up");
 });
 
 test("killing an instance also kills processes that left its session", async () => {
-  await using harness = await processes(null);
+  await using harness = await createProcessHarness(null);
   const launch = { ...(await harness.launch(1)), system: "escaper" };
   const running = async () =>
     (await run("ps", ["-eo", "args"])).stdout.split("\n").filter((line) => /^sleep 100[12]$/.test(line));
@@ -251,42 +254,42 @@ test("killing an instance also kills processes that left its session", async () 
 });
 
 test("a program gets its instance's variables and user, and its exit status survives an agent restart", async () => {
-  await using harness = await processes(null);
+  await using harness = await createProcessHarness(null);
   const isRoot = process.getuid?.() === 0;
   const driver = isRoot ? harness.open("nobody") : harness.driver;
   const base = { ...(await harness.launch(1)), system: "teller" };
   const disks = [{ uuid: "d-1", path: base.home, size: 10 }];
   await driver.start({ ...base, disks, params: { code: "3", "api-url": "http://a" } });
-  await vi.waitFor(async () => expect((await driver.see("drv-1")).state).toBe("ended"), LONG);
-  expect(await harness.reopen().see("drv-1")).toMatchObject({
+  await vi.waitFor(async () => expect((await driver.inspect("drv-1")).state).toBe("ended"), LONG);
+  expect(await harness.reopen().inspect("drv-1")).toMatchObject({
     state: "ended",
     run: 7,
     well: false,
     why: "it ended with exit code 3",
     code: 3,
-    said: expect.stringContaining("OSP_CODE=3"),
+    outputTail: expect.stringContaining("OSP_CODE=3"),
   });
-  const told = (await readFile(join(harness.folder, "drv-1", "output.log"), "utf8")).split("\n");
-  expect(told).toEqual(
+  const outputLines = (await readFile(join(harness.directory, "drv-1", "output.log"), "utf8")).split("\n");
+  expect(outputLines).toEqual(
     expect.arrayContaining(["INSTANCE_NAME=drv-1.example", "DISK_COUNT=1", "OSP_API_URL=http://a"]),
   );
-  if (isRoot) expect(told).toContain("nobody");
+  if (isRoot) expect(outputLines).toContain("nobody");
   await driver.start({ ...base, run: 8, params: { code: "0" } });
   await vi.waitFor(
-    async () => expect(await driver.see("drv-1")).toMatchObject({ state: "ended", well: true }),
+    async () => expect(await driver.inspect("drv-1")).toMatchObject({ state: "ended", well: true }),
     LONG,
   );
 });
 
 test("output is rotated at the size limit, keeping the newest part", async () => {
-  await using harness = await processes(null);
+  await using harness = await createProcessHarness(null);
   const launch = { ...(await harness.launch(1)), system: "noisy" };
   // The second run starts with full log files.
   for (const run of [1, 2]) {
     await harness.driver.start({ ...launch, run });
-    await vi.waitFor(async () => expect((await harness.driver.see("drv-1")).state).toBe("ended"), LONG);
+    await vi.waitFor(async () => expect((await harness.driver.inspect("drv-1")).state).toBe("ended"), LONG);
     const [now, before] = await Promise.all(
-      ["output.log", "output.log.1"].map((name) => readFile(join(harness.folder, "drv-1", name))),
+      ["output.log", "output.log.1"].map((name) => readFile(join(harness.directory, "drv-1", name))),
     );
     expect(now?.subarray(-10).toString()).toBe("x\nthe end\n");
     expect(now?.length).toBeLessThanOrEqual(OUTPUT_BYTES_MAX.hosted);
@@ -295,28 +298,37 @@ test("output is rotated at the size limit, keeping the newest part", async () =>
 });
 
 test("output is followed across rotation, and a large burst is truncated to its end", async () => {
-  const folder = await mkdtemp(join(tmpdir(), "muster-printed-"));
-  const file = join(folder, "output.log");
+  const directory = await mkdtemp(join(tmpdir(), "muster-printed-"));
+  const file = join(directory, "output.log");
   let after: string | null = null;
-  const news = async (more?: string): Promise<string> => {
+  const readNewOutput = async (more?: string): Promise<string> => {
     if (more !== undefined) await writeFile(file, more, { flag: "a" });
-    const { data, next } = await printedIn(folder, after);
+    const { data, next } = await readOutputLog(directory, after);
     after = next;
     return String(data);
   };
-  expect([await news(), await news("one"), await news(), await news("two")]).toEqual(["", "one", "", "two"]);
+  expect([
+    await readNewOutput(),
+    await readNewOutput("one"),
+    await readNewOutput(),
+    await readNewOutput("two"),
+  ]).toEqual(["", "one", "", "two"]);
   await writeFile(file, "three", { flag: "a" });
   await rename(file, `${file}.1`);
-  expect([await news(), await news("four"), await news("five")]).toEqual(["", "threefour", "five"]);
-  const flood = await news(`${"x".repeat(2 ** 20)}end`);
+  expect([await readNewOutput(), await readNewOutput("four"), await readNewOutput("five")]).toEqual([
+    "",
+    "threefour",
+    "five",
+  ]);
+  const flood = await readNewOutput(`${"x".repeat(2 ** 20)}end`);
   expect([flood.length, flood.slice(-3)]).toEqual([128 * 1024, "end"]);
-  await rm(folder, { recursive: true });
+  await rm(directory, { recursive: true });
 });
 
 test.skipIf(process.getuid?.() !== 0)(
   "a process run as a user has that user's supplementary groups (needs root)",
   async () => {
-    await using own = await folder();
+    await using own = await directory();
     const groups = join(own.path, "group");
     await writeFile(groups, "nogroup:x:65534:\ncertificates:x:4242:nobody\n");
     const inOther = ["--mount", "sh", "-c", 'mount --bind "$0" /etc/group && exec "$@"', groups];
@@ -331,30 +343,30 @@ test.skipIf(process.getuid?.() !== 0)(
 );
 
 test("each program gets a unique port, or the requested one", async () => {
-  await using harness = await processes(null);
+  await using harness = await createProcessHarness(null);
   const own = [1, 2].map(async (n) => harness.driver.start(await harness.launch(n)));
   const ports = (await Promise.all(own)).map(({ port }) => port);
   expect(new Set(ports).size).toBe(2);
   const asking = { ...(await harness.launch(3)), system: "teller", params: { port: "8080" } };
   expect(await harness.driver.start(asking)).toMatchObject({ port: 8080 });
   await vi.waitFor(async () => {
-    expect(await readFile(join(harness.folder, "drv-3", "output.log"), "utf8")).toMatch(/^PORT=8080$/m);
+    expect(await readFile(join(harness.directory, "drv-3", "output.log"), "utf8")).toMatch(/^PORT=8080$/m);
   }, LONG);
 });
 
 test("a failed start is rejected with the reason", async () => {
-  await using harness = await processes(null);
+  await using harness = await createProcessHarness(null);
   const launch = await harness.launch(1);
   await expect(harness.driver.start({ ...launch, system: "rm" })).rejects.toThrow("does not offer rm");
   await expect(harness.driver.start({ ...launch, system: "missing" })).rejects.toThrow("no program");
   await expect(harness.driver.start({ ...launch, untilMs: uptimeMs() })).rejects.toThrow("lease");
-  expect(await harness.driver.see(launch.uuid)).not.toMatchObject({ state: "up" });
+  expect(await harness.driver.inspect(launch.uuid)).not.toMatchObject({ state: "up" });
 });
 
 describe("cgroups v2", () => {
   // Uses a fake cgroup tree, because this machine's memory controller may be on cgroups v1.
   test("set an instance's memory and CPU limits", async () => {
-    await using root = await folder();
+    await using root = await directory();
     const own = join(root.path, "system.slice", "muster.service");
     const files = ["memory.max", "cpu.max", "cgroup.procs"];
     for (const [place, names] of [
@@ -369,7 +381,7 @@ describe("cgroups v2", () => {
     // Also cover an in-process agent restart, when the agent is already in its `muster-agent` subgroup.
     for (const aside of ["", "/muster-agent"]) {
       const place = { mount: root.path, own: `0::/system.slice/muster.service${aside}\n` };
-      const made = await (await ControlGroups.open(place))?.make("drv-1", { memory: 128, vcpus: 1.5 });
+      const made = await (await ControlGroups.open(place))?.ensure("drv-1", { memory: 128, vcpus: 1.5 });
       expect(made).toEqual([join(own, "muster-instances", "drv-1")]);
     }
     const read = (name: string) => readFile(join(own, "muster-instances", "drv-1", name), "utf8");
@@ -377,7 +389,7 @@ describe("cgroups v2", () => {
   });
 
   test("report usage without double-counting I/O on stacked devices", async () => {
-    await using group = await folder();
+    await using group = await directory();
     const files = {
       "memory.current": "9000\n",
       "memory.stat": "anon 4000\nfile 5000\ninactive_file 3000\nactive_file 2000\n",
@@ -391,7 +403,7 @@ describe("cgroups v2", () => {
     ]);
   });
 
-  const [mount, controller] = versionTwo();
+  const [mount, controller] = findCgroupV2();
   test.skipIf(controller === undefined)(
     "are delegated by moving a service's processes to a subgroup (skipped without a v2 controller)",
     async () => {
@@ -401,13 +413,13 @@ describe("cgroups v2", () => {
       const enabled = `+${controller}`;
       const before = await readFile(join(mount, "cgroup.subtree_control"), "utf8");
       try {
-        await delegate(mount, enabled);
+        await delegateControllers(mount, enabled);
         for (const group of [session, service]) {
           await mkdir(group);
           await writeFile(join(group, "cgroup.procs"), String(sleeper.pid));
-          if (group === session) await expect(delegate(group, enabled)).rejects.toThrow("EBUSY");
+          if (group === session) await expect(delegateControllers(group, enabled)).rejects.toThrow("EBUSY");
         }
-        await delegate(service, enabled);
+        await delegateControllers(service, enabled);
         const below = join(service, "muster-instances");
         await mkdir(below);
         expect(await readFile(join(below, "cgroup.controllers"), "utf8")).toBe(`${controller}\n`);
@@ -432,7 +444,7 @@ describe("cgroups v2", () => {
 });
 
 /** Returns the cgroup v2 mount and one of its controllers, or no controller if it is not writable. */
-function versionTwo(): readonly [mount: string, controller?: string] {
+function findCgroupV2(): readonly [mount: string, controller?: string] {
   for (const mount of ["/sys/fs/cgroup", "/sys/fs/cgroup/unified"]) {
     try {
       accessSync(join(mount, "cgroup.procs"), constants.W_OK);
@@ -445,7 +457,7 @@ function versionTwo(): readonly [mount: string, controller?: string] {
   return ["/"];
 }
 
-async function folder(): Promise<AsyncDisposable & { readonly path: string }> {
+async function directory(): Promise<AsyncDisposable & { readonly path: string }> {
   const path = await mkdtemp(join(tmpdir(), "muster-groups-"));
   return { path, [Symbol.asyncDispose]: () => rm(path, { recursive: true }) };
 }

@@ -27,9 +27,9 @@ import {
   type NewInstance,
 } from "#shared/instances/work.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import { GUEST_MIB, GuestShell, makeGuest, WITHOUT_GUESTS } from "#test/support/guest.ts";
-import { wantInstance } from "#test/support/instances.ts";
-import { LoneHost, SELF } from "#test/support/lone-host.ts";
+import { GUEST_MIB, GuestShell, makeGuest, VM_SKIP_REASON } from "#test/support/guest.ts";
+import { makeInstanceSpec } from "#test/support/instances.ts";
+import { SingleHostCluster, SELF } from "#test/support/lone-host.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 import { driverSuite } from "#test/suites/instance-drivers.ts";
 
@@ -38,22 +38,22 @@ import { driverSuite } from "#test/suites/instance-drivers.ts";
 const SLOW = { timeout: 120_000, interval: 50 };
 const WITHOUT_KVM = await whyEmulated(false);
 
-let folder: string;
+let directory: string;
 let guest: Awaited<ReturnType<typeof makeGuest>>;
 
 const systemOf = (name: string, more: object = {}): SystemSetting =>
   parseSystem({ name, ...guest, ...more }, 1) as SystemSetting;
 
-describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", () => {
+describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", () => {
   beforeAll(async () => {
-    folder = await mkdtemp(join(tmpdir(), "muster-machines-"));
-    guest = await makeGuest(folder);
+    directory = await mkdtemp(join(tmpdir(), "muster-machines-"));
+    guest = await makeGuest(directory);
   });
-  afterAll(() => rm(folder, { recursive: true }));
+  afterAll(() => rm(directory, { recursive: true }));
 
   describe("driver", () => {
     driverSuite(async () => {
-      const dataDir = await mkdtemp(join(folder, "host-"));
+      const dataDir = await mkdtemp(join(directory, "host-"));
       await mkdir(join(dataDir, "instances"));
       const deps = { clock: new SystemClock(), log: new RecordingLog(), onEnd: () => undefined };
       const options = { self: SELF, dataDir, systems: [systemOf("small")], local: dataDir, homeMb: 0 };
@@ -87,7 +87,7 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
           };
         },
         [Symbol.asyncDispose]: async () => {
-          for (const uuid of await driver.known()) {
+          for (const uuid of await driver.list()) {
             await driver.kill(uuid);
             await driver.remove(uuid);
           }
@@ -98,55 +98,58 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
 
   describe("on a host", () => {
     const DISK = { uuid: "d-1", name: null, size: 16 };
-    const server = createServer((request, answer) => {
+    const server = createServer((request, response) => {
       fetched.push(request.url ?? "");
-      if (request.url === "/slow") return void answer.write("so far");
-      readFile(join(folder, request.url?.split("?")[0] ?? "")).then(
-        (bytes) => answer.end(bytes),
-        () => answer.writeHead(404).end(),
+      if (request.url === "/slow") return void response.write("so far");
+      readFile(join(directory, request.url?.split("?")[0] ?? "")).then(
+        (bytes) => response.end(bytes),
+        () => response.writeHead(404).end(),
       );
     });
     const fetched: string[] = [];
-    let host: LoneHost;
+    let host: SingleHostCluster;
 
     beforeAll(async () => {
-      await writeFile(join(folder, "image.raw"), Buffer.from("as it was shipped".padEnd(8 * 2 ** 20, "\0")));
-      const qemuImg = (...args: string[]) => execFileSync("qemu-img", args, { cwd: folder });
+      await writeFile(
+        join(directory, "image.raw"),
+        Buffer.from("as it was shipped".padEnd(8 * 2 ** 20, "\0")),
+      );
+      const qemuImg = (...args: string[]) => execFileSync("qemu-img", args, { cwd: directory });
       qemuImg("convert", "-O", "qcow2", "image.raw", "image.qcow2");
       qemuImg("create", "-f", "qcow2", "-F", "raw", "-b", "image.raw", "part.qcow2");
-      execFileSync("gzip", ["--keep", "image.raw"], { cwd: folder });
+      execFileSync("gzip", ["--keep", "image.raw"], { cwd: directory });
       await once(server.listen(0, "127.0.0.1"), "listening");
       const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
-      const sum = createHash("sha512")
-        .update(await readFile(join(folder, "image.qcow2")))
+      const checksum = createHash("sha512")
+        .update(await readFile(join(directory, "image.qcow2")))
         .digest("hex");
       const systems = [
-        systemOf("small", { image: `${url}/image.qcow2`, checksum: `SHA512:${sum.toUpperCase()}` }),
+        systemOf("small", { image: `${url}/image.qcow2`, checksum: `SHA512:${checksum.toUpperCase()}` }),
         systemOf("forged", { image: `${url}/image.raw?secret`, checksum: "0".repeat(64) }),
         systemOf("gone", { image: `${url}/none`, checksum: "1".repeat(64) }),
         systemOf("slow", { image: `${url}/slow`, checksum: "2".repeat(64) }),
-        systemOf("part", { image: join(folder, "part.qcow2") }),
-        systemOf("packed", { image: join(folder, "image.raw.gz") }),
+        systemOf("part", { image: join(directory, "part.qcow2") }),
+        systemOf("packed", { image: join(directory, "image.raw.gz") }),
       ];
-      host = await LoneHost.create({ systems, level: 3, patienceMs: SLOW.timeout });
+      host = await SingleHostCluster.create({ systems, level: 3, jobTimeoutMs: SLOW.timeout });
     });
     afterAll(async () => {
       await host[Symbol.asyncDispose]();
       server.close().closeAllConnections();
     });
 
-    const wish = (n: number, more: Partial<NewInstance> = {}): NewInstance =>
-      wantInstance(n, { kind: "vm", system: "small", disk_template: "file", disks: [DISK], ...more });
+    const spec = (n: number, more: Partial<NewInstance> = {}): NewInstance =>
+      makeInstanceSpec(n, { kind: "vm", system: "small", disk_template: "file", disks: [DISK], ...more });
     const create = (n: number, more?: Partial<NewInstance>) =>
-      host.order(createInstance(host.scene, wish(n, more), { ignorePolicy: true }));
+      host.runJob(createInstance(host.clusterView, spec(n, more), { ignorePolicy: true }));
     const vm = (n = 1): Instance => host.registry.state.instances.get(`i-${n}`) as Instance;
-    const view = () => instanceView(host.scene, vm());
-    const succeeds = async (work: Parameters<LoneHost["order"]>[0]) =>
-      expect((await host.order(work)).ops).toMatchObject([{ status: "success" }]);
+    const view = () => instanceView(host.clusterView, vm());
+    const succeeds = async (work: Parameters<SingleHostCluster["runJob"]>[0]) =>
+      expect((await host.runJob(work)).ops).toMatchObject([{ status: "success" }]);
     const shellOf = async (): Promise<GuestShell> => {
       const { consoles } = host.instances;
       const session = await consoles.open(SELF, "i-1", "serial");
-      return GuestShell.at({
+      return GuestShell.connect({
         read: (from) => consoles.read(SELF, session, from),
         write: (data) => consoles.write(SELF, session, data),
       });
@@ -167,8 +170,8 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
         "local-hostname": "web1.example.com",
         "public-keys": ["ssh-ed25519 AAAA me"],
       });
-      const sum = createHash("md5").update(params.user_data).digest("hex");
-      expect(await shell.run("md5sum </seed/user-data")).toBe(`${sum}  -`);
+      const checksum = createHash("md5").update(params.user_data).digest("hex");
+      expect(await shell.run("md5sum </seed/user-data")).toBe(`${checksum}  -`);
     });
 
     test.skipIf(WITHOUT_KVM !== null)(
@@ -189,9 +192,9 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
         disk_read_bytes_total: 1,
       };
       await vi.waitFor(async () => {
-        const told = await Promise.all(metrics.map((metric) => metric.get()));
+        const collected = await Promise.all(metrics.map((metric) => metric.get()));
         for (const [figure, value] of Object.entries(least)) {
-          const [first] = told.find(({ name }) => name === `muster_instance_${figure}`)?.values ?? [];
+          const [first] = collected.find(({ name }) => name === `muster_instance_${figure}`)?.values ?? [];
           expect(first?.labels).toEqual({ name: "web1.example.com" });
           expect(first?.value, figure).toBeGreaterThanOrEqual(value);
         }
@@ -203,32 +206,38 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
         await shellOf()
       ).run("echo remembered >/note; printf 'as it was changed' | dd of=/dev/vda conv=fsync 2>/dev/null");
       await host.stop();
-      await host.begin();
+      await host.start();
       const shell = await shellOf();
       expect(await shell.run("cat /note")).toBe("remembered");
-      const sees = (command: string, wanted: string) =>
-        vi.waitFor(async () => expect((await shell.run(command)).replaceAll(/\s+/g, " ")).toBe(wanted), SLOW);
-      await succeeds(growDisk(host.scene, vm(), 0, 32));
-      await sees("blockdev --getsize64 /dev/vda", String(32 * 2 ** 20));
+      const untilOutput = (command: string, expected: string) =>
+        vi.waitFor(
+          async () => expect((await shell.run(command)).replaceAll(/\s+/g, " ")).toBe(expected),
+          SLOW,
+        );
+      await succeeds(growDisk(host.clusterView, vm(), 0, 32));
+      await untilOutput("blockdev --getsize64 /dev/vda", String(32 * 2 ** 20));
       const [{ disks, nics }, mac] = [vm(), "aa:00:00:00:00:02"];
       const more = {
         disks: [...disks, { ...DISK, uuid: "d-2" }],
         nics: nics.flatMap((nic) => [nic, { ...nic, uuid: "n-2", mac }]),
       };
-      await succeeds(changeInstance(host.scene, vm(), more));
-      await sees("cat /sys/block/vdc/serial; echo; cat /sys/class/net/eth1/address", `d2 ${mac}`);
-      await succeeds(changeInstance(host.scene, vm(), { disks, nics }));
-      await sees("echo /sys/block/* /sys/class/net/e*", "/sys/block/vda /sys/block/vdb /sys/class/net/eth0");
+      await succeeds(changeInstance(host.clusterView, vm(), more));
+      await untilOutput("cat /sys/block/vdc/serial; echo; cat /sys/class/net/eth1/address", `d2 ${mac}`);
+      await succeeds(changeInstance(host.clusterView, vm(), { disks, nics }));
+      await untilOutput(
+        "echo /sys/block/* /sys/class/net/e*",
+        "/sys/block/vda /sys/block/vdb /sys/class/net/eth0",
+      );
       expect(await readdir(join(host.root, "disks", "i-1"))).not.toContain("disk-d-2");
     });
 
     test("a NIC on a missing bridge is rejected, and the VM keeps running", async () => {
       const { nics } = vm();
       const wrong = nics.flatMap((nic) => [nic, { ...nic, uuid: "n-3", mac: null, link: "nosuchbridge" }]);
-      const { ops } = await host.order(changeInstance(host.scene, vm(), { nics: wrong }));
+      const { ops } = await host.runJob(changeInstance(host.clusterView, vm(), { nics: wrong }));
       expect(JSON.stringify(ops)).toContain("this host has no bridge nosuchbridge");
       expect(view().status).toBe("running");
-      await succeeds(changeInstance(host.scene, vm(), { nics }));
+      await succeeds(changeInstance(host.clusterView, vm(), { nics }));
     });
 
     test("a symlink in place of the console socket is not followed", async () => {
@@ -253,34 +262,34 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
     test("a stop uses the power button and keeps the disk, and a reinstall restores the image", async () => {
       const begin = async () =>
         (await readFile(join(host.root, "disks", "i-1", "disk-d-1"))).toString("utf8", 0, 17);
-      await succeeds(startInstance(host.scene, vm()));
-      await succeeds(stopInstance(host.scene, vm()));
+      await succeeds(startInstance(host.clusterView, vm()));
+      await succeeds(stopInstance(host.clusterView, vm()));
       expect(await readFile(join(host.root, "instances", "i-1", "output.log"), "utf8")).toContain(
         "the button was pressed",
       );
       expect(await begin()).toBe("as it was changed");
-      await succeeds(reinstallInstance(host.scene, vm()));
+      await succeeds(reinstallInstance(host.clusterView, vm()));
       expect(await begin()).toBe("as it was shipped");
       expect(fetched, "it was fetched once").toEqual(["/image.qcow2"]);
     });
 
     test("a stalled image download blocks neither agent shutdown nor deletion", async () => {
       const id = await host.submit(
-        createInstance(host.scene, wish(2, { system: "slow" }), { ignorePolicy: true }),
+        createInstance(host.clusterView, spec(2, { system: "slow" }), { ignorePolicy: true }),
       );
-      const isAsked = (times: number) =>
+      const untilRequested = (times: number) =>
         vi.waitFor(() => expect(fetched.filter((url) => url === "/slow")).toHaveLength(times), SLOW);
-      await isAsked(1);
+      await untilRequested(1);
       await host.stop();
-      await host.begin();
-      await isAsked(2);
-      expect(instanceView(host.scene, vm(2)).report?.state).toBe("making");
+      await host.start();
+      await untilRequested(2);
+      expect(instanceView(host.clusterView, vm(2)).report?.state).toBe("making");
       await host.registry.submit({ type: "job.cancel", id }, { by: "a" });
-      await succeeds(deleteInstance(host.scene, vm(2), { graceS: 0 }));
+      await succeeds(deleteInstance(host.clusterView, vm(2), { graceS: 0 }));
     });
 
     test("VM systems are not reported at an older rules level", async () => {
-      await using older = await LoneHost.create({
+      await using older = await SingleHostCluster.create({
         systems: [systemOf("small"), parseSystem({ name: "a", kind: "fake" }, 1) as SystemSetting],
       });
       expect(older.instances.reports().systems).toEqual([{ name: "a", kind: "fake" }]);
@@ -298,7 +307,7 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
     ])("%j is refused: %s", async (more, reason) => {
       const { status, ops } = await create(2, more);
       expect([status, JSON.stringify(ops)]).toEqual(["error", expect.stringContaining(reason)]);
-      await succeeds(deleteInstance(host.scene, vm(2), { graceS: 0 }));
+      await succeeds(deleteInstance(host.clusterView, vm(2), { graceS: 0 }));
     });
   });
 });

@@ -2,7 +2,7 @@ import { expect, test, vi } from "vitest";
 
 import { readPidFile } from "#agent/supervision/pid-file.ts";
 import { APPLICATION } from "#test/support/application.ts";
-import { Units } from "#test/support/units.ts";
+import { FakeSystemdUnits } from "#test/support/units.ts";
 import { RedisClient, TarantoolClient } from "./clients.ts";
 import { TestHosts, type TestHost } from "./hosts.ts";
 
@@ -14,7 +14,7 @@ test.each([
 ] as const)(
   "%s databases running as the agent's user are isolated one at a time without losing writes",
   async (engine, makeClient) => {
-    using units = new Units();
+    using units = new FakeSystemdUnits();
     await using all = await TestHosts.start(engine, 3);
     await using client = await makeClient();
     const { hosts } = all;
@@ -27,10 +27,10 @@ test.each([
       await host.start();
     }
     const written = ["0"];
-    let most = 0;
-    const isApart = async (): Promise<boolean> => {
+    let stoppedMax = 0;
+    const isIsolated = async (): Promise<boolean> => {
       const ended = await Promise.all(hosts.map(async ({ setting }) => readPidFile(setting.workDir)));
-      most = Math.max(most, ended.filter((identity) => identity === null).length);
+      stoppedMax = Math.max(stoppedMax, ended.filter((identity) => identity === null).length);
       return ended.every((identity) => identity?.unit !== undefined);
     };
     const write = async (key: string): Promise<void> => {
@@ -42,10 +42,10 @@ test.each([
         if (isTaken) return void written.push(key);
       }
     };
-    for (const lateMs = Date.now() + LONG.timeout; !(await isApart()) && Date.now() < lateMs;)
+    for (const lateMs = Date.now() + LONG.timeout; !(await isIsolated()) && Date.now() < lateMs;)
       await write(String(written.length));
-    expect(await isApart()).toBe(true);
-    expect(most).toBeLessThan(2);
+    expect(await isIsolated()).toBe(true);
+    expect(stoppedMax).toBeLessThan(2);
     await vi.waitFor(() => write("last"), LONG);
     for (const host of hosts) {
       await vi.waitFor(async () => expect(await client.missing(host.address, written)).toEqual([]), LONG);
@@ -56,7 +56,7 @@ test.each([
 );
 
 test("a database without replicas keeps running as the agent's user and reports a warning", async () => {
-  using units = new Units();
+  using units = new FakeSystemdUnits();
   await using all = await TestHosts.start("redis", 1);
   const [only] = all.hosts as [TestHost];
   await all.apply(only);

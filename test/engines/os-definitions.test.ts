@@ -5,22 +5,22 @@ import { join } from "node:path";
 
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 
-import { lackedByGuests } from "#agent/cli/guest-needs.ts";
+import { checkGuestPrerequisites } from "#agent/cli/guest-needs.ts";
 import { parseSystem } from "#agent/config/systems.ts";
 import type { SystemSetting } from "#agent/ports/instances.ts";
-import type { InstallOrder } from "#agent/ports/privileged.ts";
+import type { InstallOsRequest } from "#agent/ports/privileged.ts";
 import { installationOf } from "#agent/privileged/definitions.ts";
 import { createInstance, reinstallInstance } from "#shared/instances/work.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Job } from "#shared/registry/records/job.ts";
-import { wantInstance } from "#test/support/instances.ts";
-import { LoneHost, LONG } from "#test/support/lone-host.ts";
+import { makeInstanceSpec } from "#test/support/instances.ts";
+import { SingleHostCluster, LONG } from "#test/support/lone-host.ts";
 
 // Runs real OS definition scripts as root, for VMs that are never started. The packaged root helper is covered by
 // test/systemd/guests.test.ts.
 
 const NOOP = "/usr/share/ganeti/os/noop";
-const CAN =
+const IS_SUPPORTED =
   existsSync(NOOP) &&
   existsSync("/dev/loop-control") &&
   spawnSync("unshare", ["--mount", "--pid", "--fork", "--mount-proc", "true"]).status === 0;
@@ -41,7 +41,7 @@ const SCRIPTS = {
 
 let root: string;
 let own: string;
-let host: LoneHost;
+let host: SingleHostCluster;
 
 const vm = (n: number): Instance => host.registry.state.instances.get(`i-${n}`) as Instance;
 const logOf = (job: Job | undefined): string => JSON.stringify(job?.log);
@@ -49,19 +49,26 @@ const errorOf = (job: Job): string => JSON.stringify(job.ops.filter(({ status })
 
 function creation(n: number, system: string, params = {}) {
   const disks = [{ uuid: `d-${n}`, name: null, size: 4 }];
-  const wish = wantInstance(n, { kind: "vm", wanted: "down", disk_template: "file", disks, system, params });
-  return createInstance(host.scene, wish, { ignorePolicy: true });
+  const spec = makeInstanceSpec(n, {
+    kind: "vm",
+    wanted: "down",
+    disk_template: "file",
+    disks,
+    system,
+    params,
+  });
+  return createInstance(host.clusterView, spec, { ignorePolicy: true });
 }
 
 /** Returns the environment that the `create` script wrote to the instance's disk. */
-async function toldTo(n: number): Promise<Record<string, string>> {
+async function scriptEnvOf(n: number): Promise<Record<string, string>> {
   const disk = await readFile(join(host.root, "disks", `i-${n}`, `disk-d-${n}`), "utf8");
   expect(disk).toHaveLength(4 * 2 ** 20);
   const lines = disk.slice(0, disk.indexOf("\0")).split("\n").slice(0, -1);
   return Object.fromEntries(lines.map((line) => line.split(/=(.*)/, 2))) as Record<string, string>;
 }
 
-describe.skipIf(!CAN)("OS definitions (with root, loop devices and ganeti-os-noop)", () => {
+describe.skipIf(!IS_SUPPORTED)("OS definitions (with root, loop devices and ganeti-os-noop)", () => {
   beforeAll(async () => {
     // Avoid the temp directory: OS definitions under a world-writable path are rejected.
     root = await mkdtemp("/var/lib/muster-definitions-");
@@ -81,7 +88,7 @@ describe.skipIf(!CAN)("OS definitions (with root, loop devices and ganeti-os-noo
       { name: "hasty+a", definition: own, timeout_ms: 1000 },
       { name: "gone", definition: join(root, "gone") },
     ].map((one) => parseSystem(one, 1) as SystemSetting);
-    host = await LoneHost.create({ systems, level: 3 });
+    host = await SingleHostCluster.create({ systems, level: 3 });
   });
   afterAll(async () => {
     await host[Symbol.asyncDispose]();
@@ -96,23 +103,25 @@ describe.skipIf(!CAN)("OS definitions (with root, loop devices and ganeti-os-noo
       { name: "own+c", definition: own },
       { name: "gone", definition: root },
     ];
-    expect(await lackedByGuests(settings, false)).toEqual([
+    expect(await checkGuestPrerequisites(settings, false)).toEqual([
       `${own} has no variant c, but a, b`,
       `${root} is no OS definition: it has no ganeti_api_version`,
     ]);
   });
 
   test("Debian's noop definition installs and reinstalls a VM", async () => {
-    expect(await host.order(creation(1, "noop"))).toMatchObject({ status: "success" });
-    expect(await host.order(reinstallInstance(host.scene, vm(1)))).toMatchObject({ status: "success" });
-    expect(await toldTo(1)).toEqual({});
+    expect(await host.runJob(creation(1, "noop"))).toMatchObject({ status: "success" });
+    expect(await host.runJob(reinstallInstance(host.clusterView, vm(1)))).toMatchObject({
+      status: "success",
+    });
+    expect(await scriptEnvOf(1)).toEqual({});
   });
 
   test("`create` gets Ganeti's environment variables, and its output goes to the job log", async () => {
-    const job = await host.order(creation(2, "own+b", { "to-do": "a $b", dns: "192.0.2.1" }));
+    const job = await host.runJob(creation(2, "own+b", { "to-do": "a $b", dns: "192.0.2.1" }));
     expect(logOf(job)).toContain("making web2.example.com");
-    const told = await toldTo(2);
-    expect(told).toMatchObject({
+    const scriptEnv = await scriptEnvOf(2);
+    expect(scriptEnv).toMatchObject({
       OS_API_VERSION: "20",
       OS_NAME: "own",
       OS_VARIANT: "b",
@@ -129,33 +138,35 @@ describe.skipIf(!CAN)("OS definitions (with root, loop devices and ganeti-os-noo
       NIC_0_MAC: vm(2).nics[0]?.mac,
       PWD: own,
     });
-    const others = Object.keys(told).filter((name) => !/^(?:OS|INSTANCE(?!_REINSTALL)|DISK|NIC)_/.test(name));
+    const others = Object.keys(scriptEnv).filter(
+      (name) => !/^(?:OS|INSTANCE(?!_REINSTALL)|DISK|NIC)_/.test(name),
+    );
     expect(others.toSorted()).toEqual(["DEBUG_LEVEL", "HYPERVISOR", "OSP_TO_DO", "PATH", "PWD"]);
   });
 
   test("a reinstall leaves the disks alone until `verify` has passed", async () => {
     const reinstall = (system: string, params = {}) =>
-      host.order(reinstallInstance(host.scene, vm(2), { system, params }));
+      host.runJob(reinstallInstance(host.clusterView, vm(2), { system, params }));
     expect(errorOf(await reinstall("own+a", { "to-do": "nonsense" }))).toContain(
       "exit code 1: that is nonsense",
     );
     expect(errorOf(await reinstall("own+a", { todo: "a" }))).toContain("did you mean to-do?");
     expect(errorOf(await reinstall("own+c"))).toContain("does not offer that");
-    expect(await toldTo(2)).toMatchObject({ OS_VARIANT: "b" });
+    expect(await scriptEnvOf(2)).toMatchObject({ OS_VARIANT: "b" });
     expect(await reinstall("own+a")).toMatchObject({ status: "success" });
-    expect(await toldTo(2)).toMatchObject({ OS_VARIANT: "a", INSTANCE_REINSTALL: "1" });
+    expect(await scriptEnvOf(2)).toMatchObject({ OS_VARIANT: "a", INSTANCE_REINSTALL: "1" });
   });
 
   test("the job fails with a failed script's last output, or on timeout", async () => {
-    const failed = await host.order(creation(3, "own+a", { "to-do": "fail" }));
+    const failed = await host.runJob(creation(3, "own+a", { "to-do": "fail" }));
     expect(errorOf(failed)).toContain("create has ended with exit code 3: no mirror");
-    const late = await host.order(creation(4, "hasty+a", { "to-do": "hang" }));
+    const late = await host.runJob(creation(4, "hasty+a", { "to-do": "hang" }));
     expect(errorOf(late)).toContain("has not ended within 1 s");
   });
 
   test("a job that is canceled leaves no process, loop device or file of its script", async () => {
     const id = await host.submit(creation(5, "own+a", { "to-do": "hang" }));
-    const ended = host.ended(id);
+    const ended = host.waitForJob(id);
     const [, scratch = ""] = await vi.waitFor(
       () => /hanging with (\S+)\/disk0/.exec(logOf(host.registry.state.jobs.get(id))) ?? expect.unreachable(),
       LONG,
@@ -172,7 +183,7 @@ describe.skipIf(!CAN)("OS definitions (with root, loop devices and ganeti-os-noo
   });
 
   describe("the root helper rejects", () => {
-    const orderWith = (change: Partial<InstallOrder>) => () =>
+    const orderWith = (change: Partial<InstallOsRequest>) => () =>
       installationOf(
         {
           do: "install",
@@ -187,7 +198,7 @@ describe.skipIf(!CAN)("OS definitions (with root, loop devices and ganeti-os-noo
         { uid: 1, gid: 1 },
       );
 
-    test.each<[Partial<InstallOrder>, string]>([
+    test.each<[Partial<InstallOsRequest>, string]>([
       [{ variant: "../a" }, "has no variant"],
       [{ parameters: { other: "a" } }, "cannot be told the parameter"],
       [{ facts: { BASH_ENV: "a" } }, "no script is told"],
@@ -197,16 +208,16 @@ describe.skipIf(!CAN)("OS definitions (with root, loop devices and ganeti-os-noo
       expect(orderWith(change)).toThrow(reason);
     });
 
-    test.each<[string, (folder: string) => Promise<void>]>([
-      ["a script of somebody else's", (folder) => chown(join(folder, "create"), 1, 1)],
-      ["a folder that a group may write to", (folder) => chmod(folder, 0o775)],
-      ["a link to where everybody may write", (folder) => symlink("/var/tmp", join(folder, "hooks"))],
+    test.each<[string, (directory: string) => Promise<void>]>([
+      ["a script of somebody else's", (directory) => chown(join(directory, "create"), 1, 1)],
+      ["a folder that a group may write to", (directory) => chmod(directory, 0o775)],
+      ["a link to where everybody may write", (directory) => symlink("/var/tmp", join(directory, "hooks"))],
     ])("a definition with %s", async (_what, spoil) => {
-      const folder = await mkdtemp(join(root, "copy-"));
-      await cp(own, folder, { recursive: true });
-      expect(orderWith({ folder })).not.toThrow();
-      await spoil(folder);
-      expect(orderWith({ folder })).toThrow("has to belong to root");
+      const directory = await mkdtemp(join(root, "copy-"));
+      await cp(own, directory, { recursive: true });
+      expect(orderWith({ folder: directory })).not.toThrow();
+      await spoil(directory);
+      expect(orderWith({ folder: directory })).toThrow("has to belong to root");
     });
   });
 });

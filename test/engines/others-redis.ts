@@ -10,13 +10,13 @@ import { createClient } from "redis";
 import { freePort } from "#test/support/free-port.ts";
 
 /** A Redis server on 127.0.0.1 that is configured and started outside muster. */
-export class OthersRedis implements AsyncDisposable {
-  readonly folder: string;
+export class UnmanagedRedis implements AsyncDisposable {
+  readonly directory: string;
   readonly port: number;
   readonly #process: ChildProcess;
 
-  private constructor(folder: string, port: number, process: ChildProcess) {
-    this.folder = folder;
+  private constructor(directory: string, port: number, process: ChildProcess) {
+    this.directory = directory;
     this.port = port;
     this.#process = process;
   }
@@ -28,22 +28,25 @@ export class OthersRedis implements AsyncDisposable {
   static async start(
     lines: readonly string[] = [],
     { files = {}, port }: { readonly files?: Readonly<Record<string, string>>; readonly port?: number } = {},
-  ): Promise<OthersRedis> {
-    const folder = await mkdtemp(join(tmpdir(), "muster-others-"));
+  ): Promise<UnmanagedRedis> {
+    const directory = await mkdtemp(join(tmpdir(), "muster-others-"));
     const at = port ?? (await freePort());
-    for (const [name, text] of Object.entries(files)) await writeFile(join(folder, name), text);
+    for (const [name, text] of Object.entries(files)) await writeFile(join(directory, name), text);
     const configuration = ["port PORT", "bind 127.0.0.1", "dir FOLDER", ...lines].join("\n");
-    const path = join(folder, "redis.conf");
-    await writeFile(path, `${configuration.replaceAll("FOLDER", folder).replaceAll("PORT", String(at))}\n`);
+    const path = join(directory, "redis.conf");
+    await writeFile(
+      path,
+      `${configuration.replaceAll("FOLDER", directory).replaceAll("PORT", String(at))}\n`,
+    );
     const process = spawn("redis-server", [path], { stdio: ["ignore", "pipe", "inherit"] });
-    const said: string[] = [];
+    const outputLines: string[] = [];
     for await (const line of createInterface(process.stdout)) {
-      said.push(line);
+      outputLines.push(line);
       if (!line.includes("eady to accept connections")) continue;
       process.stdout.resume();
-      return new OthersRedis(folder, at, process);
+      return new UnmanagedRedis(directory, at, process);
     }
-    throw new Error(`redis-server has ended:\n${said.join("\n")}`);
+    throw new Error(`redis-server has ended:\n${outputLines.join("\n")}`);
   }
 
   get pid(): number {
@@ -64,7 +67,7 @@ export class OthersRedis implements AsyncDisposable {
   }
 
   /** Returns the commands that the server has executed, other than PING, INFO and connection setup. */
-  async commandsOfOthers(password?: string): Promise<readonly string[]> {
+  async unexpectedCommands(password?: string): Promise<readonly string[]> {
     await this.send(["PING"], password);
     const own = new Set(["ping", "info", "auth", "client|setinfo", "client|maint_notifications"]);
     const stats = String(await this.send(["INFO", "commandstats"], password));
@@ -80,6 +83,6 @@ export class OthersRedis implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     const ended = once(this.#process, "exit");
     if (this.#process.exitCode === null && this.#process.kill("SIGKILL")) await ended;
-    await rm(this.folder, { recursive: true, force: true });
+    await rm(this.directory, { recursive: true, force: true });
   }
 }

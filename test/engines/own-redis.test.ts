@@ -9,14 +9,14 @@ import { createClient } from "redis";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 
 import type { EngineSetting } from "#agent/ports/engines.ts";
-import type { WantedEngine } from "#agent/databases/engines/engine.ts";
+import type { DesiredEngineState } from "#agent/databases/engines/engine.ts";
 import { APPLICATION } from "#test/support/application.ts";
 import { freePort } from "#test/support/free-port.ts";
 import { HostedInstance } from "./hosted-instance.ts";
-import { OthersRedis } from "./others-redis.ts";
+import { UnmanagedRedis } from "./others-redis.ts";
 
 const LONG = { timeout: 30_000, interval: 100 };
-const WANTED: WantedEngine = {
+const DESIRED: DesiredEngineState = {
   user: APPLICATION,
   replUser: { name: "copier", password: "kept-by-the-copier" },
   cfg: {},
@@ -30,7 +30,7 @@ beforeEach(() => {
 afterEach(() => stack.disposeAsync());
 
 /** Kills the process named in a pid file, if it is still running. */
-async function endThere(pidFile: string): Promise<void> {
+async function killByPidFile(pidFile: string): Promise<void> {
   const pid = Number(await readFile(pidFile, "utf8").catch(() => "0"));
   try {
     if (pid > 0) process.kill(pid, "SIGKILL");
@@ -48,22 +48,26 @@ describe("the driver names the owner and changes nothing when a database's port 
     ["with a password", "theirs"],
   ])("by a Redis %s", async (_, password) => {
     const lines = password === undefined ? [] : [`requirepass ${password}`];
-    const others = stack.use(await OthersRedis.start(lines));
-    const own = await hosted(others.port);
+    const foreign = stack.use(await UnmanagedRedis.start(lines));
+    const own = await hosted(foreign.port);
     // The agent must not send its password to the foreign server.
-    await writeFile(join(own.folder, "redis.json"), '{"password":"of-the-agent"}');
+    await writeFile(join(own.directory, "redis.json"), '{"password":"of-the-agent"}');
     await own.reopen();
-    const file = join(others.folder, "redis.conf");
+    const file = join(foreign.directory, "redis.conf");
     const before = await readFile(file, "utf8");
-    const who = `127.0.0.1:${others.port} is taken by redis-server (process ${others.pid} of ${userInfo().username}): end it, or give this database another port; or have it adopted, with "managed": false in \`engines\``;
-    for (const act of [own.engine.report(), own.engine.configure(WANTED), own.engine.seal()])
-      await expect(act).rejects.toMatchObject({ name: "EngineUnreachable", isLasting: true, message: who });
+    const who = `127.0.0.1:${foreign.port} is taken by redis-server (process ${foreign.pid} of ${userInfo().username}): end it, or give this database another port; or have it adopted, with "managed": false in \`engines\``;
+    for (const act of [own.engine.report(), own.engine.configure(DESIRED), own.engine.fenceWrites()])
+      await expect(act).rejects.toMatchObject({
+        name: "EngineUnreachable",
+        needsOperator: true,
+        message: who,
+      });
     expect(await readFile(file, "utf8")).toBe(before);
-    expect(await others.commandsOfOthers(password)).toEqual([]);
-    expect(String(await others.send(["ACL", "LOG"], password))).toBe("");
+    expect(await foreign.unexpectedCommands(password)).toEqual([]);
+    expect(String(await foreign.send(["ACL", "LOG"], password))).toBe("");
     // Once the foreign server is gone, the database starts automatically.
-    await others[Symbol.asyncDispose]();
-    await vi.waitFor(() => own.engine.configure(WANTED), LONG);
+    await foreign[Symbol.asyncDispose]();
+    await vi.waitFor(() => own.engine.configure(DESIRED), LONG);
   });
 
   test("by a program other than Redis", async () => {
@@ -90,7 +94,7 @@ describe("the driver names the owner and changes nothing when a database's port 
 });
 
 test("included config files do not undo the role, read-only fence or users after a restart", async () => {
-  const former = stack.use(await OthersRedis.start());
+  const former = stack.use(await UnmanagedRedis.start());
   await former.send(["SET", "former", "x"]);
   const port = await freePort();
   const included = `replicaof 127.0.0.1 ${former.port}\nuser other on nopass ~* +@all\nmin-replicas-to-write 0\n`;
@@ -118,14 +122,14 @@ test("included config files do not undo the role, read-only fence or users after
     });
     await client.on("error", () => {}).connect();
     try {
-      const answer: unknown = await client.sendCommand(command).catch(String);
-      return String(answer);
+      const response: unknown = await client.sendCommand(command).catch(String);
+      return String(response);
     } finally {
       client.destroy();
     }
   };
   const replicaSet = { uuid: "set", master: self, peers: [] };
-  await vi.waitFor(() => own.engine.configure({ ...WANTED, replicaSet }), LONG);
+  await vi.waitFor(() => own.engine.configure({ ...DESIRED, replicaSet }), LONG);
   await own.engine.promote({ after: null, timeoutMs: 10_000 });
   await send(["SET", "own", "y"]);
   const file = join(own.workDir, "redis.conf");
@@ -151,11 +155,11 @@ describe("a Redis started by a custom command", () => {
   const file = "port PORT\nbind 127.0.0.1\ndir WORK\npidfile WORK/own.pid\n";
   const started = async (script: string) => {
     const port = await freePort();
-    const folder = stack.use(await OthersRedis.start()).folder;
-    const conf = join(folder, "own.conf");
-    await writeFile(conf, file.replace("PORT", String(port)).replaceAll("WORK", folder));
+    const directory = stack.use(await UnmanagedRedis.start()).directory;
+    const conf = join(directory, "own.conf");
+    await writeFile(conf, file.replace("PORT", String(port)).replaceAll("WORK", directory));
     // The supervisor does not stop a Redis in another session, so the test must kill it.
-    stack.defer(() => endThere(join(folder, "own.pid")));
+    stack.defer(() => killByPidFile(join(directory, "own.pid")));
     return { port, own: await hosted(port, { command: ["sh", "-c", script, "sh", conf] }) };
   };
 
@@ -168,23 +172,23 @@ describe("a Redis started by a custom command", () => {
     ],
   ])("is recognized as managed (%s)", async (_, script) => {
     const { own } = await started(script);
-    await vi.waitFor(() => own.engine.configure(WANTED), LONG);
+    await vi.waitFor(() => own.engine.configure(DESIRED), LONG);
     await own.reopen();
-    expect(await own.engine.configure(WANTED)).toEqual([]);
+    expect(await own.engine.configure(DESIRED)).toEqual([]);
     await own.engine.report();
   });
 
   test("is treated as foreign if it predates the command", async () => {
-    const others = stack.use(await OthersRedis.start());
+    const foreign = stack.use(await UnmanagedRedis.start());
     await vi.waitFor(
-      async () => expect(String(await others.send(["INFO", "server"]))).toMatch(/uptime_in_seconds:[4-9]/),
+      async () => expect(String(await foreign.send(["INFO", "server"]))).toMatch(/uptime_in_seconds:[4-9]/),
       LONG,
     );
-    const own = await hosted(others.port, { command: ["sleep", "1000"] });
-    await expect(own.engine.configure(WANTED)).rejects.toThrow(
-      `is taken by redis-server (process ${others.pid} of`,
+    const own = await hosted(foreign.port, { command: ["sleep", "1000"] });
+    await expect(own.engine.configure(DESIRED)).rejects.toThrow(
+      `is taken by redis-server (process ${foreign.pid} of`,
     );
-    expect(await others.commandsOfOthers()).toEqual([]);
+    expect(await foreign.unexpectedCommands()).toEqual([]);
   });
 });
 
@@ -192,7 +196,7 @@ test("a managed Redis requires a login unless protected mode is turned off", asy
   const port = await freePort();
   const own = await hosted(port);
   await vi.waitFor(() => own.engine.report(), LONG);
-  const said = async (): Promise<unknown> => {
+  const readAnonymously = async (): Promise<unknown> => {
     const client = createClient({ RESP: 2, socket: { host: "127.0.0.1", port, reconnectStrategy: false } });
     client.on("error", () => {});
     try {
@@ -202,9 +206,9 @@ test("a managed Redis requires a login unless protected mode is turned off", asy
       if (client.isOpen) client.destroy();
     }
   };
-  expect(await said()).toContain("NOAUTH");
-  await own.engine.configure({ ...WANTED, user: null });
-  expect(await said()).toContain("NOAUTH");
+  expect(await readAnonymously()).toContain("NOAUTH");
+  await own.engine.configure({ ...DESIRED, user: null });
+  expect(await readAnonymously()).toContain("NOAUTH");
   expect((await own.engine.report()).warning).toContain("no application can log in");
   const peers = [{ uuid: "other", address: "127.0.0.1:1" }];
   const replicaSet = { uuid: "set", master: { uuid: own.uuid, address: `127.0.0.1:${port}` }, peers };
@@ -213,12 +217,12 @@ test("a managed Redis requires a login unless protected mode is turned off", asy
     await own.engine.configure(unprotected);
     await own.reopen();
     expect(await own.engine.configure(unprotected)).toEqual([]);
-    expect(await said()).toBeNull();
+    expect(await readAnonymously()).toBeNull();
     expect((await own.engine.report()).warning).toContain("whoever reaches it can change all its data");
-    await own.engine.configure({ ...WANTED, user });
-    expect(await said()).toContain("NOAUTH");
+    await own.engine.configure({ ...DESIRED, user });
+    expect(await readAnonymously()).toContain("NOAUTH");
   }
   expect((await own.engine.report()).warning).toBeUndefined();
-  await own.engine.configure({ ...WANTED, user: null });
-  expect(await said()).toContain("NOAUTH");
+  await own.engine.configure({ ...DESIRED, user: null });
+  expect(await readAnonymously()).toContain("NOAUTH");
 });

@@ -4,15 +4,15 @@ import { connect } from "node:tls";
 import { createClient } from "redis";
 import { afterEach, beforeEach, expect, test } from "vitest";
 
-import { SetPort } from "#agent/forwarding/set-port.ts";
+import { ReplicaSetPort } from "#agent/forwarding/set-port.ts";
 import type { Route } from "#shared/forwarding/messages.ts";
 import { REFUSED } from "#shared/forwarding/request-filter.ts";
 import { APPLICATION } from "#test/support/application.ts";
-import { issue } from "#test/support/certificates.ts";
+import { issueTestCertificate } from "#test/support/certificates.ts";
 import { freePort } from "#test/support/free-port.ts";
-import { OthersRedis } from "./others-redis.ts";
+import { UnmanagedRedis } from "./others-redis.ts";
 import { TarantoolHarness, TarantoolProcess } from "./tarantool-process.ts";
-import { form, inSet } from "./tarantool-sets.ts";
+import { formReplicaSet, memberSpec } from "./tarantool-sets.ts";
 
 // Tests a read-only proxy port that has fallen back to the primary. test/engines/safe-redis.test.ts covers Redis with
 // the registered login.
@@ -28,7 +28,7 @@ afterEach(() => stack.disposeAsync());
 
 async function readPort(to: number, readOnly: NonNullable<Route["readOnly"]>): Promise<number> {
   const port = await freePort();
-  const set = new SetPort(
+  const set = new ReplicaSetPort(
     { admit: () => () => {}, onChange: () => {} },
     { replicaset: "set", port, target: { host, port: to }, term: 0, safe: null, readOnly },
   );
@@ -39,15 +39,15 @@ async function readPort(to: number, readOnly: NonNullable<Route["readOnly"]>): P
 
 test("Tarantool serves reads and refuses writes", async () => {
   const primary = await stack.use(await TarantoolHarness.make()).start();
-  await form([primary]);
-  const plain = inSet(primary, [primary]);
-  const wanted = {
+  await formReplicaSet([primary]);
+  const plain = memberSpec(primary, [primary]);
+  const desired = {
     ...plain,
     replicaSet: plain.replicaSet && { ...plain.replicaSet, hasReadPort: true as const },
   };
-  await primary.engine.configure(wanted);
-  expect(await primary.engine.configure(wanted)).toEqual([]);
-  await primary.process.look(`
+  await primary.engine.configure(desired);
+  expect(await primary.engine.configure(desired)).toEqual([]);
+  await primary.process.evalAsAdmin(`
     box.schema.user.create('other', {password = 'secret'})
     box.schema.user.grant('other', 'super')
     box.execute('CREATE TABLE t (id INT PRIMARY KEY)')`);
@@ -56,12 +56,13 @@ test("Tarantool serves reads and refuses writes", async () => {
     login: APPLICATION,
   });
   const client = stack.use(await TarantoolProcess.start());
-  const send = (request: string) => client.look(`return select(2, pcall(function() return ${request} end))`);
+  const send = (request: string) =>
+    client.evalAsAdmin(`return select(2, pcall(function() return ${request} end))`);
   const refusal = (request: string) =>
-    client.look(`return tostring(select(2, pcall(function() ${request} end)))`);
+    client.evalAsAdmin(`return tostring(select(2, pcall(function() ${request} end)))`);
 
   for (const login of [OTHER, APPLICATION]) {
-    await client.look("db = require('net.box').connect(...)", `${host}:${port}`, {
+    await client.evalAsAdmin("db = require('net.box').connect(...)", `${host}:${port}`, {
       user: login.name,
       password: login.password,
     });
@@ -79,14 +80,14 @@ test("Tarantool serves reads and refuses writes", async () => {
   expect(await send("db.space.kept:get('formed')[2]")).toBe("yes");
 
   await primary.engine.configure(plain);
-  expect(await primary.logsIn({ ...APPLICATION, name: `${APPLICATION.name}:read` })).toBe(false);
+  expect(await primary.canLogIn({ ...APPLICATION, name: `${APPLICATION.name}:read` })).toBe(false);
 });
 
 test.each([
   ["without a registered login", null, {}],
   ["to the operator's own user", APPLICATION, { username: OTHER.name, password: OTHER.password }],
 ])("Redis serves reads and refuses writes %s", async (_, login, credentials) => {
-  const primary = stack.use(await OthersRedis.start(["user other on >secret ~* +@all"]));
+  const primary = stack.use(await UnmanagedRedis.start(["user other on >secret ~* +@all"]));
   await primary.send(["SET", "a", "1"]);
   const port = await readPort(primary.port, { protocol: "resp", login });
   const client = await createClient({ socket: { host, port }, ...credentials }).connect();
@@ -99,8 +100,8 @@ test.each([
 });
 
 test.each([null, APPLICATION, { name: "default", password: "" }])("TLS reaches Redis: %j", async (login) => {
-  const ca = await issue({ name: "authority", ca: true });
-  const own = await issue({ name: "redis", issuer: ca, hosts: ["localhost"] });
+  const ca = await issueTestCertificate({ name: "authority", ca: true });
+  const own = await issueTestCertificate({ name: "redis", issuer: ca, hosts: ["localhost"] });
   const lines = [
     "port 0",
     "tls-port PORT",
@@ -109,7 +110,7 @@ test.each([null, APPLICATION, { name: "default", password: "" }])("TLS reaches R
     "tls-key-file FOLDER/key",
   ];
   const primary = stack.use(
-    await OthersRedis.start(lines, { files: { crt: own.certificate, key: own.key } }),
+    await UnmanagedRedis.start(lines, { files: { crt: own.certificate, key: own.key } }),
   );
   const port = await readPort(primary.port, { protocol: "resp", login });
   const socket = connect({ host, port, ca: ca.certificate, servername: "localhost" });

@@ -2,7 +2,7 @@ import { setTimeout } from "node:timers/promises";
 
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 
-import type { Login, Position, WantedEngine } from "#agent/databases/engines/engine.ts";
+import type { Login, Position, DesiredEngineState } from "#agent/databases/engines/engine.ts";
 import { APPLICATION } from "#test/support/application.ts";
 import { RedisServer } from "./redis-server.ts";
 
@@ -24,27 +24,27 @@ describe("a former primary", () => {
     await set[0].engine.promote(AT_ONCE);
     for (const one of set.slice(1)) await follow(one, set[0], null);
     await set[0].write("first", "x");
-    for (const one of set) await arrives(one, "first");
+    for (const one of set) await untilReplicated(one, "first");
   });
 
   afterEach(() => stack.disposeAsync());
 
-  const follow = (one: RedisServer, master: RedisServer, from: Position | null) => {
+  const follow = (one: RedisServer, primary: RedisServer, from: Position | null) => {
     const peers = set.filter((other) => other !== one).map(({ self }) => self);
-    const replicaSet = { uuid: "s", master: master.self, peers, ...(from === null ? {} : { from }) };
-    const wanted: WantedEngine = { user: APPLICATION, replUser: REPLICATION, cfg: {}, replicaSet };
-    return one.engine.configure(wanted);
+    const replicaSet = { uuid: "s", master: primary.self, peers, ...(from === null ? {} : { from }) };
+    const desired: DesiredEngineState = { user: APPLICATION, replUser: REPLICATION, cfg: {}, replicaSet };
+    return one.engine.configure(desired);
   };
-  const arrives = (one: RedisServer, key: string) =>
+  const untilReplicated = (one: RedisServer, key: string) =>
     vi.waitFor(async () => expect(await one.read(key)).toBe("x"), LONG);
   const positionOf = async (one: RedisServer) => (await one.engine.report()).position;
   /** Promotes `next` without fencing the old primary, and returns its position at promotion. */
-  const replace = async (next: RedisServer): Promise<Position> => {
+  const forcePromote = async (next: RedisServer): Promise<Position> => {
     const from = await positionOf(next);
     await next.engine.promote(AT_ONCE);
     return from;
   };
-  const passes = async (one: RedisServer, bytes: number) => {
+  const untilOffsetAdvances = async (one: RedisServer, bytes: number) => {
     const offsetOf = async () => Number((await positionOf(one)).split(":")[1]);
     const before = await offsetOf();
     await vi.waitFor(async () => expect(await offsetOf()).toBeGreaterThanOrEqual(before + bytes), LONG);
@@ -56,16 +56,16 @@ describe("a former primary", () => {
     const writers = set.map(async (one, writer) => {
       for (let n = 0; !done.signal.aborted; n += 1) {
         const command = ["SET", `${writer}:${n % 500}`, "x", "PX", String(1 + (n % 300))];
-        await one.ask(command).catch(() => setTimeout(5));
+        await one.sendAsApplication(command).catch(() => setTimeout(5));
       }
     });
     for (let turn = 0; turn < 8; turn += 1) {
       const [former, next] = [set[turn % 3], set[(turn + 1) % 3]] as [RedisServer, RedisServer];
-      const from = await former.engine.seal();
+      const from = await former.engine.fenceWrites();
       await next.engine.promote({ after: from, timeoutMs: 30_000 });
       await next.send(["SET", `turn:${turn}`, "x"]);
       for (const one of set) await follow(one, next, from);
-      for (const one of set) await arrives(one, `turn:${turn}`);
+      for (const one of set) await untilReplicated(one, `turn:${turn}`);
     }
     done.abort();
     await Promise.all(writers);
@@ -73,18 +73,18 @@ describe("a former primary", () => {
 
   test("rejoins after an unfenced failover if it has accepted no writes since", async () => {
     const [one, two, three] = set;
-    const from = await replace(two);
+    const from = await forcePromote(two);
     await follow(two, two, from);
-    await passes(one, 28);
+    await untilOffsetAdvances(one, 28);
     await follow(one, two, from);
     await follow(three, two, from);
     await two.write("second", "x");
-    for (const each of set) await arrives(each, "second");
+    for (const each of set) await untilReplicated(each, "second");
   });
 
   test("keeps unreplicated writes and reports divergence", async () => {
     const [one, two] = set;
-    const from = await replace(two);
+    const from = await forcePromote(two);
     await one.write("alone", "x");
     await expect(follow(one, two, from)).rejects.toMatchObject({ name: "Diverged" });
     await expect(follow(one, two, from)).rejects.toMatchObject({ name: "Diverged" });
@@ -96,21 +96,21 @@ describe("a former primary", () => {
     const [one, two] = set;
     await one.send(["SAVE"]);
     await one.kill();
-    const from = await replace(two);
+    const from = await forcePromote(two);
     await one.restart();
     await one.reopen();
     await follow(one, two, from);
     await two.write("second", "x");
-    await arrives(one, "second");
+    await untilReplicated(one, "second");
 
     await two.send(["CONFIG", "SET", "appendonly", "yes"]);
     const isWhole = /aof_rewrite_in_progress:0\r\naof_rewrite_scheduled:0/;
     await vi.waitFor(async () => expect(await two.send(["INFO"])).toMatch(isWhole), LONG);
     await two.send(["CONFIG", "REWRITE"]);
     await two.write("third", "x");
-    await arrives(one, "third");
+    await untilReplicated(one, "third");
     await two.kill();
-    const later = await replace(one);
+    const later = await forcePromote(one);
     await two.restart();
     await two.reopen();
     await expect(follow(two, one, later)).rejects.toMatchObject({ name: "Diverged" });

@@ -5,10 +5,10 @@ import { setTimeout as pause } from "node:timers/promises";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 
 import { uptimeMs } from "#agent/supervision/uptime.ts";
-import type { Login, WantedEngine } from "#agent/databases/engines/engine.ts";
-import { ENGINE_LEASE_MS, ENGINE_SEAL_MS } from "#shared/lib/limits.ts";
+import type { Login, DesiredEngineState } from "#agent/databases/engines/engine.ts";
+import { ENGINE_LEASE_MS, ENGINE_FENCE_MS } from "#shared/lib/limits.ts";
 import { APPLICATION } from "#test/support/application.ts";
-import { smallDisk } from "#test/support/small-disk.ts";
+import { mountSmallDisk } from "#test/support/small-disk.ts";
 import { RedisServer } from "./redis-server.ts";
 
 const REPLICATION: Login = { name: "copier", password: "kept-by-the-copier" };
@@ -26,11 +26,14 @@ describe("a primary", () => {
   afterEach(() => stack.disposeAsync());
 
   /** Configures a replica set with the first server as its primary. */
-  const form = async (set: readonly [RedisServer, RedisServer], cfg: WantedEngine["cfg"]): Promise<void> => {
-    const [master] = set;
+  const form = async (
+    set: readonly [RedisServer, RedisServer],
+    cfg: DesiredEngineState["cfg"],
+  ): Promise<void> => {
+    const [primary] = set;
     for (const one of set) {
       const peers = set.filter((other) => other !== one).map(({ self }) => self);
-      const replicaSet = { uuid: "s", master: master.self, peers };
+      const replicaSet = { uuid: "s", master: primary.self, peers };
       await one.engine.configure({ user: APPLICATION, replUser: REPLICATION, cfg, replicaSet });
     }
   };
@@ -54,7 +57,7 @@ describe("a primary", () => {
     }, LONG);
 
   const handOver = async (from: RedisServer, to: RedisServer): Promise<void> => {
-    const after = await from.engine.seal();
+    const after = await from.engine.fenceWrites();
     expect(after).not.toBeNull();
     await expect(from.write("small", "x")).rejects.toThrow();
     await to.engine.promote({ after, timeoutMs: 30_000 });
@@ -89,10 +92,10 @@ describe("a primary", () => {
   });
 
   test.skipIf(process.getuid?.() !== 0)("can be switched over when its disk is full", async () => {
-    const disk = stack.use(await smallDisk("8m"));
+    const disk = stack.use(await mountSmallDisk("8m"));
     const one = stack.use(
       await RedisServer.start({
-        under: disk.path,
+        parentDirectory: disk.path,
         lines: ["appendonly yes", "auto-aof-rewrite-percentage 0"],
       }),
     );
@@ -106,28 +109,28 @@ describe("a primary", () => {
   });
 
   test.skipIf(process.getuid?.() !== 0)("resumes writes once space is freed on its full disk", async () => {
-    const disk = stack.use(await smallDisk("8m"));
+    const disk = stack.use(await mountSmallDisk("8m"));
     const filler = join(disk.path, "filler");
     await appendFile(filler, Buffer.alloc(4 * 2 ** 20));
     const lines = ["appendonly yes", "auto-aof-rewrite-percentage 0"];
-    const one = stack.use(await RedisServer.start({ under: disk.path, lines }));
+    const one = stack.use(await RedisServer.start({ parentDirectory: disk.path, lines }));
     await form([one, one], {});
-    await one.guard();
-    const lease = () => ({ term: 1, untilMs: uptimeMs() + ENGINE_LEASE_MS - ENGINE_SEAL_MS });
+    await one.startWatchdog();
+    const lease = () => ({ term: 1, untilMs: uptimeMs() + ENGINE_LEASE_MS - ENGINE_FENCE_MS });
     await one.engine.promote({ ...AT_ONCE, lease: lease() });
     const over = new AbortController();
-    const goOn = async () => {
+    const renewLease = async () => {
       while (!over.signal.aborted) {
-        await one.engine.prolong(lease()).catch(() => {});
+        await one.engine.renewLease(lease()).catch(() => {});
         await pause(200);
       }
     };
-    const goesOn = goOn();
+    const renewing = renewLease();
     expect(String(await fill(one))).toContain("MISCONF");
     await pause(2 * ENGINE_LEASE_MS);
     await rm(filler);
     await vi.waitFor(() => one.write("new", "x"), LONG);
     over.abort();
-    await goesOn;
+    await renewing;
   });
 });

@@ -9,11 +9,16 @@ import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
 import { SystemClock } from "#agent/clock/system-clock.ts";
 import { uptimeMs } from "#agent/supervision/uptime.ts";
-import type { WantedEngine } from "#agent/databases/engines/engine.ts";
-import { GUARD_FILE, noteForSeal, tellGuard, untilArmed } from "#agent/databases/engines/redis/guard.ts";
-import { ENGINE_LEASE_MS, ENGINE_SEAL_MS } from "#shared/lib/limits.ts";
+import type { DesiredEngineState } from "#agent/databases/engines/engine.ts";
+import {
+  WATCHDOG_SCRIPT,
+  writeFenceCommands,
+  notifyWatchdog,
+  waitUntilArmed,
+} from "#agent/databases/engines/redis/guard.ts";
+import { ENGINE_LEASE_MS, ENGINE_FENCE_MS } from "#shared/lib/limits.ts";
 import { APPLICATION } from "#test/support/application.ts";
-import { OthersRedis } from "./others-redis.ts";
+import { UnmanagedRedis } from "./others-redis.ts";
 import { RedisServer, TESTER } from "./redis-server.ts";
 
 const clock = new SystemClock();
@@ -23,42 +28,42 @@ const LONG = { timeout: 30_000 };
 let redis: RedisServer;
 let over: AbortController;
 /** Background loops that run until the test ends. Each rejects if it fails. */
-let underWay: Promise<unknown>[];
+let backgroundTasks: Promise<unknown>[];
 
 beforeEach(async () => {
   redis = await RedisServer.start({ lines: ["maxclients 40", "enable-debug-command local"] });
   over = new AbortController();
-  underWay = [];
+  backgroundTasks = [];
 });
 afterEach(async () => {
   over.abort();
-  await Promise.allSettled(underWay);
+  await Promise.allSettled(backgroundTasks);
   await redis[Symbol.asyncDispose]();
 });
 
-const lease = () => ({ term: 1, untilMs: uptimeMs() + ENGINE_LEASE_MS - ENGINE_SEAL_MS });
+const lease = () => ({ term: 1, untilMs: uptimeMs() + ENGINE_LEASE_MS - ENGINE_FENCE_MS });
 
 /** Makes Redis the primary of a replica set, with a lease and a lease watchdog. */
 async function promote(): Promise<void> {
-  const replicaSet: WantedEngine["replicaSet"] = { uuid: "s", master: redis.self, peers: [] };
+  const replicaSet: DesiredEngineState["replicaSet"] = { uuid: "s", master: redis.self, peers: [] };
   await redis.engine.configure({ user: APPLICATION, replUser: null, cfg: {}, replicaSet });
-  await redis.guard();
+  await redis.startWatchdog();
   await redis.engine.promote({ ...AT_ONCE, lease: lease() });
 }
 
 /** Renews the primary lease in the background, as a healthy agent does. */
-function prolong(): void {
+function keepRenewingLease(): void {
   const go = async () => {
     while (!over.signal.aborted) {
-      await redis.engine.prolong(lease()).catch(() => {});
+      await redis.engine.renewLease(lease()).catch(() => {});
       await pause(200);
     }
   };
-  underWay.push(go());
+  backgroundTasks.push(go());
 }
 
 /** Opens connections until Redis reaches `maxclients`. */
-async function useUp(): Promise<void> {
+async function exhaustConnections(): Promise<void> {
   const clients = Array.from({ length: 50 }, client);
   await vi.waitFor(() => expect(clients.some(({ closed }) => closed)).toBe(true), LONG);
 }
@@ -71,26 +76,26 @@ function client(): Socket {
 }
 
 test("the watchdog reads a lease correctly when it arrives byte by byte", async () => {
-  await redis.guard();
-  tellGuard(redis.folder, uptimeMs() + 60_000);
+  await redis.startWatchdog();
+  notifyWatchdog(redis.directory, uptimeMs() + 60_000);
   const untilMs = Math.floor(uptimeMs()) + 120_000;
-  await using pipe = await open(join(redis.folder, "lease"), "w");
+  await using pipe = await open(join(redis.directory, "lease"), "w");
   for (const piece of `${untilMs}\n`) {
     await pipe.write(piece);
     await pause(50);
   }
-  expect(await untilArmed(redis.folder, untilMs, { clock })).toBe(true);
+  expect(await waitUntilArmed(redis.directory, untilMs, { clock })).toBe(true);
 });
 
 test("a primary keeps accepting writes while clients exceed maxclients", async () => {
   await promote();
   await redis.write("a", "0");
-  prolong();
+  keepRenewingLease();
   // Accepted connections stay open; rejected ones retry immediately.
   const leak = async () => {
     while (!over.signal.aborted) await once(client(), "close");
   };
-  for (let n = 0; n < 50; n += 1) underWay.push(leak());
+  for (let n = 0; n < 50; n += 1) backgroundTasks.push(leak());
   const endMs = uptimeMs() + 4 * ENGINE_LEASE_MS;
   for (let n = 1; uptimeMs() < endMs; n += 1) await redis.write("a", String(n));
   await redis.option("maxclients").then(
@@ -102,24 +107,24 @@ test("a primary keeps accepting writes while clients exceed maxclients", async (
 test("a restarted agent can reach a primary that is at maxclients", async () => {
   await promote();
   await redis.reopen();
-  await useUp();
+  await exhaustConnections();
   expect((await redis.engine.report()).takesWrites).toBe(true);
-  expect(await redis.engine.prolong(lease())).toBe(true);
+  expect(await redis.engine.renewLease(lease())).toBe(true);
 });
 
 test("the agent makes a connection available to a watchdog that starts at maxclients", async () => {
-  const replicaSet: WantedEngine["replicaSet"] = { uuid: "s", master: redis.self, peers: [] };
+  const replicaSet: DesiredEngineState["replicaSet"] = { uuid: "s", master: redis.self, peers: [] };
   await redis.engine.configure({ user: APPLICATION, replUser: null, cfg: {}, replicaSet });
   await redis.read("a");
-  await useUp();
-  await redis.guard();
+  await exhaustConnections();
+  await redis.startWatchdog();
   await redis.engine.promote({ ...AT_ONCE, lease: lease() });
   await redis.write("a", "1");
 });
 
 test("writes queued behind a command longer than the lease succeed if the lease is renewed", async () => {
   await promote();
-  prolong();
+  keepRenewingLease();
   await redis.write("a", "1");
   const slow = redis.send(["DEBUG", "SLEEP", "4"]);
   await pause(3000);
@@ -130,7 +135,7 @@ test("writes queued behind a command longer than the lease succeed if the lease 
 
 test.each([350, 900])("back-to-back scripts of %i ms each all succeed", async (ms) => {
   await promote();
-  prolong();
+  keepRenewingLease();
   const script = `
     local function now() local time = redis.call("TIME") return time[1] * 1000 + time[2] / 1000 end
     local ends = now() + ARGV[1]
@@ -147,12 +152,12 @@ test.each([350, 900])("back-to-back scripts of %i ms each all succeed", async (m
 
 test("writes succeed between back-to-back slow read-only commands", async () => {
   await promote();
-  prolong();
+  keepRenewingLease();
   const read = async () => {
     await using slow = await redis.connect(TESTER);
     while (!over.signal.aborted) await slow.client.sendCommand(["DEBUG", "SLEEP", "0.35"]);
   };
-  underWay.push(read());
+  backgroundTasks.push(read());
   await using application = await redis.connect(APPLICATION);
   const endMs = uptimeMs() + 4 * ENGINE_LEASE_MS;
   while (uptimeMs() < endMs) expect(await application.client.sendCommand(["SET", "a", "1"])).toBe("OK");
@@ -171,31 +176,33 @@ test("writes queued behind a slow command are rejected if the lease expires mean
 test("a restarted watchdog continues to enforce the current lease", async () => {
   await promote();
   const { untilMs } = lease();
-  await redis.engine.prolong({ term: 1, untilMs });
+  await redis.engine.renewLease({ term: 1, untilMs });
   await redis.write("a", "1");
-  await redis.endGuard();
-  await redis.guard();
+  await redis.killWatchdog();
+  await redis.startWatchdog();
   await redis.write("a", "2");
   await vi.waitFor(() => expect(redis.write("a", "3")).rejects.toThrow("NOREPLICAS"), LONG);
-  expect(uptimeMs()).toBeGreaterThan(untilMs - ENGINE_SEAL_MS);
+  expect(uptimeMs()).toBeGreaterThan(untilMs - ENGINE_FENCE_MS);
 });
 
 test("the watchdog sends no password or changes to a foreign Redis on its port", async () => {
-  await using other = await OthersRedis.start();
-  const memory = join(other.folder, "agent.json");
+  await using other = await UnmanagedRedis.start();
+  const memory = join(other.directory, "agent.json");
   await writeFile(memory, JSON.stringify({ ownRunId: "that-of-the-own-one", password: "secret" }));
-  const guard = spawn(GUARD_FILE, ["127.0.0.1", String(other.port), memory], { cwd: other.folder });
+  const watchdog = spawn(WATCHDOG_SCRIPT, ["127.0.0.1", String(other.port), memory], {
+    cwd: other.directory,
+  });
   try {
-    await vi.waitFor(() => expect(tellGuard(other.folder, uptimeMs() + 5000)).toBe(true), LONG);
+    await vi.waitFor(() => expect(notifyWatchdog(other.directory, uptimeMs() + 5000)).toBe(true), LONG);
     const connections = async () =>
       Number(/total_connections_received:(\d+)/.exec(String(await other.send(["INFO", "stats"])))?.[1]);
     const before = await connections();
     await vi.waitFor(async () => expect(await connections()).toBeGreaterThan(before + 30), LONG);
-    expect(await other.commandsOfOthers()).toEqual([]);
+    expect(await other.unexpectedCommands()).toEqual([]);
     expect(String(await other.send(["INFO", "commandstats"]))).not.toContain("cmdstat_auth");
   } finally {
-    guard.kill("SIGKILL");
-    await once(guard, "exit");
+    watchdog.kill("SIGKILL");
+    await once(watchdog, "exit");
   }
 });
 
@@ -204,7 +211,7 @@ test("on lease expiry, the watchdog runs the agent's stored commands to disable 
   await promote();
   const script = ["EVAL", "return 1", "0"];
   expect(await redis.send(script, APPLICATION)).toBe(1);
-  await noteForSeal(redis.folder, [["ACL", "SETUSER", APPLICATION.name, "-@scripting"]]);
+  await writeFenceCommands(redis.directory, [["ACL", "SETUSER", APPLICATION.name, "-@scripting"]]);
   await vi.waitFor(async () => expect(await redis.option("min-replicas-to-write")).toBe("2147483647"), LONG);
   await vi.waitFor(() => expect(redis.send(script, APPLICATION)).rejects.toThrow("NOPERM"), LONG);
 });
@@ -212,16 +219,16 @@ test("on lease expiry, the watchdog runs the agent's stored commands to disable 
 test("without an agent, the watchdog repeatedly disconnects a primary's clients, but not a replica's", async () => {
   await promote();
   await redis.write("a", "1");
-  const isEnded = async () => {
+  const untilDisconnected = async () => {
     const one = client();
     // Wait for a reply, to be sure that Redis has registered the connection.
     one.write("PING\r\n");
     await once(one, "data");
     return once(one, "close");
   };
-  await isEnded();
+  await untilDisconnected();
   await expect(redis.write("a", "2")).rejects.toThrow();
-  await isEnded();
+  await untilDisconnected();
   await redis.send(["REPLICAOF", "127.0.0.1", "1"]);
   const stays = client();
   await pause(12_000);

@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 
-import type { EngineReport, Login, WantedEngine } from "#agent/databases/engines/engine.ts";
+import type { EngineReport, Login, DesiredEngineState } from "#agent/databases/engines/engine.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
 import { APPLICATION } from "#test/support/application.ts";
 import { RedisServer } from "./redis-server.ts";
@@ -20,19 +20,19 @@ describe("the replication position of a restarted Redis", () => {
 
   afterEach(() => stack.disposeAsync());
 
-  const wantedOf = (master: RedisServer, other: RedisServer): WantedEngine => ({
+  const specOf = (primary: RedisServer, other: RedisServer): DesiredEngineState => ({
     user: APPLICATION,
     replUser: REPLICATION,
     cfg: {},
-    replicaSet: { uuid: "s", master: master.self, peers: [other.self] },
+    replicaSet: { uuid: "s", master: primary.self, peers: [other.self] },
   });
 
   const form = async (lines: readonly string[]): Promise<void> => {
     one = stack.use(await RedisServer.start({ lines }));
     two = stack.use(await RedisServer.start({ lines }));
-    await one.engine.configure(wantedOf(one, two));
+    await one.engine.configure(specOf(one, two));
     await one.engine.promote(AT_ONCE);
-    await two.engine.configure(wantedOf(one, one));
+    await two.engine.configure(specOf(one, one));
     await one.write("first", "x");
     await vi.waitFor(async () => expect(await two.read("first")).toBe("x"), LONG);
   };
@@ -51,7 +51,7 @@ describe("the replication position of a restarted Redis", () => {
     await two.kill();
     await vi.waitFor(async () => {
       await one.engine.report();
-      expect(await one.noted()).toContain(`"position":"${position}"`);
+      expect(await one.readPositionFile()).toContain(`"position":"${position}"`);
     }, LONG);
     await one.write("second", "x");
     const written = (await one.engine.report()).position;
@@ -61,16 +61,16 @@ describe("the replication position of a restarted Redis", () => {
     expect(report.history).toContain(position.split(":")[0]);
     expect(report.dataAt).toBeGreaterThanOrEqual(fromMs - 1000);
     expect(await one.read("second")).toBe("x");
-    expect(await one.engine.seal()).toBeNull();
+    expect(await one.engine.fenceWrites()).toBeNull();
     // The position survives a second crash and an agent restart.
     expect(await crash(one)).toMatchObject({ position, restored: true, atMost: report.atMost });
 
-    await one.engine.configure(wantedOf(one, two));
+    await one.engine.configure(specOf(one, two));
     await one.engine.promote({ after: position, timeoutMs: 0 });
     await one.write("third", "x");
     expect(await one.engine.report()).not.toHaveProperty("restored");
     await two.restart();
-    await two.engine.configure(wantedOf(one, one));
+    await two.engine.configure(specOf(one, one));
     await vi.waitFor(async () => expect(await two.read("third")).toBe("x"), LONG);
     expect(await two.engine.report()).not.toHaveProperty("restored");
   });
@@ -80,7 +80,7 @@ describe("the replication position of a restarted Redis", () => {
     const { position } = await one.engine.report();
     await vi.waitFor(async () => {
       await two.engine.report();
-      expect(await two.noted()).toContain(`"position":"${position}"`);
+      expect(await two.readPositionFile()).toContain(`"position":"${position}"`);
     }, LONG);
     await one.kill();
     expect(await crash(two)).toMatchObject({ position, restored: true });
@@ -88,7 +88,7 @@ describe("the replication position of a restarted Redis", () => {
     // Once the replica syncs from a primary with data, Redis reports its own position again.
     await one.restart();
     await one.reopen();
-    await one.engine.configure(wantedOf(one, two));
+    await one.engine.configure(specOf(one, two));
     await one.engine.promote(AT_ONCE);
     await vi.waitFor(async () => expect(await two.engine.report()).not.toHaveProperty("restored"), LONG);
   });
@@ -97,7 +97,7 @@ describe("the replication position of a restarted Redis", () => {
     await form(["appendonly yes"]);
     await vi.waitFor(async () => {
       const [{ position }] = await Promise.all([one.engine.report(), two.engine.report()]);
-      for (const server of [one, two]) expect(await server.noted()).toContain(position);
+      for (const server of [one, two]) expect(await server.readPositionFile()).toContain(position);
     }, LONG);
     await two.kill();
     await one.write("second", "x".repeat(100));
@@ -116,7 +116,7 @@ describe("the replication position of a restarted Redis", () => {
     await one.write("second", "x");
     expect(await crash(one)).toMatchObject({ position, restored: true });
     expect(await one.read("second")).toBeNull();
-    expect(await one.engine.seal()).toBe(position);
+    expect(await one.engine.fenceWrites()).toBe(position);
   });
 
   test("is unknown once the data files are deleted", async () => {
@@ -124,7 +124,7 @@ describe("the replication position of a restarted Redis", () => {
     const { position } = await one.engine.report();
     await vi.waitFor(async () => {
       await one.engine.report();
-      expect(await one.noted()).toContain(`"position":"${position}"`);
+      expect(await one.readPositionFile()).toContain(`"position":"${position}"`);
     }, LONG);
     await one.kill();
     await one.removeData();

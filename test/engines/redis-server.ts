@@ -11,14 +11,14 @@ import { promisify } from "node:util";
 import { createClient } from "redis";
 import { vi } from "vitest";
 
-import { anywhere } from "#test/support/locate.ts";
+import { permissiveLocator } from "#test/support/locate.ts";
 import { SystemClock } from "#agent/clock/system-clock.ts";
 import type { Login, Peer } from "#agent/databases/engines/engine.ts";
-import { OPEN } from "#agent/databases/engines/redis/access.ts";
+import { DEFAULT_ACCESS } from "#agent/databases/engines/redis/access.ts";
 import { RedisEngine } from "#agent/databases/engines/redis/driver.ts";
-import { ADOPTED } from "#agent/databases/engines/redis/ownership.ts";
-import { GUARD_FILE } from "#agent/databases/engines/redis/guard.ts";
-import { redisMemory } from "#agent/databases/engines/redis/memory.ts";
+import { UNMANAGED_OWNERSHIP } from "#agent/databases/engines/redis/ownership.ts";
+import { WATCHDOG_SCRIPT } from "#agent/databases/engines/redis/guard.ts";
+import { redisStateFile } from "#agent/databases/engines/redis/memory.ts";
 import { POSITION_FILE } from "#agent/databases/engines/redis/position-file.ts";
 import type { TestInstance } from "#test/suites/engines.ts";
 import { APPLICATION } from "#test/support/application.ts";
@@ -30,7 +30,7 @@ const run = promisify(execFile);
 /** A Redis administrator for tests, not managed by the agent. */
 export const TESTER: Login = { name: "tester", password: "kept-by-the-tester" };
 /** Timeout for driver calls, which bounds the wait on a frozen database. */
-const CALL_MS = 3000;
+const CALL_TIMEOUT_MS = 3000;
 
 const clientOf = (port: number, login: Login | null) =>
   createClient({
@@ -47,7 +47,7 @@ interface StartOptions {
   readonly login?: Login | null;
   readonly hasFile?: boolean;
   /** Directory in which the server's temporary directory is created. */
-  readonly under?: string;
+  readonly parentDirectory?: string;
   /** Default Redis options, passed to `RedisEngine`. */
   readonly defaults?: Readonly<Record<string, string>>;
 }
@@ -55,17 +55,17 @@ interface StartOptions {
 /** A dedicated Redis server on loopback, in a temporary directory, with its driver. */
 export class RedisServer implements TestInstance, AsyncDisposable {
   readonly self: Peer;
-  readonly folder: string;
+  readonly directory: string;
   readonly #port: number;
   readonly #login: Login | null;
   readonly #defaults: Readonly<Record<string, string>>;
   #process: ChildProcess | null = null;
-  #guard: ChildProcess | null = null;
+  #watchdog: ChildProcess | null = null;
   #engine: RedisEngine;
   #application: Client | null = null;
 
-  private constructor(folder: string, port: number, { login = null, defaults = {} }: StartOptions) {
-    this.folder = folder;
+  private constructor(directory: string, port: number, { login = null, defaults = {} }: StartOptions) {
+    this.directory = directory;
     this.#port = port;
     this.#login = login;
     this.#defaults = defaults;
@@ -74,17 +74,17 @@ export class RedisServer implements TestInstance, AsyncDisposable {
   }
 
   static async start(options: StartOptions = {}): Promise<RedisServer> {
-    const { lines = [], hasFile = true, under = tmpdir() } = options;
-    const folder = await mkdtemp(join(under, "muster-redis-"));
-    const server = new RedisServer(folder, await freePort(), options);
+    const { lines = [], hasFile = true, parentDirectory = tmpdir() } = options;
+    const directory = await mkdtemp(join(parentDirectory, "muster-redis-"));
+    const server = new RedisServer(directory, await freePort(), options);
     if (!hasFile) {
-      await server.#run(["--port", String(server.#port), "--dir", folder]);
+      await server.#run(["--port", String(server.#port), "--dir", directory]);
       return server;
     }
     const configuration = [
       `port ${server.#port}`,
       "bind 127.0.0.1",
-      `dir ${folder}`,
+      `dir ${directory}`,
       "repl-diskless-sync-delay 0",
       "repl-ping-replica-period 3600", // Suppress replication pings, which would advance the primary's position.
       `user ${TESTER.name} on >${TESTER.password} ~* +@all`,
@@ -96,11 +96,11 @@ export class RedisServer implements TestInstance, AsyncDisposable {
   }
 
   get file(): string {
-    return join(this.folder, "redis.conf");
+    return join(this.directory, "redis.conf");
   }
 
-  get memoryPath(): string {
-    return join(this.folder, "agent.json");
+  get localStatePath(): string {
+    return join(this.directory, "agent.json");
   }
 
   get engine(): RedisEngine {
@@ -116,7 +116,7 @@ export class RedisServer implements TestInstance, AsyncDisposable {
   }
 
   /** Sends a command on the application user's shared connection. */
-  async ask(command: readonly string[]): Promise<unknown> {
+  async sendAsApplication(command: readonly string[]): Promise<unknown> {
     return (await this.#asApplication()).sendCommand([...command]);
   }
 
@@ -125,7 +125,7 @@ export class RedisServer implements TestInstance, AsyncDisposable {
     return value ?? "";
   }
 
-  logsIn(login: Login): Promise<boolean> {
+  canLogIn(login: Login): Promise<boolean> {
     return this.send(["PING"], login).then(
       () => true,
       () => false,
@@ -178,19 +178,19 @@ export class RedisServer implements TestInstance, AsyncDisposable {
     await freezeIdle(this.#process?.pid ?? 0);
   }
 
-  async guard(): Promise<void> {
-    const args = ["127.0.0.1", String(this.#port), this.memoryPath];
-    const guard = spawn(GUARD_FILE, args, { cwd: this.folder, stdio: "inherit" });
-    this.#guard = guard;
+  async startWatchdog(): Promise<void> {
+    const args = ["127.0.0.1", String(this.#port), this.localStatePath];
+    const guard = spawn(WATCHDOG_SCRIPT, args, { cwd: this.directory, stdio: "inherit" });
+    this.#watchdog = guard;
     await once(guard, "spawn");
-    await vi.waitFor(() => access(join(this.folder, "lease")));
+    await vi.waitFor(() => access(join(this.directory, "lease")));
     await this.reopen(); // Reconnect, because the lease watchdog may have closed the driver's connections.
   }
 
   /** Kills the lease watchdog, as the OOM killer might. */
-  async endGuard(): Promise<void> {
-    const guard = this.#guard;
-    this.#guard = null;
+  async killWatchdog(): Promise<void> {
+    const guard = this.#watchdog;
+    this.#watchdog = null;
     if (guard === null) return;
     guard.kill("SIGKILL");
     await once(guard, "exit");
@@ -200,9 +200,9 @@ export class RedisServer implements TestInstance, AsyncDisposable {
    * Pins Redis and its lease watchdog to one core and gives Redis priority, so that it reads each chunk as soon as the
    * watchdog writes it. Best effort without root.
    */
-  async preemptGuard(): Promise<void> {
+  async preemptWatchdog(): Promise<void> {
     const redis = String(this.#process?.pid);
-    for (const pid of [redis, String(this.#guard?.pid)]) await run("taskset", ["-pc", "0", pid]);
+    for (const pid of [redis, String(this.#watchdog?.pid)]) await run("taskset", ["-pc", "0", pid]);
     await run("chrt", ["--fifo", "-p", "1", redis]).catch(() => undefined);
   }
 
@@ -219,25 +219,25 @@ export class RedisServer implements TestInstance, AsyncDisposable {
   /** Deletes the data files and the position file, simulating a replaced disk. */
   async removeData(): Promise<void> {
     for (const name of ["dump.rdb", "appendonly.aof", "appendonlydir", POSITION_FILE])
-      await rm(join(this.folder, name), { recursive: true, force: true });
+      await rm(join(this.directory, name), { recursive: true, force: true });
   }
 
   /** Returns the replication position file that the agent stores next to the data. */
-  noted(): Promise<string> {
-    return readFile(join(this.folder, POSITION_FILE), "latin1");
+  readPositionFile(): Promise<string> {
+    return readFile(join(this.directory, POSITION_FILE), "latin1");
   }
 
   /** Returns the contents of redis.conf and of the agent's local state file. */
   files(): Promise<readonly string[]> {
-    return Promise.all([readFile(this.file, "utf8"), readFile(this.memoryPath, "utf8")]);
+    return Promise.all([readFile(this.file, "utf8"), readFile(this.localStatePath, "utf8")]);
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    this.#guard?.kill();
+    this.#watchdog?.kill();
     await this.kill();
     if (this.#application?.isOpen === true) this.#application.destroy();
     await this.#engine[Symbol.asyncDispose]();
-    await rm(this.folder, { recursive: true });
+    await rm(this.directory, { recursive: true });
   }
 
   /** Returns the application user's shared connection, reconnecting if it has dropped. */
@@ -253,15 +253,15 @@ export class RedisServer implements TestInstance, AsyncDisposable {
       { clock: new SystemClock() },
       {
         uuid: this.self.uuid,
-        locate: anywhere,
+        locate: permissiveLocator,
         host: "127.0.0.1",
         port: this.#port,
-        access: async () => ({ ...OPEN, login: this.#login }),
-        ownership: ADOPTED,
-        memory: redisMemory(this.memoryPath),
-        guardFolder: this.folder,
+        access: async () => ({ ...DEFAULT_ACCESS, login: this.#login }),
+        ownership: UNMANAGED_OWNERSHIP,
+        localState: redisStateFile(this.localStatePath),
+        watchdogDirectory: this.directory,
         defaults: this.#defaults,
-        callMs: CALL_MS,
+        callMs: CALL_TIMEOUT_MS,
       },
     );
   }
@@ -269,15 +269,15 @@ export class RedisServer implements TestInstance, AsyncDisposable {
   async #run(args: readonly string[] = [this.file]): Promise<void> {
     const process = spawn("redis-server", args, { stdio: ["ignore", "pipe", "inherit"] });
     this.#process = process;
-    const said: string[] = [];
+    const outputLines: string[] = [];
     for await (const line of createInterface(process.stdout)) {
-      said.push(line);
+      outputLines.push(line);
       if (line.includes("Ready to accept connections")) {
         process.stdout.resume();
         return;
       }
     }
-    throw new Error(`redis-server has ended:\n${said.join("\n")}`);
+    throw new Error(`redis-server has ended:\n${outputLines.join("\n")}`);
   }
 
   async #end(signal: NodeJS.Signals): Promise<void> {

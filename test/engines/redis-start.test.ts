@@ -4,28 +4,28 @@ import { join } from "node:path";
 
 import { afterEach, beforeEach, expect, test } from "vitest";
 
-import { redisMemory } from "#agent/databases/engines/redis/memory.ts";
+import { redisStateFile } from "#agent/databases/engines/redis/memory.ts";
 import { prepareStart } from "#agent/databases/engines/redis/start.ts";
 import { passwordRule } from "#agent/databases/engines/redis/users.ts";
 
-let folder: string;
+let directory: string;
 beforeEach(async () => {
-  folder = await mkdtemp(join(tmpdir(), "muster-start-"));
+  directory = await mkdtemp(join(tmpdir(), "muster-start-"));
 });
-afterEach(() => rm(folder, { recursive: true }));
+afterEach(() => rm(directory, { recursive: true }));
 
 test("a new Redis requires the agent's password from its first start", async () => {
-  const path = join(folder, "redis.json");
-  const prepare = () => prepareStart(join(folder, "redis.conf"), folder, redisMemory(path));
-  const asked = async () =>
-    /^user default on (#\w+)/m.exec(await readFile(join(folder, "redis.conf"), "utf8"))?.[1];
+  const path = join(directory, "redis.json");
+  const prepare = () => prepareStart(join(directory, "redis.conf"), directory, redisStateFile(path));
+  const configuredRule = async () =>
+    /^user default on (#\w+)/m.exec(await readFile(join(directory, "redis.conf"), "utf8"))?.[1];
   await prepare();
-  const { password } = await redisMemory(path).read();
-  expect(await asked()).toBe(passwordRule(password ?? ""));
+  const { password } = await redisStateFile(path).read();
+  expect(await configuredRule()).toBe(passwordRule(password ?? ""));
   // If the agent's local state is lost, a new password is generated.
   await rm(path);
   await prepare();
-  const { password: next } = await redisMemory(path).read();
+  const { password: next } = await redisStateFile(path).read();
   expect(next).not.toBe(password);
-  expect(await asked()).toBe(passwordRule(next ?? ""));
+  expect(await configuredRule()).toBe(passwordRule(next ?? ""));
 });

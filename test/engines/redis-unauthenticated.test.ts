@@ -4,7 +4,7 @@ import { connect } from "node:net";
 import { expect, test } from "vitest";
 
 import { splitAddress } from "#agent/databases/engines/redis/address.ts";
-import { redisMemory } from "#agent/databases/engines/redis/memory.ts";
+import { redisStateFile } from "#agent/databases/engines/redis/memory.ts";
 import { APPLICATION } from "#test/support/application.ts";
 import { RedisServer, TESTER } from "./redis-server.ts";
 
@@ -16,7 +16,7 @@ test.each([
   "$silent of 100 connections unauthenticated, with application user $user.name: evicted is $isEvicted",
   async ({ user, silent, isEvicted }) => {
     await using redis = await RedisServer.start({ lines: ["maxclients 100"] });
-    await redisMemory(redis.memoryPath).change({ ownUser: TESTER.name, password: TESTER.password });
+    await redisStateFile(redis.localStatePath).change({ ownUser: TESTER.name, password: TESTER.password });
     await redis.reopen();
     await redis.engine.configure({ user, replUser: null, cfg: {}, replicaSet: null });
     await using application = await redis.connect(user);

@@ -10,27 +10,27 @@ import { afterAll, beforeAll, beforeEach, afterEach, expect, test, vi } from "vi
 
 import { SystemClock } from "#agent/clock/system-clock.ts";
 import { DomainSecret } from "#agent/instances/remote/domain-secret.ts";
-import { identityOf } from "#agent/instances/remote/identity.ts";
+import { deriveTlsIdentity } from "#agent/instances/remote/identity.ts";
 import { identify } from "#agent/supervision/identity.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import {
-  AWAITED,
+  REMOTE_IMPORT_LOG_PREFIX,
   prepareInstance,
-  RECEIVE,
+  RECEIVE_INSTANCE_TASK,
   receiveInstance,
-  SEND,
+  SEND_INSTANCE_TASK,
   sendInstance,
 } from "#shared/instances/remote.ts";
-import { SETTLE } from "#shared/instances/steps.ts";
+import { SETTLE_TASK } from "#shared/instances/steps.ts";
 import { instanceView } from "#shared/instances/views.ts";
-import { createInstance, EXPORT, IMPORT, REMAKE } from "#shared/instances/work.ts";
-import type { StepWish } from "#shared/jobs/wish.ts";
-import { STRANGERS_MAX } from "#shared/lib/limits.ts";
+import { createInstance, EXPORT_TASK, IMPORT_TASK, RECREATE_DISKS_TASK } from "#shared/instances/work.ts";
+import type { StepSpec } from "#shared/jobs/wish.ts";
+import { UNAUTHENTICATED_CONNECTIONS_MAX } from "#shared/lib/limits.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Job } from "#shared/registry/records/job.ts";
 import { GANETI, python } from "#test/support/ganeti-tools.ts";
-import { wantInstance } from "#test/support/instances.ts";
-import { LONG, LoneHost, SELF } from "#test/support/lone-host.ts";
+import { makeInstanceSpec } from "#test/support/instances.ts";
+import { LONG, SingleHostCluster, SELF } from "#test/support/lone-host.ts";
 
 // Tests moving an instance between clusters, including failures during the move.
 
@@ -39,39 +39,40 @@ const SYSTEMS = [
 ] as const;
 const SECRET = "known to both clusters";
 
-let folder: string;
+let directory: string;
 let secretPath: string;
-let from: LoneHost;
-let to: LoneHost;
+let from: SingleHostCluster;
+let to: SingleHostCluster;
 /**
  * When set, the source host's clock advances a minute per read, and its sleeps last only until the destination tries to
  * create the instance.
  */
-let isHurried: boolean;
-let asked: PromiseWithResolvers<void>;
+let isFastForwarding: boolean;
+let createRequested: PromiseWithResolvers<void>;
 let count: number;
 
 beforeAll(async () => {
-  folder = await mkdtemp(join(tmpdir(), "muster-secrets-"));
-  secretPath = join(folder, "secret");
+  directory = await mkdtemp(join(tmpdir(), "muster-secrets-"));
+  secretPath = join(directory, "secret");
 });
-afterAll(() => rm(folder, { recursive: true }));
+afterAll(() => rm(directory, { recursive: true }));
 
 beforeEach(async () => {
   // Write the secret with a BOM and CRLF, as a Windows editor would.
   await writeFile(secretPath, `\u{FEFF}${SECRET}\r\n`);
   await chmod(secretPath, 0o600);
-  [isHurried, count] = [false, 21];
-  asked = Promise.withResolvers();
+  [isFastForwarding, count] = [false, 21];
+  createRequested = Promise.withResolvers();
   const system = new SystemClock();
   let aheadMs = 0;
-  const monotonicMs = () => system.monotonicMs() + (aheadMs += isHurried ? 60_000 : 0);
-  const sleep = (ms: number, signal?: AbortSignal) => (isHurried ? asked.promise : system.sleep(ms, signal));
+  const monotonicMs = () => system.monotonicMs() + (aheadMs += isFastForwarding ? 60_000 : 0);
+  const sleep = (ms: number, signal?: AbortSignal) =>
+    isFastForwarding ? createRequested.promise : system.sleep(ms, signal);
   const clock = Object.assign(new SystemClock(), { monotonicMs, sleep });
-  from = await LoneHost.create({ systems: SYSTEMS, secretPath, clock });
-  to = await LoneHost.create({ systems: SYSTEMS, secretPath });
+  from = await SingleHostCluster.create({ systems: SYSTEMS, secretPath, clock });
+  to = await SingleHostCluster.create({ systems: SYSTEMS, secretPath });
   const disks = [1, 2].map((n) => ({ uuid: `old-${n}`, name: null, size: 1024 }));
-  await from.order(createInstance(from.scene, wantInstance(21, { disk_template: "file", disks })));
+  await from.runJob(createInstance(from.clusterView, makeInstanceSpec(21, { disk_template: "file", disks })));
   await writeFile(join(from.root, "disks", "i-21", "disk-old-2"), "precious", { flag: "r+" });
 });
 afterEach(async () => {
@@ -79,9 +80,9 @@ afterEach(async () => {
   await to[Symbol.asyncDispose]();
 });
 
-const here = (): Instance => from.registry.state.instances.get("i-21") as Instance;
-const statusHere = () => instanceView(from.scene, here()).status;
-const disksThere = () => readdir(join(to.root, "disks"));
+const sourceInstance = (): Instance => from.registry.state.instances.get("i-21") as Instance;
+const sourceStatus = () => instanceView(from.clusterView, sourceInstance()).status;
+const destinationDisks = () => readdir(join(to.root, "disks"));
 
 interface Prepared {
   readonly handshake: unknown;
@@ -90,19 +91,19 @@ interface Prepared {
 }
 
 /** Starts an import and waits until the destination listens. Returns its job id and connection details. */
-async function awaited(change: (said: Prepared) => Prepared = (said) => said) {
-  const { ops } = await from.order(prepareInstance(from.scene, here()));
-  const [said] = (ops[0]?.result ?? []) as [Prepared];
-  const { handshake, x509_ca: certificate, x509_key_name: key } = change(said);
+async function prepareImport(change: (offer: Prepared) => Prepared = (offer) => offer) {
+  const { ops } = await from.runJob(prepareInstance(from.clusterView, sourceInstance()));
+  const [offer] = (ops[0]?.result ?? []) as [Prepared];
+  const { handshake, x509_ca: certificate, x509_key_name: key } = change(offer);
   const disks = [1, 2].map((n) => ({ uuid: `new-${n}`, name: null, size: 1024 }));
   count += 1;
-  const wish = wantInstance(count, { name: here().name, disk_template: "file", disks });
-  const id = await to.submit(receiveInstance(to.scene, wish, { handshake, certificate }));
+  const spec = makeInstanceSpec(count, { name: sourceInstance().name, disk_template: "file", disks });
+  const id = await to.submit(receiveInstance(to.clusterView, spec, { handshake, certificate }));
   const line = await vi.waitFor(() => {
     const job = to.registry.state.jobs.get(id) as Job;
-    const found = job.log.find(({ text }) => text.startsWith(AWAITED));
+    const found = job.log.find(({ text }) => text.startsWith(REMOTE_IMPORT_LOG_PREFIX));
     if (found === undefined && job.status === "running") throw new Error("not yet");
-    return found?.text.slice(AWAITED.length) ?? "{}";
+    return found?.text.slice(REMOTE_IMPORT_LOG_PREFIX.length) ?? "{}";
   }, LONG);
   const place = JSON.parse(line) as { disks: unknown[]; x509_ca: string };
   return { id, to: { disks: place.disks, certificate: place.x509_ca, key } };
@@ -112,12 +113,14 @@ const reasonOf = (job: Job): string => JSON.stringify(job.ops[0]?.error);
 
 test("a moved instance is removed from the source and runs at the destination with its disks", async () => {
   const before = await from.pidOf("i-21");
-  const there = await awaited();
+  const destination = await prepareImport();
   expect(identify(before), "it runs until somebody can take it").not.toBeNull();
-  expect(await disksThere()).toEqual([]);
-  const sent = await from.submit(sendInstance(from.scene, here(), there.to, { leaves: true }));
-  expect(await to.ended(there.id)).toMatchObject({ status: "success" });
-  expect(await from.ended(sent)).toMatchObject({ status: "success" });
+  expect(await destinationDisks()).toEqual([]);
+  const sent = await from.submit(
+    sendInstance(from.clusterView, sourceInstance(), destination.to, { leaves: true }),
+  );
+  expect(await to.waitForJob(destination.id)).toMatchObject({ status: "success" });
+  expect(await from.waitForJob(sent)).toMatchObject({ status: "success" });
   expect(identify(before)).toBeNull();
   expect(from.registry.state.instances.size).toBe(0);
   expect(await to.pidOf("i-22")).not.toBe(0);
@@ -133,150 +136,165 @@ test("a moved instance is removed from the source and runs at the destination wi
 });
 
 test("if the destination rejects the instance, it runs at the source and the copy is removed", async () => {
-  const there = await awaited();
-  await to.order(createInstance(to.scene, wantInstance(23, { name: here().name })));
-  const sent = await from.order(sendInstance(from.scene, here(), there.to, { leaves: true }));
+  const destination = await prepareImport();
+  await to.runJob(createInstance(to.clusterView, makeInstanceSpec(23, { name: sourceInstance().name })));
+  const sent = await from.runJob(
+    sendInstance(from.clusterView, sourceInstance(), destination.to, { leaves: true }),
+  );
   expect(reasonOf(sent)).toContain("already");
-  expect((await to.ended(there.id)).status).toBe("error");
-  await vi.waitFor(() => expect(statusHere()).toBe("running"), LONG);
-  expect(await disksThere()).toEqual(["i-23"]);
+  expect((await to.waitForJob(destination.id)).status).toBe("error");
+  await vi.waitFor(() => expect(sourceStatus()).toBe("running"), LONG);
+  expect(await destinationDisks()).toEqual(["i-23"]);
 });
 
 test("if the destination host is down, the instance keeps running at the source", async () => {
-  const there = await awaited();
+  const destination = await prepareImport();
   const before = await from.pidOf("i-21");
   await to.stop();
-  const sent = await from.order(sendInstance(from.scene, here(), there.to, { leaves: true }));
+  const sent = await from.runJob(
+    sendInstance(from.clusterView, sourceInstance(), destination.to, { leaves: true }),
+  );
   expect(reasonOf(sent)).toContain("nothing has changed here");
   expect(await from.pidOf("i-21"), "it was not even stopped").toBe(before);
-  await to.begin();
+  await to.start();
 });
 
 test("the source instance stays down while the outcome of the move is unknown", async () => {
-  const there = await awaited();
+  const destination = await prepareImport();
   const { registry } = to;
   const submit = registry.submit.bind(registry);
-  const answers = Promise.withResolvers<void>();
+  const createUnblocked = Promise.withResolvers<void>();
   registry.submit = async (command, options) => {
     if (command.type === "instance.create") {
-      asked.resolve();
-      await answers.promise;
+      createRequested.resolve();
+      await createUnblocked.promise;
     }
     return submit(command, options);
   };
   using _watch = from.registry.onChange(() => {
-    isHurried ||= here().wanted === "down";
+    isFastForwarding ||= sourceInstance().wanted === "down";
   });
-  const sent = await from.order(sendInstance(from.scene, here(), there.to, { leaves: true }));
+  const sent = await from.runJob(
+    sendInstance(from.clusterView, sourceInstance(), destination.to, { leaves: true }),
+  );
   expect(reasonOf(sent)).toContain("look there before you start it here");
-  expect(statusHere()).toBe("ADMIN_down");
-  answers.resolve();
-  expect((await to.ended(there.id)).status).toBe("success");
+  expect(sourceStatus()).toBe("ADMIN_down");
+  createUnblocked.resolve();
+  expect((await to.waitForJob(destination.id)).status).toBe("success");
   expect(await to.pidOf("i-22")).not.toBe(0);
 });
 
 test("a source agent restarted after the transfer completes the move without resending", async () => {
-  const there = await awaited();
+  const destination = await prepareImport();
   const { registry } = from;
   const submit = registry.submit.bind(registry);
-  const told = Promise.withResolvers<void>();
+  const reportAttempted = Promise.withResolvers<void>();
   registry.submit = (command, options) => {
     if (command.type !== "job.report" || command.outcome === undefined) return submit(command, options);
-    told.resolve();
+    reportAttempted.resolve();
     return Promise.reject(new AppError("quorum_lost", { leader: null, missing: [] }));
   };
-  const id = await from.submit(sendInstance(from.scene, here(), there.to, { leaves: true }));
-  await told.promise;
+  const id = await from.submit(
+    sendInstance(from.clusterView, sourceInstance(), destination.to, { leaves: true }),
+  );
+  await reportAttempted.promise;
   await from.stop();
   registry.submit = submit;
-  await from.begin();
-  expect((await from.ended(id)).status).toBe("success");
+  await from.start();
+  expect((await from.waitForJob(id)).status).toBe("success");
   expect(registry.state.instances.size).toBe(0);
-  expect((await to.ended(there.id)).status).toBe("success");
+  expect((await to.waitForJob(destination.id)).status).toBe("success");
 });
 
 test("a destination agent restarted after registering the instance completes the import", async () => {
-  const there = await awaited();
+  const destination = await prepareImport();
   const { registry } = to;
   using _watch = registry.onChange(() => {
-    if (registry.state.instances.has("i-22") && !isHurried) {
-      isHurried = true;
-      void to.stop().then(() => to.begin());
+    if (registry.state.instances.has("i-22") && !isFastForwarding) {
+      isFastForwarding = true;
+      void to.stop().then(() => to.start());
     }
   });
-  await from.order(sendInstance(from.scene, here(), there.to, { leaves: true }));
-  expect((await to.ended(there.id)).status).toBe("success");
+  await from.runJob(sendInstance(from.clusterView, sourceInstance(), destination.to, { leaves: true }));
+  expect((await to.waitForJob(destination.id)).status).toBe("success");
   await using disk = await open(join(to.root, "disks", "i-22", "disk-new-2"));
   expect((await disk.read(Buffer.alloc(8), 0, 8, 0)).buffer.toString()).toBe("precious");
   expect(from.registry.state.instances.get("i-21")?.wanted ?? "gone").not.toBe("up");
 });
 
 test("partially received disks are removed after the destination agent restarts", async () => {
-  const { id } = await awaited();
+  const { id } = await prepareImport();
   await to.stop();
   for (const uuid of ["i-22", "i-9"])
     await mkdir(join(to.root, "disks", `${uuid}.arriving`), { recursive: true });
-  await to.begin();
-  expect(await disksThere()).not.toContain("i-9.arriving");
-  expect(reasonOf(await to.ended(id))).toContain("restarted while its disks came");
-  expect(await disksThere()).toEqual([]);
+  await to.start();
+  expect(await destinationDisks()).not.toContain("i-9.arriving");
+  expect(reasonOf(await to.waitForJob(id))).toContain("restarted while its disks came");
+  expect(await destinationDisks()).toEqual([]);
 });
 
 test("the endpoint details in the job log are not enough to upload disks", async () => {
-  const there = await awaited();
-  const [[host, port, magic]] = there.to.disks as [[string, number, string]];
-  const strangers = [{}, identityOf("of somebody else", "x", { from: new Date(0), until: new Date(4e12) })];
-  for (const stranger of strangers) {
+  const destination = await prepareImport();
+  const [[host, port, magic]] = destination.to.disks as [[string, number, string]];
+  const outsiders = [
+    {},
+    deriveTlsIdentity("of somebody else", "x", { from: new Date(0), until: new Date(4e12) }),
+  ];
+  for (const outsider of outsiders) {
     const path = `/${magic}`;
-    const delivery = request({ host, port, path, method: "PUT", rejectUnauthorized: false, ...stranger });
+    const delivery = request({ host, port, path, method: "PUT", rejectUnauthorized: false, ...outsider });
     delivery.end("anything");
     await expect(once(delivery, "response")).rejects.toThrow();
   }
-  const sent = await from.order(sendInstance(from.scene, here(), there.to, { leaves: false }));
+  const sent = await from.runJob(
+    sendInstance(from.clusterView, sourceInstance(), destination.to, { leaves: false }),
+  );
   expect(sent.status).toBe("success");
-  expect((await to.ended(there.id)).status).toBe("success");
+  expect((await to.waitForJob(destination.id)).status).toBe("success");
   // The instance was copied rather than moved, so it also runs at the source.
-  await vi.waitFor(() => expect(statusHere()).toBe("running"), LONG);
+  await vi.waitFor(() => expect(sourceStatus()).toBe("running"), LONG);
 });
 
 test("idle unauthenticated connections are capped and do not block the transfer", async () => {
-  const there = await awaited();
-  const [[host, port]] = there.to.disks as [[string, number]];
-  const strangers = Array.from({ length: 3 * STRANGERS_MAX }, () => {
+  const destination = await prepareImport();
+  const [[host, port]] = destination.to.disks as [[string, number]];
+  const outsiders = Array.from({ length: 3 * UNAUTHENTICATED_CONNECTIONS_MAX }, () => {
     const socket = connect(port, host);
     socket.on("error", () => undefined);
     return socket;
   });
-  const open = () => strangers.filter(({ readyState }) => readyState === "open").length;
+  const open = () => outsiders.filter(({ readyState }) => readyState === "open").length;
   await vi.waitFor(
-    () => expect([open(), strangers.some(({ connecting }) => connecting)]).toEqual([64, false]),
+    () => expect([open(), outsiders.some(({ connecting }) => connecting)]).toEqual([64, false]),
     LONG,
   );
-  const sent = await from.order(sendInstance(from.scene, here(), there.to, { leaves: false }));
+  const sent = await from.runJob(
+    sendInstance(from.clusterView, sourceInstance(), destination.to, { leaves: false }),
+  );
   expect(sent.status).toBe("success");
-  expect((await to.ended(there.id)).status).toBe("success");
-  for (const socket of strangers) socket.destroy();
+  expect((await to.waitForJob(destination.id)).status).toBe("success");
+  for (const socket of outsiders) socket.destroy();
 });
 
 test("path traversal in task parameters is rejected", async () => {
   const [uuid, name] = ["../outside", "../../outside"];
   for (const [work, params] of [
-    [EXPORT, { uuid, from: SELF }],
-    [IMPORT, { uuid, export: "a", from: SELF }],
-    [IMPORT, { uuid: "i-21", export: name, from: SELF }],
-    [REMAKE, { uuid, disks: null }],
-    [SETTLE, { uuid }],
-    [SEND, { uuid, leaves: true, disks: [], key: "", certificate: "" }],
-    [RECEIVE, { create: { uuid, system: "web", disks: [] }, handshake: "", certificate: "" }],
+    [EXPORT_TASK, { uuid, from: SELF }],
+    [IMPORT_TASK, { uuid, export: "a", from: SELF }],
+    [IMPORT_TASK, { uuid: "i-21", export: name, from: SELF }],
+    [RECREATE_DISKS_TASK, { uuid, disks: null }],
+    [SETTLE_TASK, { uuid }],
+    [SEND_INSTANCE_TASK, { uuid, leaves: true, disks: [], key: "", certificate: "" }],
+    [RECEIVE_INSTANCE_TASK, { create: { uuid, system: "web", disks: [] }, handshake: "", certificate: "" }],
   ] as const) {
-    const step: StepWish = { do: "hosts", work, timeout_ms: 10_000, tasks: [{ peer: SELF, params }] };
-    expect(reasonOf(await from.order({ steps: [step], locks: [], log: [], host: null })), work).toContain(
+    const step: StepSpec = { do: "hosts", work, timeout_ms: 10_000, tasks: [{ peer: SELF, params }] };
+    expect(reasonOf(await from.runJob({ steps: [step], locks: [], log: [], host: null })), work).toContain(
       "malformed",
     );
   }
   // Below rules level 3, the registry accepts any string as an instance uuid.
-  const wish = { ...wantInstance(7, { disk_template: "file" }), uuid, nics: [], host: SELF };
-  await from.registry.submit({ type: "instance.create", ...wish }, { by: "a" });
+  const spec = { ...makeInstanceSpec(7, { disk_template: "file" }), uuid, nics: [], host: SELF };
+  await from.registry.submit({ type: "instance.create", ...spec }, { by: "a" });
   expect(await readdir(from.root)).not.toContain("outside");
   from.registry.state.instances.delete(uuid);
 });
@@ -286,27 +304,31 @@ test("a transfer fails with a wrong, short or world-readable domain secret", asy
     await writeFile(secretPath, text);
     await chmod(secretPath, mode);
   };
-  const there = await awaited();
+  const destination = await prepareImport();
   await other("known to somebody else");
-  expect(reasonOf(await from.order(sendInstance(from.scene, here(), there.to, { leaves: true })))).toContain(
-    "HMAC is wrong",
-  );
-  const refused = await awaited((said) => ({ ...said, handshake: [100, "00", "00"] }));
-  expect(reasonOf(await to.ended(refused.id))).toContain("don't share the same domain secret");
-  for (const [text, mode, says] of [
+  expect(
+    reasonOf(
+      await from.runJob(sendInstance(from.clusterView, sourceInstance(), destination.to, { leaves: true })),
+    ),
+  ).toContain("HMAC is wrong");
+  const refused = await prepareImport((offer) => ({ ...offer, handshake: [100, "00", "00"] }));
+  expect(reasonOf(await to.waitForJob(refused.id))).toContain("don't share the same domain secret");
+  for (const [text, mode, expectedError] of [
     ["short", 0o600, "shorter than 20 characters"],
     [SECRET, 0o644, "every user of this host may read it"],
   ] as const) {
     await other(text, mode);
-    expect(reasonOf(await from.order(prepareInstance(from.scene, here())))).toContain(says);
+    expect(reasonOf(await from.runJob(prepareInstance(from.clusterView, sourceInstance())))).toContain(
+      expectedError,
+    );
   }
-  expect(statusHere()).toBe("running");
-  await to.registry.submit({ type: "job.cancel", id: there.id }, { by: "a" });
-  expect((await to.ended(there.id)).status).toBe("canceled");
+  expect(sourceStatus()).toBe("running");
+  await to.registry.submit({ type: "job.cancel", id: destination.id }, { by: "a" });
+  expect((await to.waitForJob(destination.id)).status).toBe("canceled");
 });
 
 // Python script that verifies muster's signatures with Ganeti's own code.
-const JUDGE = `
+const VERIFY_SCRIPT = `
 import json, sys
 from ganeti import utils
 from ganeti.masterd import instance
@@ -317,19 +339,19 @@ theirs = instance.ComputeRemoteExportHandshake(secret)
 print(json.dumps([places, instance.CheckRemoteExportHandshake(secret, said["handshake"]), theirs]))
 `;
 
-const isThere = existsSync(GANETI);
-test.skipIf(!isThere)(
+const hasGaneti = existsSync(GANETI);
+test.skipIf(!hasGaneti)(
   "Ganeti verifies the signatures and detects the different transfer protocol (skipped without its modules)",
   async () => {
     const secret = await DomainSecret.read(secretPath);
-    const { cert } = secret.identityOf(secret.drawName(Date.now()));
+    const { cert } = secret.identityOf(secret.generateKeyName(Date.now()));
     const place = { host: "192.0.2.1", port: 4711, magic: "ab" };
-    const said = {
+    const offer = {
       handshake: secret.handshake(),
       certificate: secret.signCertificate(cert),
-      places: secret.signPlaces(place, 2),
+      places: secret.signEndpoints(place, 2),
     };
-    const { stdout } = await python(["-c", JUDGE, SECRET, JSON.stringify(said)]);
+    const { stdout } = await python(["-c", VERIFY_SCRIPT, SECRET, JSON.stringify(offer)]);
     const [places, verdict, theirs] = JSON.parse(stdout) as [unknown, string, unknown];
     expect(places).toEqual([Object.values(place), Object.values(place)]);
     const other = "Clusters don't have the same remote import/export protocol";

@@ -4,7 +4,7 @@ import { join } from "node:path";
 
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 
-import { BACK_UP } from "#shared/databases/orders.ts";
+import { BACKUP_TASK } from "#shared/databases/orders.ts";
 import { APPLICATION } from "#test/support/application.ts";
 import { printed } from "#test/support/manual.ts";
 import { RedisClient, TarantoolClient, type TestClient } from "./clients.ts";
@@ -22,32 +22,33 @@ describe.each([
   let [a, b] = [] as unknown as [TestHost, TestHost];
   let backup: string;
 
-  const reads = (at: TestHost, key: string, value: string | null) =>
+  const untilRead = (at: TestHost, key: string, value: string | null) =>
     vi.waitFor(async () => expect(await client.read(at.address, key)).toBe(value), LONG);
-  const writes = (at: TestHost, key: string) => vi.waitFor(() => client.write(at.address, key, "x"), LONG);
+  const untilWritten = (at: TestHost, key: string) =>
+    vi.waitFor(() => client.write(at.address, key, "x"), LONG);
 
   beforeAll(async () => {
     all = stack.use(await TestHosts.start(engine, 2));
     client = stack.use(await makeClient());
     [a, b] = all.hosts as [TestHost, TestHost];
     await all.apply(a);
-    await writes(a, "first");
-    await reads(b, "first", "x");
-    ({ id: backup } = (await b.carryOut(BACK_UP, 1)) as { id: string });
+    await untilWritten(a, "first");
+    await untilRead(b, "first", "x");
+    ({ id: backup } = (await b.runTask(BACKUP_TASK, 1)) as { id: string });
     await cp(join(b.backups, backup), join(a.backups, backup), { recursive: true });
-    await writes(a, "late");
-    await reads(b, "late", "x");
+    await untilWritten(a, "late");
+    await untilRead(b, "late", "x");
   }, 90_000);
   afterAll(() => stack.disposeAsync(), 60_000);
 
   test("replaces the set's data, and each node keeps a copy of its old data", async () => {
-    const said = await a.restore(backup, b, 2);
+    const result = await a.restore(backup, b, 2);
     expect(await client.read(a.address, "first")).toBe("x");
     expect(await client.read(a.address, "late")).toBeNull();
-    await reads(b, "late", null);
-    await reads(b, "first", "x");
-    await writes(a, "after");
-    await reads(b, "after", "x");
+    await untilRead(b, "late", null);
+    await untilRead(b, "first", "x");
+    await untilWritten(a, "after");
+    await untilRead(b, "after", "x");
     for (const host of [a, b]) {
       // The data may be readable before the agent has finished the restore.
       await vi.waitFor(async () => expect((await host.status()).error).toBeNull(), LONG);
@@ -55,25 +56,25 @@ describe.each([
       expect([copies.length, copies[0]?.reason]).toEqual([1, expect.stringContaining("backup")]);
     }
     // Repeating the task for the same job, as after an agent restart, is a no-op.
-    expect(await a.restore(backup, b, 2)).toEqual(said);
+    expect(await a.restore(backup, b, 2)).toEqual(result);
     expect(await client.read(a.address, "after")).toBe("x");
   }, 120_000);
 
   test("also replaces the data of a host that was down during the restore", async () => {
-    await writes(a, "gone");
-    await reads(b, "gone", "x");
+    await untilWritten(a, "gone");
+    await untilRead(b, "gone", "x");
     await b.stop();
     b.signal("SIGKILL");
     await a.restore(backup, a, 3);
     await b.start();
-    await reads(b, "gone", null);
-    await reads(b, "first", "x");
+    await untilRead(b, "gone", null);
+    await untilRead(b, "first", "x");
     expect(await client.read(a.address, "gone")).toBeNull();
   }, 120_000);
 
   test("is restored completely despite an agent restart", async () => {
-    await writes(a, "lost");
-    await reads(b, "lost", "x");
+    await untilWritten(a, "lost");
+    await untilRead(b, "lost", "x");
     const ordered = new Promise<void>((resolve) => {
       const watch = all.registry.onChange(() => {
         if (all.registry.state.masters.get(SET)?.restore?.job !== 5) return;
@@ -85,28 +86,28 @@ describe.each([
     await ordered;
     await b.stop();
     await b.start();
-    await reads(b, "lost", null);
-    await writes(b, "new");
-    await reads(a, "new", "x");
-    await reads(a, "lost", null);
+    await untilRead(b, "lost", null);
+    await untilWritten(b, "new");
+    await untilRead(a, "new", "x");
+    await untilRead(a, "lost", null);
   }, 120_000);
 
   test("is rejected before any change if incompatible, too large or missing", async () => {
-    const { master, path } = { master: b, path: join(a.backups, backup, "backup.json") };
+    const { primary, path } = { primary: b, path: join(a.backups, backup, "backup.json") };
     const text = await readFile(path, "utf8");
     const about = JSON.parse(text) as object;
     const refused = async (changes: object, reason: string, job: number) => {
       await writeFile(path, JSON.stringify({ ...about, ...changes }));
-      await expect(master.restore(backup, a, job)).rejects.toThrow(reason);
+      await expect(primary.restore(backup, a, job)).rejects.toThrow(reason);
       await writeFile(path, text);
     };
     await refused({ engine: engine === "redis" ? "tarantool" : "redis" }, "this database is a", 6);
     await refused({ engineVersion: "99.1.2" }, "upgrade that first", 7);
     await refused({ bytes: 1e15 }, "make room", 8);
     if (engine === "tarantool") await refused({ memoryBytes: 1e15 }, "raise that first", 9);
-    await expect(master.restore("no-such-backup", a, 10)).rejects.toThrow("no-such-backup");
-    expect(await client.read(master.address, "new")).toBe("x");
-    await writes(master, "still");
+    await expect(primary.restore("no-such-backup", a, 10)).rejects.toThrow("no-such-backup");
+    expect(await client.read(primary.address, "new")).toBe("x");
+    await untilWritten(primary, "still");
   }, 120_000);
 
   test("can seed another replica set", async () => {
@@ -117,21 +118,21 @@ describe.each([
     await cp(join(a.backups, backup), join(d.backups, backup), { recursive: true });
     await c.restore(backup, d, 1);
     expect(await client.read(c.address, "first")).toBe("x");
-    await reads(d, "first", "x");
-    await writes(c, "more");
-    await reads(d, "more", "x");
+    await untilRead(d, "first", "x");
+    await untilWritten(c, "more");
+    await untilRead(d, "more", "x");
   }, 120_000);
 
   test("can be restored into a single-node set", async () => {
     await using other = await TestHosts.start(engine, 1);
     const [only] = other.hosts as [TestHost];
     await other.apply(only);
-    await writes(only, "own");
-    const { id } = (await only.carryOut(BACK_UP, 1)) as { id: string };
-    await writes(only, "late");
+    await untilWritten(only, "own");
+    const { id } = (await only.runTask(BACKUP_TASK, 1)) as { id: string };
+    await untilWritten(only, "late");
     await only.restore(id, only, 2);
     expect(await client.missing(only.address, ["own", "late"])).toEqual(["late"]);
-    await writes(only, "after");
+    await untilWritten(only, "after");
   }, 120_000);
 
   test("is encrypted with the last key, and restored only with that key", async () => {
@@ -145,16 +146,16 @@ describe.each([
     };
     await a.stop();
     await a.start({ encryptionKeyFile: keyFile });
-    await expect(a.carryOut(BACK_UP, 20)).rejects.toThrow("cannot be read (ENOENT)");
+    await expect(a.runTask(BACKUP_TASK, 20)).rejects.toThrow("cannot be read (ENOENT)");
     const old = await addKey();
     await addKey();
-    const { id } = (await vi.waitFor(() => a.carryOut(BACK_UP, 21), LONG)) as { id: string };
+    const { id } = (await vi.waitFor(() => a.runTask(BACKUP_TASK, 21), LONG)) as { id: string };
     const names = (await readdir(join(a.backups, id))).filter((name) => name !== "backup.json");
     const heads = names.map((name) =>
       execFileSync("age", ["-d", "-i", keyFile, join(a.backups, id, name)]).toString("latin1", 0, 6),
     );
     expect(heads).toEqual([expect.stringMatching(/^(?:SNAP|REDIS|VALKEY)/)]);
-    await writes(b, "after the backup");
+    await untilWritten(b, "after the backup");
 
     await expect(b.restore(id, a, 22)).rejects.toThrow("set database.backup_encryption_key_file");
     const rotated = await addKey();

@@ -4,8 +4,8 @@ import { join } from "node:path";
 import { createClient } from "redis";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
-import type { Login, WantedEngine } from "#agent/databases/engines/engine.ts";
-import { SetPort } from "#agent/forwarding/set-port.ts";
+import type { Login, DesiredEngineState } from "#agent/databases/engines/engine.ts";
+import { ReplicaSetPort } from "#agent/forwarding/set-port.ts";
 import type { Route } from "#shared/forwarding/messages.ts";
 import { APPLICATION } from "#test/support/application.ts";
 import { freePort } from "#test/support/free-port.ts";
@@ -37,7 +37,7 @@ async function connect(port: number, { name, password }: Login, RESP: 2 | 3 = 2)
 
 async function proxy(to: number, route: Pick<Route, "safe" | "peers" | "readOnly">): Promise<number> {
   const port = await freePort();
-  const set = new SetPort(
+  const set = new ReplicaSetPort(
     { admit: () => () => {}, onChange: () => {} },
     { replicaset: "set", port, target: { host, port: to }, term: 1, ...route },
   );
@@ -66,7 +66,7 @@ test.each([
   ["no login", { name: "default", password: "" }],
 ])("an application with %s can write to a `safe` database only through its proxy", async (_, login) => {
   const own = await freePort();
-  const { engine, uuid, folder } = stack.use(
+  const { engine, uuid, directory } = stack.use(
     await HostedInstance.start({ listen: { address: host, port: own } }),
   );
   const replicaSet = {
@@ -75,14 +75,17 @@ test.each([
     peers: [],
     hasReadPort: true,
   } as const;
-  const fast: WantedEngine = { user: login, replUser: COPIER, cfg: {}, replicaSet };
-  const safe: WantedEngine = { ...fast, replicaSet: { ...replicaSet, promise: "safe", writesViaPort: true } };
+  const fast: DesiredEngineState = { user: login, replUser: COPIER, cfg: {}, replicaSet };
+  const safe: DesiredEngineState = {
+    ...fast,
+    replicaSet: { ...replicaSet, promise: "safe", writesViaPort: true },
+  };
   const promote = () => engine.promote({ after: null, timeoutMs: 10_000 });
   await vi.waitFor(() => engine.configure(fast), LONG);
   await promote();
   await vi.waitFor(async () => {
     await engine.report();
-    expect(await readFile(join(folder, "redis.conf"), "utf8")).toContain("appendonly yes");
+    expect(await readFile(join(directory, "redis.conf"), "utf8")).toContain("appendonly yes");
   }, LONG);
   const { follow, peer } = await replicaOf(own, COPIER);
   await follow();

@@ -36,10 +36,10 @@ afterEach(async () => {
   await rm(join(workDir, ".."), { recursive: true });
 });
 
-const runs = (pid: number | null): boolean => pid !== null && identify(pid) !== null;
+const isRunning = (pid: number | null): boolean => pid !== null && identify(pid) !== null;
 
 /** Advances the clock until a process with a pid different from `other` runs, and returns its pid. */
-async function started(other: number | null = null): Promise<number> {
+async function untilStarted(other: number | null = null): Promise<number> {
   return vi.waitFor(async () => {
     await clock.advance(100);
     const pid = supervisor.pidOf(workDir);
@@ -48,14 +48,14 @@ async function started(other: number | null = null): Promise<number> {
   }, LONG);
 }
 
-function prints(text: string): Promise<void> {
+function untilOutput(text: string): Promise<void> {
   return vi.waitFor(async () => {
     expect(await readFile(join(workDir, "output.log"), "utf8")).toBe(text);
   }, LONG);
 }
 
 /** Replaces the supervisor, simulating an agent restart. */
-async function succeed(): Promise<void> {
+async function restartSupervisor(): Promise<void> {
   await supervisor[Symbol.asyncDispose]();
   supervisor = new Supervisor({ clock, log });
 }
@@ -64,33 +64,33 @@ test("a process that hangs is killed, and started again", async () => {
   const starts: (number | null)[] = [];
   const onStart = () => void starts.push(supervisor.pidOf(workDir));
   supervisor.run({ command: FOREVER, workDir }, { started: onStart });
-  const pid = await started();
+  const pid = await untilStarted();
   process.kill(pid, "SIGSTOP");
   const killed = supervisor.kill(workDir, { timeoutMs: 10_000 });
   await vi.waitFor(async () => {
     await clock.advance(20);
-    expect(runs(pid)).toBe(false);
+    expect(isRunning(pid)).toBe(false);
   }, LONG);
   await killed;
-  expect(starts).toEqual([pid, await started(pid)]);
+  expect(starts).toEqual([pid, await untilStarted(pid)]);
 });
 
 test("SIGTERM is repeated until the process exits", async () => {
   const program =
     'asked=0; trap "asked=\\$((asked + 1)); echo \\$asked; [ \\$asked -lt 3 ] || exit 0" TERM; echo up; while :; do sleep 0.02; done';
   supervisor.run({ command: ["bash", "-c", program], workDir });
-  const pid = await started();
-  await prints("up\n");
-  await succeed();
+  const pid = await untilStarted();
+  await untilOutput("up\n");
+  await restartSupervisor();
   const patient = new Supervisor({ clock: new SystemClock(), log });
-  await patient.end(workDir, { timeoutMs: 60_000, askEveryMs: 200 });
-  expect(runs(pid)).toBe(false);
+  await patient.end(workDir, { timeoutMs: 60_000, sigtermIntervalMs: 200 });
+  expect(isRunning(pid)).toBe(false);
   expect((await readFile(join(workDir, "output.log"), "utf8")).match(/\d/g)).toEqual(["1", "2", "3"]);
 });
 
 test("arguments are passed verbatim, and output goes to a file in the working directory", async () => {
   supervisor.run({ command: ["printf", "%s|", "$HOME; echo", "a  b", "*"], workDir });
-  await prints("$HOME; echo|a  b|*|");
+  await untilOutput("$HOME; echo|a  b|*|");
   expect((await stat(workDir)).mode & 0o777).toBe(0o700);
 });
 
@@ -100,7 +100,7 @@ test("a process leads a group of its own, and does not get the agent's variables
     command: ["sh", "-c", "ps -o pgid= -p $$; echo $PWD $MUSTER_SECRET; exec sleep 1000"],
     workDir,
   });
-  const pid = await started();
+  const pid = await untilStarted();
   vi.unstubAllEnvs();
   await vi.waitFor(async () => {
     const lines = (await readFile(join(workDir, "output.log"), "utf8")).split("\n");
@@ -110,7 +110,7 @@ test("a process leads a group of its own, and does not get the agent's variables
 
 test("a process that exits is restarted with exponential backoff", async () => {
   supervisor.run({ command: ["false"], workDir });
-  const ends = () => log.matching("has ended").map(({ fields }) => fields);
+  const ends = () => log.matching("process exited").map(({ fields }) => fields);
   await vi.waitFor(async () => {
     await clock.advance(100);
     expect(ends().length).toBeGreaterThanOrEqual(3);
@@ -124,21 +124,21 @@ test("a process that exits is restarted with exponential backoff", async () => {
 
 test("a missing program is retried", async () => {
   supervisor.run({ command: ["no-such-program"], workDir });
-  await vi.waitFor(() => expect(log.matching("has ended")).toHaveLength(1), LONG);
+  await vi.waitFor(() => expect(log.matching("process exited")).toHaveLength(1), LONG);
   expect(log.lines[0]?.fields).toMatchObject({ reason: expect.stringContaining("ENOENT") });
   supervisor.run({ command: FOREVER, workDir });
-  expect(runs(await started())).toBe(true);
+  expect(isRunning(await untilStarted())).toBe(true);
 });
 
 test("a restarted agent adopts the running process and restarts it when it exits", async () => {
   supervisor.run({ command: FOREVER, workDir });
-  const pid = await started();
-  await succeed();
-  expect(runs(pid)).toBe(true);
+  const pid = await untilStarted();
+  await restartSupervisor();
+  expect(isRunning(pid)).toBe(true);
   supervisor.run({ command: FOREVER, workDir });
-  expect(await started()).toBe(pid);
+  expect(await untilStarted()).toBe(pid);
   process.kill(pid, "SIGKILL");
-  expect(runs(await started(pid))).toBe(true);
+  expect(isRunning(await untilStarted(pid))).toBe(true);
 });
 
 /** Script for a fake agent that supervises a process in the given directory and prints its pid. */
@@ -172,7 +172,7 @@ test("a process outlives an agent that is interrupted or killed", async () => {
     await once(child, "exit");
   }
   expect(pids[0]).toBe(pids[1]);
-  expect(runs(pids[0] ?? null)).toBe(true);
+  expect(isRunning(pids[0] ?? null)).toBe(true);
 });
 
 test("a process supervised by another live agent is not touched", async () => {
@@ -180,37 +180,37 @@ test("a process supervised by another live agent is not touched", async () => {
   const reason = new Promise((ended) => supervisor.run({ command: FOREVER, workDir }, { ended }));
   expect(await reason).toContain(`another agent (process ${child.pid}) runs a process in ${workDir}`);
   await expect(supervisor.kill(workDir, { timeoutMs: 0 })).rejects.toThrow("another agent");
-  expect(runs(pid)).toBe(true);
+  expect(isRunning(pid)).toBe(true);
   child.kill("SIGKILL");
-  expect(await started()).toBe(pid);
+  expect(await untilStarted()).toBe(pid);
 });
 
 test("an unrelated process that reuses a recorded pid is not touched", async () => {
-  const stranger = spawn("sleep", ["1000"]);
+  const unrelated = spawn("sleep", ["1000"]);
   await mkdir(workDir);
-  const told = { ...identify(stranger.pid ?? 0), inode: (await stat(workDir)).ino };
-  const tell = (wrong: object) =>
-    writeFile(join(workDir, "muster.pid"), JSON.stringify({ ...told, ...wrong }));
+  const identity = { ...identify(unrelated.pid ?? 0), inode: (await stat(workDir)).ino };
+  const writePid = (wrong: object) =>
+    writeFile(join(workDir, "muster.pid"), JSON.stringify({ ...identity, ...wrong }));
   // The inode mismatch simulates a pid file in a copied directory.
-  for (const wrong of [{ startTicks: "1" }, { bootId: "former" }, { inode: told.inode + 1 }]) {
-    await tell(wrong);
+  for (const wrong of [{ startTicks: "1" }, { bootId: "former" }, { inode: identity.inode + 1 }]) {
+    await writePid(wrong);
     await supervisor.end(workDir, { timeoutMs: 0 });
-    expect(runs(stranger.pid ?? null)).toBe(true);
+    expect(isRunning(unrelated.pid ?? null)).toBe(true);
   }
-  await tell({ bootId: "former" });
+  await writePid({ bootId: "former" });
   supervisor.run({ command: FOREVER, workDir });
-  expect(await started()).not.toBe(stranger.pid);
-  expect(runs(stranger.pid ?? null)).toBe(true);
-  stranger.kill();
-  await once(stranger, "exit");
+  expect(await untilStarted()).not.toBe(unrelated.pid);
+  expect(isRunning(unrelated.pid ?? null)).toBe(true);
+  unrelated.kill();
+  await once(unrelated, "exit");
 });
 
 test("a process is killed if its pid file cannot be written", async () => {
   await mkdir(join(workDir, "muster.pid.new"), { recursive: true });
   supervisor.run({ command: ["sh", "-c", "echo $$; exec sleep 1000"], workDir });
-  await vi.waitFor(() => expect(log.matching("has ended")).toHaveLength(1), LONG);
+  await vi.waitFor(() => expect(log.matching("process exited")).toHaveLength(1), LONG);
   const output = await readFile(join(workDir, "output.log"), "utf8");
-  await vi.waitFor(() => expect(output === "" || !runs(Number(output))).toBe(true), LONG);
+  await vi.waitFor(() => expect(output === "" || !isRunning(Number(output))).toBe(true), LONG);
   await rm(join(workDir, "muster.pid.new"), { recursive: true });
 });
 
@@ -221,16 +221,16 @@ test.each([
   const ending = new Supervisor({ clock: new SystemClock(), log });
   const script = `trap '${onTerm}' TERM; sleep 1000 & echo $!; while :; do wait; done`;
   supervisor.run({ command: ["sh", "-c", script], workDir });
-  const pid = await started();
+  const pid = await untilStarted();
   const child = await vi.waitFor(async () => {
     const output = await readFile(join(workDir, "output.log"), "utf8");
     expect(output).not.toBe("");
     return Number(output);
   }, LONG);
-  await succeed();
+  await restartSupervisor();
   await ending.end(workDir, { timeoutMs: 300 });
-  expect(runs(pid)).toBe(false);
-  await vi.waitFor(() => expect(runs(child)).toBe(false), LONG);
+  expect(isRunning(pid)).toBe(false);
+  await vi.waitFor(() => expect(isRunning(child)).toBe(false), LONG);
   await expect(stat(join(workDir, "muster.pid"))).rejects.toThrow("ENOENT");
 });
 
@@ -238,8 +238,8 @@ test("a large output file is rotated while the process keeps writing", async () 
   await mkdir(workDir);
   await writeFile(join(workDir, "words"), "first\n");
   supervisor.run({ command: ["tail", "-n", "+1", "-f", "words"], workDir });
-  await started();
-  await prints("first\n");
+  await untilStarted();
+  await untilOutput("first\n");
   const output = join(workDir, "output.log");
   await truncate(output, OUTPUT_BYTES_MAX.hosted + 1);
   await vi.waitFor(async () => {
@@ -248,5 +248,5 @@ test("a large output file is rotated while the process keeps writing", async () 
   }, LONG);
   expect((await stat(`${output}.1`)).size).toBe(OUTPUT_BYTES_MAX.hosted);
   await appendFile(join(workDir, "words"), "second\n");
-  await prints("second\n");
+  await untilOutput("second\n");
 });

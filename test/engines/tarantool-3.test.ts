@@ -3,7 +3,7 @@ import { readFile } from "node:fs/promises";
 import { expect, test } from "vitest";
 
 import { TarantoolHarness } from "./tarantool-process.ts";
-import { ALONE, form, inSet, LONG_MS } from "./tarantool-sets.ts";
+import { STANDALONE_SPEC, formReplicaSet, memberSpec, LONG_MS } from "./tarantool-sets.ts";
 import { engineSuite } from "#test/suites/engines.ts";
 
 // Debian has no Tarantool 3, so these tests run Debian's version behind a shim of the 3.1 `box` API.
@@ -15,13 +15,13 @@ engineSuite("Tarantool 3", make);
 test("a database can seed a new set although its replica set uuid is immutable", async () => {
   await using harness = await make();
   const [a, b] = [await harness.start(), await harness.start()];
-  await a.engine.configure(ALONE);
+  await a.engine.configure(STANDALONE_SPEC);
   await a.write("own", "yes");
   expect((await a.engine.report()).version).toBe("3.1.0-0-gstandin");
-  expect(await a.engine.configure(inSet(a, [a, b]))).toContain("replicaset_uuid");
-  expect(await a.engine.configure(inSet(a, [a, b]))).toEqual([]);
+  expect(await a.engine.configure(memberSpec(a, [a, b]))).toContain("replicaset_uuid");
+  expect(await a.engine.configure(memberSpec(a, [a, b]))).toEqual([]);
   await a.engine.promote({ after: null, timeoutMs: LONG_MS });
-  await form([a, b]);
+  await formReplicaSet([a, b]);
   expect(await b.read("own")).toBe("yes");
   expect((await b.engine.report()).history).toEqual((await a.engine.report()).history);
 });

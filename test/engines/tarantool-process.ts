@@ -77,7 +77,7 @@ const WRITERS = `
 `;
 
 /** Lua that runs `count` clients, each making `writes` sequential writes, and returns their errors. */
-const MANY = `
+const WRITE_MANY = `
   local address, login, count, writes = ...
   local fiber = require('fiber')
   local wrong, done = setmetatable({}, {__serialize = 'seq'}), fiber.channel(count)
@@ -101,51 +101,55 @@ const MANY = `
 
 /** An initially unconfigured Tarantool process in a temporary directory. */
 export class TarantoolProcess {
-  readonly folder: string;
-  readonly #elsewhere: readonly string[];
-  readonly #first: string | null;
+  readonly directory: string;
+  readonly #launcher: readonly string[];
+  readonly #initLua: string | null;
   #child: ChildProcess | null = null;
 
   /**
    * @param launcher Command prefix that runs Tarantool on another host; empty for this machine.
    * @param initLua Lua to run at startup, before any other request.
    */
-  constructor(folder: string, elsewhere: readonly string[] = [], first: string | null = null) {
-    this.folder = folder;
-    this.#elsewhere = elsewhere;
-    this.#first = first;
+  constructor(directory: string, launcher: readonly string[] = [], initLua: string | null = null) {
+    this.directory = directory;
+    this.#launcher = launcher;
+    this.#initLua = initLua;
   }
 
   static async start(
-    elsewhere: readonly string[] = [],
-    first: string | null = null,
+    launcher: readonly string[] = [],
+    initLua: string | null = null,
   ): Promise<TarantoolProcess> {
-    const folder = await mkdtemp(join(tmpdir(), "muster-tarantool-"));
-    const process = new TarantoolProcess(folder, elsewhere, first);
+    const directory = await mkdtemp(join(tmpdir(), "muster-tarantool-"));
+    const process = new TarantoolProcess(directory, launcher, initLua);
     await process.run();
     return process;
   }
 
   get adminSocket(): string {
-    return join(this.folder, "admin.sock");
+    return join(this.directory, "admin.sock");
   }
 
-  get runs(): boolean {
+  get isRunning(): boolean {
     return this.#child !== null && this.#child.exitCode === null && this.#child.signalCode === null;
   }
 
   async run(): Promise<void> {
-    const [program, ...args] = [...this.#elsewhere, "tarantool", INIT_FILE];
-    this.#child = spawn(program, args, { cwd: this.folder, stdio: ["ignore", "ignore", "pipe"] });
-    let said = "";
-    this.#child.stderr?.on("data", (bytes: Buffer) => (said = `${said}${String(bytes)}`.slice(-3000)));
+    const [program, ...args] = [...this.#launcher, "tarantool", INIT_FILE];
+    this.#child = spawn(program, args, { cwd: this.directory, stdio: ["ignore", "ignore", "pipe"] });
+    let stderrTail = "";
+    this.#child.stderr?.on(
+      "data",
+      (bytes: Buffer) => (stderrTail = `${stderrTail}${String(bytes)}`.slice(-3000)),
+    );
     this.#child.once("exit", (code, signal) => {
       if (code !== 0 && signal !== "SIGKILL")
-        process.stderr.write(`a Tarantool has ended (${code ?? signal}):\n${said}`);
+        process.stderr.write(`a Tarantool has ended (${code ?? signal}):\n${stderrTail}`);
     });
     await once(this.#child, "spawn");
-    const lateMs = performance.now() + LONG_MS;
-    const isReady = () => this.look(this.#first ?? "return true").catch(() => performance.now() > lateMs);
+    const deadlineMs = performance.now() + LONG_MS;
+    const isReady = () =>
+      this.evalAsAdmin(this.#initLua ?? "return true").catch(() => performance.now() > deadlineMs);
     while (!(await isReady())) await new Promise((resolve) => setTimeout(resolve, 20));
   }
 
@@ -156,44 +160,44 @@ export class TarantoolProcess {
   /** Pauses an idle Tarantool and its children, simulating a frozen host. Returns a function to resume them. */
   async freezeIdle(): Promise<() => void> {
     const pid = this.#child?.pid ?? 0;
-    const beside = (await readFile(`/proc/${pid}/task/${pid}/children`, "utf8"))
+    const childPids = (await readFile(`/proc/${pid}/task/${pid}/children`, "utf8"))
       .trim()
       .split(" ")
       .map(Number);
-    for (const one of beside) process.kill(one, "SIGSTOP");
+    for (const one of childPids) process.kill(one, "SIGSTOP");
     await freezeIdle(pid);
     return () => {
-      for (const one of [pid, ...beside]) process.kill(one, "SIGCONT");
+      for (const one of [pid, ...childPids]) process.kill(one, "SIGCONT");
     };
   }
 
   async kill(): Promise<void> {
-    if (!this.runs) return;
+    if (!this.isRunning) return;
     const ended = once(this.#child as ChildProcess, "exit");
     this.signal("SIGKILL");
     await ended;
   }
 
   /** Evaluates Lua inside this database as its administrator. */
-  look(code: string, ...values: readonly unknown[]): Promise<unknown> {
-    return this.#ask("look", { code, values });
+  evalAsAdmin(code: string, ...values: readonly unknown[]): Promise<unknown> {
+    return this.#call("look", { code, values });
   }
 
   /** Evaluates Lua on the database at `address`, as a network client with the given login. */
   evalAt(address: string, login: Login, code: string, ...values: readonly unknown[]): Promise<unknown> {
-    return this.#ask("eval", { ...login, address, code, values });
+    return this.#call("eval", { ...login, address, code, values });
   }
 
   async logsIn(address: string, login: Login): Promise<boolean> {
-    return (await this.#ask("login", { ...login, address })) === true;
+    return (await this.#call("login", { ...login, address })) === true;
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
     await this.kill();
-    await rm(this.folder, { recursive: true });
+    await rm(this.directory, { recursive: true });
   }
 
-  async #ask(call: string, request: object): Promise<unknown> {
+  async #call(call: string, request: object): Promise<unknown> {
     const { result } = (await new AdminConsole(this.adminSocket).run(CLIENT, [call, request], LONG_MS)) as {
       result: unknown;
     };
@@ -220,14 +224,14 @@ export class TestTarantool implements TestInstance {
   }
 
   async read(key: string): Promise<string | null> {
-    return (await this.process.look(READ, key)) as string | null;
+    return (await this.process.evalAsAdmin(READ, key)) as string | null;
   }
 
   async option(name: string): Promise<string> {
-    return String(await this.process.look("return box.cfg[...]", name));
+    return String(await this.process.evalAsAdmin("return box.cfg[...]", name));
   }
 
-  logsIn(login: Login): Promise<boolean> {
+  canLogIn(login: Login): Promise<boolean> {
     return this.#client.logsIn(this.self.address, login);
   }
 
@@ -252,21 +256,23 @@ export class TestTarantool implements TestInstance {
   /** Restarts the database with an empty data directory. */
   async loseData(): Promise<void> {
     await this.process.kill();
-    for (const name of await readdir(this.process.folder)) await rm(join(this.process.folder, name));
+    for (const name of await readdir(this.process.directory)) await rm(join(this.process.directory, name));
     await this.process.run();
   }
 
   /** Runs concurrent writers until each is rejected. Returns each writer's count of acknowledged writes. */
   writeUntilRefused(writers: number): Promise<readonly number[]> {
-    return this.#client.look(WRITERS, this.self.address, APPLICATION, writers) as Promise<readonly number[]>;
+    return this.#client.evalAsAdmin(WRITERS, this.self.address, APPLICATION, writers) as Promise<
+      readonly number[]
+    >;
   }
 
   writeMany({ clients, writes }: { readonly clients: number; readonly writes: number }): Promise<unknown> {
-    return this.#client.look(MANY, this.self.address, APPLICATION, clients, writes);
+    return this.#client.evalAsAdmin(WRITE_MANY, this.self.address, APPLICATION, clients, writes);
   }
 
   /** Opens a client connection on which `send` starts a write and `outcome` waits for its result. */
-  async lateWriter(): Promise<{
+  async openDeferredWriter(): Promise<{
     readonly send: () => Promise<void>;
     readonly outcome: () => Promise<unknown>;
     readonly isConnected: () => Promise<unknown>;
@@ -277,20 +283,22 @@ export class TestTarantool implements TestInstance {
       local address, login = ...
       late = require('net.box').connect(address, {user = login.name, password = login.password})
       return late:ping()`;
-    await this.#client.look(open, this.self.address, APPLICATION);
+    await this.#client.evalAsAdmin(open, this.self.address, APPLICATION);
     return {
       send: async () => {
-        await this.#client.look("answer = late.space.kept:replace({'late', 'x'}, {is_async = true})");
+        await this.#client.evalAsAdmin("answer = late.space.kept:replace({'late', 'x'}, {is_async = true})");
       },
-      isConnected: () => this.#client.look("return late:is_connected()"),
-      call: (name) => this.#client.look("return late:call(...)", name),
+      isConnected: () => this.#client.evalAsAdmin("return late:is_connected()"),
+      call: (name) => this.#client.evalAsAdmin("return late:call(...)", name),
       outcome: () =>
-        this.#client.look("local done, err = answer:wait_result(20) return done and 'done' or tostring(err)"),
+        this.#client.evalAsAdmin(
+          "local done, err = answer:wait_result(20) return done and 'done' or tostring(err)",
+        ),
     };
   }
 
   /** Returns an independent driver for the same database, simulating a second agent. */
-  anotherAgent(): TarantoolEngine {
+  openSecondDriver(): TarantoolEngine {
     return this.#open();
   }
 
@@ -307,20 +315,20 @@ export class TarantoolHarness implements EngineHarness {
   readonly #client: TarantoolProcess;
   readonly #stack = new AsyncDisposableStack();
 
-  readonly #first: string | null;
+  readonly #initLua: string | null;
 
-  private constructor(client: TarantoolProcess, first: string | null) {
+  private constructor(client: TarantoolProcess, initLua: string | null) {
     this.#client = this.#stack.use(client);
-    this.#first = first;
+    this.#initLua = initLua;
   }
 
   /** @param initLua Lua that each database runs at startup, before any other request. */
-  static async make(first: string | null = null): Promise<TarantoolHarness> {
-    return new TarantoolHarness(await TarantoolProcess.start(), first);
+  static async make(initLua: string | null = null): Promise<TarantoolHarness> {
+    return new TarantoolHarness(await TarantoolProcess.start(), initLua);
   }
 
   async start(): Promise<TestTarantool> {
-    const process = this.#stack.use(await TarantoolProcess.start([], this.#first));
+    const process = this.#stack.use(await TarantoolProcess.start([], this.#initLua));
     const self = { uuid: randomUUID(), address: `127.0.0.1:${await freePort()}` };
     return new TestTarantool(self, process, this.#client);
   }

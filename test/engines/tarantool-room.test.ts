@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
 import { TarantoolHarness, type TestTarantool } from "./tarantool-process.ts";
-import { arrives, inSet, LONG_MS } from "./tarantool-sets.ts";
+import { untilReplicated, memberSpec, LONG_MS } from "./tarantool-sets.ts";
 
 const MIB = 1024 * 1024;
 
@@ -18,7 +18,7 @@ beforeEach(async () => {
 afterEach(async () => {
   for (const one of mounted.splice(0)) {
     await one.kill();
-    execFileSync("umount", [one.process.folder]);
+    execFileSync("umount", [one.process.directory]);
   }
   await harness[Symbol.asyncDispose]();
 });
@@ -27,7 +27,7 @@ afterEach(async () => {
 async function startOnSmallDisk(): Promise<TestTarantool | null> {
   const one = await harness.start();
   await one.kill();
-  const options = ["-t", "tmpfs", "-o", "size=24m", "tmpfs", one.process.folder];
+  const options = ["-t", "tmpfs", "-o", "size=24m", "tmpfs", one.process.directory];
   if (spawnSync("mount", options).status !== 0) return null;
   mounted.push(one);
   await one.restart();
@@ -51,8 +51,8 @@ const refusal = async (one: TestTarantool) => (await one.engine.report()).refuse
 test("a primary reports full memory and can be switched over", async () => {
   const [a, b] = [await harness.start(), await harness.start()];
   const set = [a, b] as const;
-  await a.engine.configure({ ...inSet(a, set), cfg: { memtx_memory: 32 * MIB } });
-  await b.engine.configure({ ...inSet(b, set), cfg: { memtx_memory: 96 * MIB } });
+  await a.engine.configure({ ...memberSpec(a, set), cfg: { memtx_memory: 32 * MIB } });
+  await b.engine.configure({ ...memberSpec(b, set), cfg: { memtx_memory: 96 * MIB } });
   await a.engine.promote({ after: null, timeoutMs: LONG_MS });
   expect(await refusal(a)).toBeUndefined();
   const ballast = "x".repeat(50_000);
@@ -69,7 +69,7 @@ test("a primary reports full memory and can be switched over", async () => {
     },
     { timeout: LONG_MS },
   );
-  const position = await a.engine.seal();
+  const position = await a.engine.fenceWrites();
   await b.engine.promote({ after: position, timeoutMs: LONG_MS });
   await b.write("more", ballast);
   expect(await b.read(String(last - 1))).toBe(ballast);
@@ -83,11 +83,11 @@ test("a primary reports a full disk, can be switched over, and replicates once s
   if (a === null) return skip("only root may mount a small disk");
   const b = await harness.start();
   const set = [a, b] as const;
-  for (const each of set) await each.engine.configure(inSet(each, set));
+  for (const each of set) await each.engine.configure(memberSpec(each, set));
   await a.engine.promote({ after: null, timeoutMs: LONG_MS });
   await a.write("first", "yes");
   expect(await refusal(a)).toBeUndefined();
-  const ballast = join(a.process.folder, "ballast");
+  const ballast = join(a.process.directory, "ballast");
   await fill(ballast);
   // Write random data, because the WAL is compressed.
   const write = () => a.write("second", randomBytes(60_000).toString("hex"));
@@ -103,20 +103,20 @@ test("a primary reports a full disk, can be switched over, and replicates once s
     },
     { timeout: LONG_MS },
   );
-  const position = await a.engine.seal();
+  const position = await a.engine.fenceWrites();
   await b.engine.promote({ after: position, timeoutMs: LONG_MS });
-  await a.engine.configure(inSet(a, [b, a]));
+  await a.engine.configure(memberSpec(a, [b, a]));
   await b.write("third", "yes");
   await rm(ballast);
   await vi.waitFor(
     async () => {
-      await a.engine.configure(inSet(a, [b, a]));
+      await a.engine.configure(memberSpec(a, [b, a]));
       expect(await a.read("third")).toBe("yes");
     },
     { timeout: LONG_MS },
   );
   await b.write("fourth", "yes");
-  await arrives(a, "fourth", "yes");
+  await untilReplicated(a, "fourth", "yes");
   expect(await refusal(a)).toBeUndefined();
   return undefined;
 });

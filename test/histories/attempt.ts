@@ -1,14 +1,14 @@
 import { AUTH } from "#test/support/agents.ts";
-import { call, type Answer } from "#test/support/http.ts";
+import { call, type ApiResponse } from "#test/support/http.ts";
 
 import type { Action, Call, Result } from "./history.ts";
 
-export interface Asked {
+export interface TargetAgent {
   readonly name: string;
   readonly plainUrl: string;
 }
 
-export interface Wish {
+export interface ClientRequest {
   readonly action: Action;
   /** Consistency options of a read, or null for a write. */
   readonly read: Call["read"];
@@ -17,10 +17,10 @@ export interface Wish {
 }
 
 /** The client timeout is shorter than an agent may take to respond, so some outcomes stay unknown. */
-const PATIENCE_MS = 4000;
+const REQUEST_TIMEOUT_MS = 4000;
 
 /** Errors that the registry returns when it applies a command. They count as definite results. */
-const ANSWERS: ReadonlySet<string> = new Set([
+const REGISTRY_ERRORS: ReadonlySet<string> = new Set([
   "zone_exists",
   "zone_not_found",
   "zone_in_use",
@@ -35,27 +35,27 @@ const NO_EFFECT: ReadonlySet<string> = new Set([
   "index_not_reached",
 ]);
 /** Errors after which the write may or may not have been applied. */
-const OPEN: ReadonlySet<string> = new Set(["outcome_unknown", "request_expired"]);
+const INDETERMINATE: ReadonlySet<string> = new Set(["outcome_unknown", "request_expired"]);
 /** Error codes meaning that the connection was never established. */
 const NOT_CONNECTED: ReadonlySet<unknown> = new Set(["ECONNREFUSED", "EHOSTUNREACH", "ENETUNREACH"]);
 
 /** Sends one request and classifies its outcome. Never rejects: a missing response is also an outcome. */
 export async function attempt(
-  agent: Asked,
-  { action, read, key }: Wish,
-  patienceMs: number | null,
+  agent: TargetAgent,
+  { action, read, key }: ClientRequest,
+  timeoutMs: number | null,
 ): Promise<Call["outcome"]> {
   const { method, path, body } = toRequest(action);
   const query = read === null ? "" : `?consistency=${read.consistency}&min_index=${read.min_index}&wait=2s`;
   try {
-    const answer = await call(`${agent.plainUrl}/api/v1/${path}${query}`, {
+    const response = await call(`${agent.plainUrl}/api/v1/${path}${query}`, {
       method,
       auth: AUTH,
-      timeoutMs: patienceMs ?? PATIENCE_MS,
+      timeoutMs: timeoutMs ?? REQUEST_TIMEOUT_MS,
       headers: key === null ? {} : { "idempotency-key": key },
       ...(body !== undefined && { body }),
     });
-    return toOutcome(action, answer);
+    return toOutcome(action, response);
   } catch (error) {
     const code = error instanceof Error && "code" in error ? error.code : String(error);
     return { type: NOT_CONNECTED.has(code) ? "refused" : "unknown", reason: String(code) };
@@ -85,7 +85,7 @@ function toRequest(action: Action): { method: string; path: string; body?: unkno
   }
 }
 
-function toOutcome(action: Action, { status, headers, json, text }: Answer): Call["outcome"] {
+function toOutcome(action: Action, { status, headers, json, text }: ApiResponse): Call["outcome"] {
   const header = headers["x-muster-index"];
   const index = header === undefined ? null : Number(header);
   if (status === 200) return { type: "answered", index, result: toResult(action, json.data) };
@@ -93,13 +93,13 @@ function toOutcome(action: Action, { status, headers, json, text }: Answer): Cal
   if (action.type === "read_node" && name === "node_not_registered") {
     return { type: "answered", index, result: { type: "node", node: null } };
   }
-  if (ANSWERS.has(name)) return { type: "answered", index, result: { type: "error", error: name } };
+  if (REGISTRY_ERRORS.has(name)) return { type: "answered", index, result: { type: "error", error: name } };
   if (NO_EFFECT.has(name)) return { type: "refused", reason: name };
-  if (OPEN.has(name)) return { type: "unknown", reason: name };
+  if (INDETERMINATE.has(name)) return { type: "unknown", reason: name };
   return { type: "unknown", reason: `unexpected ${status} ${text.slice(0, 200)}` };
 }
 
-function toResult(action: Action, data: Answer["json"]): Result {
+function toResult(action: Action, data: ApiResponse["json"]): Result {
   if (action.type === "create_zone") return { type: "id", id: data.id };
   if (action.type === "read_zones") return { type: "zones", zones: data };
   if (action.type !== "read_node") return { type: "done" };

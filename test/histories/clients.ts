@@ -1,19 +1,19 @@
 import { Prng } from "#shared/lib/prng.ts";
 
-import { attempt, type Asked, type Wish } from "./attempt.ts";
+import { attempt, type TargetAgent, type ClientRequest } from "./attempt.ts";
 import type { Call, History } from "./history.ts";
-import { draw } from "./workload.ts";
+import { randomRequest } from "./workload.ts";
 
 /** Maximum attempts for a write with an `Idempotency-Key`. */
 const ATTEMPTS_MAX = 4;
 /** Fraction of idempotent writes whose first response the client discards. */
-const UNHEARD = 0.2;
+const DROPPED_RESPONSE_RATE = 0.2;
 /** Maximum pause between two calls of a client. */
 const THINK_MS_MAX = 15;
 /** Clients operate on only this many of the newest zones, so that their operations conflict. */
-const ZONES_IN_PLAY = 4;
+const ACTIVE_ZONES = 4;
 /** Id of the first zone, which is never deleted. */
-export const HOME = 1;
+export const HOME_ZONE_ID = 1;
 
 interface Options {
   readonly scenario: string;
@@ -24,39 +24,39 @@ interface Options {
 
 /** Concurrent HTTP clients of real agents that record every call and its outcome. */
 export class Clients {
-  readonly #agents: readonly Asked[];
+  readonly #agents: readonly TargetAgent[];
   readonly #options: Options;
   readonly #startMs = performance.now();
   readonly #calls: Call[] = [];
-  readonly #lives = new Map<string, number>();
-  readonly #away = new Set<string>();
+  readonly #startCounts = new Map<string, number>();
+  readonly #excluded = new Set<string>();
   readonly #running: Promise<void>[] = [];
   #stopped = false;
   #zones: readonly number[] = [];
   #acknowledged = 0;
-  #underWay = 0;
+  #inFlight = 0;
   #writesTried = 0;
   #newestIndex = 0;
   /** Timeout for subsequent requests, or null for the default. */
-  patienceMs: number | null = null;
+  timeoutMs: number | null = null;
 
-  constructor(agents: readonly Asked[], options: Options) {
+  constructor(agents: readonly TargetAgent[], options: Options) {
     this.#agents = agents;
     this.#options = options;
   }
 
   /** Creates two zones and registers one node, then starts the clients, which run until `stop`. */
   async start(clients: number): Promise<void> {
-    const [first] = this.#agents as [Asked];
+    const [first] = this.#agents as [TargetAgent];
     const [node] = this.#options.nodes;
-    await this.ask(first, { action: { type: "create_zone", name: "home" }, read: null, key: "home" });
-    await this.ask(first, { action: { type: "create_zone", name: "first" }, read: null, key: "zone" });
-    await this.ask(first, {
-      action: { type: "register_node", node, zone: HOME, uri: "first" },
+    await this.send(first, { action: { type: "create_zone", name: "home" }, read: null, key: "home" });
+    await this.send(first, { action: { type: "create_zone", name: "first" }, read: null, key: "zone" });
+    await this.send(first, {
+      action: { type: "register_node", node, zone: HOME_ZONE_ID, uri: "first" },
       read: null,
       key: "first",
     });
-    for (let client = 1; client <= clients; client += 1) this.#running.push(this.#client(client));
+    for (let client = 1; client <= clients; client += 1) this.#running.push(this.#runClient(client));
   }
 
   /** Stops the clients and waits for their calls in flight. */
@@ -71,8 +71,8 @@ export class Clients {
   }
 
   /** Number of requests awaiting a response. */
-  get underWay(): number {
-    return this.#underWay;
+  get inFlight(): number {
+    return this.#inFlight;
   }
 
   /** Number of finished write attempts, whatever their outcome. */
@@ -91,36 +91,42 @@ export class Clients {
   }
 
   /** Stops sending new requests to the agent, as a load balancer would. Requests in flight continue. */
-  away({ name }: Asked): void {
-    this.#away.add(name);
+  exclude({ name }: TargetAgent): void {
+    this.#excluded.add(name);
   }
 
-  isAway({ name }: Asked): boolean {
-    return this.#away.has(name);
+  isExcluded({ name }: TargetAgent): boolean {
+    return this.#excluded.has(name);
   }
 
-  back({ name }: Asked): void {
-    this.#away.delete(name);
+  include({ name }: TargetAgent): void {
+    this.#excluded.delete(name);
   }
 
   /** Records that the agent is about to restart. Its indexes are monotonic only within one process lifetime. */
-  reborn({ name }: Asked): void {
-    this.#lives.set(name, this.#lifeOf(name) + 1);
+  recordRestart({ name }: TargetAgent): void {
+    this.#startCounts.set(name, this.#startCountOf(name) + 1);
   }
 
   /** Sends one request to the given agent without retries, even if the agent is excluded. */
-  async ask(agent: Asked, wish: Wish): Promise<Call> {
-    const [asked, life] = [performance.now(), this.#lifeOf(agent.name)];
-    return this.#record(0, wish, asked, { name: agent.name, life }, await this.#attempt(agent, wish));
+  async send(agent: TargetAgent, request: ClientRequest): Promise<Call> {
+    const [invokedMs, life] = [performance.now(), this.#startCountOf(agent.name)];
+    return this.#record(
+      0,
+      request,
+      invokedMs,
+      { name: agent.name, life },
+      await this.#attempt(agent, request),
+    );
   }
 
-  async #client(client: number): Promise<void> {
+  async #runClient(client: number): Promise<void> {
     const { seed, nodes } = this.#options;
     const prng = new Prng(seed * 1000 + client);
     let index = 0;
     for (let count = 1; !this.#stopped; count += 1) {
-      const wish = draw(prng, { client, count, index, zones: this.#zones, nodes });
-      const { outcome } = await this.#perform(prng, client, wish);
+      const request = randomRequest(prng, { client, count, index, zones: this.#zones, nodes });
+      const { outcome } = await this.#perform(prng, client, request);
       if (outcome.type === "answered") index = Math.max(index, outcome.index ?? 0);
       const thinkMs = prng.below(THINK_MS_MAX);
       await new Promise((resolve) => setTimeout(resolve, thinkMs));
@@ -131,40 +137,41 @@ export class Clients {
    * Sends a request, retrying with its idempotency key while the outcome is unknown. Records all attempts as one
    * operation.
    */
-  async #perform(prng: Prng, client: number, wish: Wish): Promise<Call> {
-    const asked = performance.now();
+  async #perform(prng: Prng, client: number, request: ClientRequest): Promise<Call> {
+    const invokedMs = performance.now();
     // Simulate a lost response: the retry must return the same result without applying the write again.
-    let unheard = wish.key !== null && prng.chance(UNHEARD);
+    let dropResponse = request.key !== null && prng.chance(DROPPED_RESPONSE_RATE);
     let unknown = false;
     for (let attempts = 1; ; attempts += 1) {
-      const agent = prng.pick(await this.#present());
-      const life = this.#lifeOf(agent.name);
-      const outcome = await this.#attempt(agent, wish);
-      unknown ||= outcome.type === "unknown" || unheard;
-      const again = wish.key !== null && attempts < ATTEMPTS_MAX && !this.#stopped;
-      if (unknown && again && (outcome.type !== "answered" || unheard)) {
-        unheard = false;
+      const agent = prng.pick(await this.#availableAgents());
+      const life = this.#startCountOf(agent.name);
+      const outcome = await this.#attempt(agent, request);
+      unknown ||= outcome.type === "unknown" || dropResponse;
+      const again = request.key !== null && attempts < ATTEMPTS_MAX && !this.#stopped;
+      if (unknown && again && (outcome.type !== "answered" || dropResponse)) {
+        dropResponse = false;
         continue;
       }
       // A rejected retry does not prove that the earlier attempts had no effect.
-      const told = unknown && outcome.type === "refused" ? { ...outcome, type: "unknown" as const } : outcome;
-      return this.#record(client, wish, asked, { name: agent.name, life }, told);
+      const finalOutcome =
+        unknown && outcome.type === "refused" ? { ...outcome, type: "unknown" as const } : outcome;
+      return this.#record(client, request, invokedMs, { name: agent.name, life }, finalOutcome);
     }
   }
 
-  async #attempt(agent: Asked, wish: Wish): Promise<Call["outcome"]> {
-    this.#underWay += 1;
-    const outcome = await attempt(agent, wish, this.patienceMs);
-    this.#underWay -= 1;
-    if (wish.read === null) this.#writesTried += 1;
+  async #attempt(agent: TargetAgent, request: ClientRequest): Promise<Call["outcome"]> {
+    this.#inFlight += 1;
+    const outcome = await attempt(agent, request, this.timeoutMs);
+    this.#inFlight -= 1;
+    if (request.read === null) this.#writesTried += 1;
     if (outcome.type === "answered") this.#newestIndex = Math.max(this.#newestIndex, outcome.index ?? 0);
     return outcome;
   }
 
   /** Waits for agents that are not excluded and returns them. Falls back to all agents after `stop`. */
-  async #present(): Promise<readonly Asked[]> {
+  async #availableAgents(): Promise<readonly TargetAgent[]> {
     for (;;) {
-      const present = this.#agents.filter(({ name }) => !this.#away.has(name));
+      const present = this.#agents.filter(({ name }) => !this.#excluded.has(name));
       if (present.length > 0) return present;
       if (this.#stopped) return this.#agents;
       await new Promise((resolve) => setTimeout(resolve, THINK_MS_MAX));
@@ -173,24 +180,24 @@ export class Clients {
 
   #record(
     client: number,
-    { action, read }: Wish,
-    askedMs: number,
+    { action, read }: ClientRequest,
+    invokedMs: number,
     agent: { readonly name: string; readonly life: number },
     outcome: Call["outcome"],
   ): Call {
-    const times = { invoked_ms: askedMs - this.#startMs, ended_ms: performance.now() - this.#startMs };
+    const times = { invoked_ms: invokedMs - this.#startMs, ended_ms: performance.now() - this.#startMs };
     const record: Call = { client, agent: agent.name, life: agent.life, action, read, ...times, outcome };
     this.#calls.push(record);
     if (outcome.type === "answered") {
       const { result } = outcome;
       if (read === null && result.type !== "error") this.#acknowledged += 1;
-      if (result.type === "id" && result.id !== HOME)
-        this.#zones = [...this.#zones, result.id].slice(-ZONES_IN_PLAY);
+      if (result.type === "id" && result.id !== HOME_ZONE_ID)
+        this.#zones = [...this.#zones, result.id].slice(-ACTIVE_ZONES);
     }
     return record;
   }
 
-  #lifeOf(name: string): number {
-    return this.#lives.get(name) ?? 1;
+  #startCountOf(name: string): number {
+    return this.#startCounts.get(name) ?? 1;
   }
 }

@@ -1,7 +1,7 @@
 import type { Counterexample, Model, Operation } from "./linearize.ts";
 
 /** Number of operations printed from the end of the linearizable prefix, where the violation is. */
-const TOLD_MAX = 8;
+const LISTED_OPERATIONS_MAX = 8;
 /** States and responses longer than this are truncated. */
 const LINE_CHARS_MAX = 400;
 
@@ -9,32 +9,32 @@ const LINE_CHARS_MAX = 400;
  * Explains why a history is not linearizable: lists the preceding operations, the one that cannot be ordered, and those
  * concurrent with it.
  */
-export function explain<State, Input, Output>(
+export function formatCounterexample<State, Input, Output>(
   model: Model<State, Input, Output>,
   { prefix, state, stuck, concurrent }: Counterexample<State, Input, Output>,
 ): string {
-  const told = prefix.slice(-TOLD_MAX);
-  const left = prefix.length - told.length;
-  const line = (operation: Operation<Input, Output>): string => `    ${worded(model, operation)}`;
+  const listed = prefix.slice(-LISTED_OPERATIONS_MAX);
+  const left = prefix.length - listed.length;
+  const line = (operation: Operation<Input, Output>): string => `    ${formatOperation(model, operation)}`;
   return [
     `  ${prefix.length} operations fit an order${left > 0 ? `; the last of them` : ""}:`,
-    ...told.map(line),
-    `  which ends in: ${short(model.key(state))}`,
+    ...listed.map(line),
+    `  which ends in: ${truncate(model.key(state))}`,
     "  this one fits nowhere:",
     line(stuck),
     `  under way beside it: ${concurrent.length === 0 ? "nothing" : ""}`.trimEnd(),
-    ...concurrent.slice(-TOLD_MAX).map(line),
+    ...concurrent.slice(-LISTED_OPERATIONS_MAX).map(line),
   ].join("\n");
 }
 
-function worded<State, Input, Output>(
+function formatOperation<State, Input, Output>(
   model: Model<State, Input, Output>,
   { who, input, invokedMs, completed }: Operation<Input, Output>,
 ): string {
   const span = `${invokedMs.toFixed(1)}–${completed === null ? "?" : completed.atMs.toFixed(1)} ms`;
-  return short(`${span}  ${who}: ${model.describe(input, completed?.output)}`);
+  return truncate(`${span}  ${who}: ${model.describe(input, completed?.output)}`);
 }
 
-function short(text: string): string {
+function truncate(text: string): string {
   return text.length <= LINE_CHARS_MAX ? text : `${text.slice(0, LINE_CHARS_MAX)}…`;
 }

@@ -147,13 +147,13 @@ class Search<State, Input, Output> {
     let configurations = 0;
     const stack = [start];
     for (let popped = stack.pop(); popped !== undefined; popped = stack.pop()) {
-      const here = this.#withReads(popped);
-      if (here.at === this.#returns.length) return { kind: "linearizable", order: orderOf(here) };
-      if (!this.#isNew(here)) continue;
+      const current = this.#withReads(popped);
+      if (current.at === this.#returns.length) return { kind: "linearizable", order: orderOf(current) };
+      if (!this.#isNew(current)) continue;
       configurations += 1;
       if (configurations > this.#configurationsMax) return { kind: "undecided", configurations };
-      if (here.at > furthest.at) furthest = here;
-      stack.push(...this.#next(here));
+      if (current.at > furthest.at) furthest = current;
+      stack.push(...this.#next(current));
     }
     return { kind: "not_linearizable", counterexample: this.#counterexample(furthest) };
   }
@@ -163,62 +163,62 @@ class Search<State, Input, Output> {
    * every subset of the pending reads would be a separate configuration.
    */
   #withReads(from: Configuration<State, Input, Output>): Configuration<State, Input, Output> {
-    let here = from;
-    for (let at = -1; at !== here.at && here.at < this.#returns.length;) {
-      at = here.at;
+    let current = from;
+    for (let at = -1; at !== current.at && current.at < this.#returns.length;) {
+      at = current.at;
       const { pending } = this.#returns[at] as Return<Input, Output>;
       for (const item of pending) {
         const { input, completed } = item.operation;
-        if (completed === null || (item.bit & here.known) !== 0n) continue;
+        if (completed === null || (item.bit & current.known) !== 0n) continue;
         if (!this.#model.isRead(input, completed.output)) continue;
-        if (this.#model.step(here.state, input, completed.output) === null) continue;
-        here = { ...here, known: here.known | item.bit, placed: item, parent: here };
+        if (this.#model.step(current.state, input, completed.output) === null) continue;
+        current = { ...current, known: current.known | item.bit, placed: item, parent: current };
       }
-      here = this.#advance(here, true);
+      current = this.#advance(current, true);
     }
-    return here;
+    return current;
   }
 
   /**
    * Returns the successor configurations. The one for the operation that returns next is last, so it is popped first.
    */
-  #next(here: Configuration<State, Input, Output>): Configuration<State, Input, Output>[] {
-    const { item: due, pending } = this.#returns[here.at] as Return<Input, Output>;
+  #next(current: Configuration<State, Input, Output>): Configuration<State, Input, Output>[] {
+    const { item: due, pending } = this.#returns[current.at] as Return<Input, Output>;
     const out: Configuration<State, Input, Output>[] = [];
     const tried = new Set<string>();
     for (const item of pending) {
-      if ((item.bit & (item.unknown ? here.unknown : here.known)) !== 0n) continue;
+      if ((item.bit & (item.unknown ? current.unknown : current.known)) !== 0n) continue;
       if (item.unknown) {
         // Of operations with the same effect, try only the earliest: it can replace any of the others.
         if (tried.has(item.effect)) continue;
         tried.add(item.effect);
       }
       const { input, completed } = item.operation;
-      const state = this.#model.step(here.state, input, completed?.output);
+      const state = this.#model.step(current.state, input, completed?.output);
       if (state === null) continue;
       const stateId = this.#stateId(state);
       // Skip an operation with an unknown outcome that changes nothing: it cannot explain any response.
-      if (item.unknown && stateId === here.stateId) continue;
-      const moved = { ...here, state, stateId, placed: item, parent: here };
-      if (item.unknown) out.push({ ...moved, unknown: here.unknown | item.bit });
-      else out.push(this.#advance({ ...moved, known: here.known | item.bit }, item === due));
+      if (item.unknown && stateId === current.stateId) continue;
+      const moved = { ...current, state, stateId, placed: item, parent: current };
+      if (item.unknown) out.push({ ...moved, unknown: current.unknown | item.bit });
+      else out.push(this.#advance({ ...moved, known: current.known | item.bit }, item === due));
     }
     return out;
   }
 
   /** Advances past the responses whose operations are already linearized. */
   #advance(
-    here: Configuration<State, Input, Output>,
+    current: Configuration<State, Input, Output>,
     explains: boolean,
   ): Configuration<State, Input, Output> {
-    if (!explains) return here;
-    let { at, known } = here;
+    if (!explains) return current;
+    let { at, known } = current;
     for (; at < this.#returns.length; at += 1) {
       const { bit } = (this.#returns[at] as Return<Input, Output>).item;
       if ((known & bit) === 0n) break;
       known &= ~bit;
     }
-    return { ...here, at, known };
+    return { ...current, at, known };
   }
 
   /**
@@ -270,7 +270,7 @@ function returnsOf<Input, Output>(
   effectOf: (input: Input) => string,
 ): readonly Return<Input, Output>[] {
   const calls = operations.toSorted((a, b) => a.invokedMs - b.invokedMs);
-  const answers = calls
+  const responses = calls
     .filter(({ completed }) => completed !== null)
     .toSorted((a, b) => (a.completed?.atMs ?? 0) - (b.completed?.atMs ?? 0));
   const items = new Map<Operation<Input, Output>, Item<Input, Output>>();
@@ -279,8 +279,8 @@ function returnsOf<Input, Output>(
   const free: bigint[] = [];
   let bits = 0n;
   let called = 0;
-  return answers.map((answer): Return<Input, Output> => {
-    const atMs = answer.completed?.atMs ?? 0;
+  return responses.map((response): Return<Input, Output> => {
+    const atMs = response.completed?.atMs ?? 0;
     for (; (calls[called]?.invokedMs ?? Infinity) <= atMs; called += 1) {
       const operation = calls[called] as Operation<Input, Output>;
       const effect = effectOf(operation.input);
@@ -294,7 +294,7 @@ function returnsOf<Input, Output>(
       items.set(operation, item);
       known.add(item);
     }
-    const item = items.get(answer) as Item<Input, Output>;
+    const item = items.get(response) as Item<Input, Output>;
     known.delete(item);
     free.push(item.bit);
     // `#next` relies on this order to try the returning operation first and unknown outcomes last.
@@ -306,8 +306,8 @@ function orderOf<State, Input, Output>(
   last: Configuration<State, Input, Output>,
 ): Operation<Input, Output>[] {
   const out: Operation<Input, Output>[] = [];
-  for (let here: typeof last | null = last; here !== null; here = here.parent) {
-    if (here.placed !== null) out.push(here.placed.operation);
+  for (let current: typeof last | null = last; current !== null; current = current.parent) {
+    if (current.placed !== null) out.push(current.placed.operation);
   }
   return out.toReversed();
 }

@@ -9,7 +9,7 @@ type Value = string | number | null;
 /** The writes and linearizable reads of one field of one node. */
 interface Field {
   readonly writes: readonly { readonly call: Call; readonly value: Value }[];
-  readonly looks: readonly { readonly call: Call; readonly value: Value }[];
+  readonly reads: readonly { readonly call: Call; readonly value: Value }[];
 }
 
 /** Describes each acknowledged write that is provably missing from the final linearizable reads. */
@@ -18,10 +18,10 @@ export function lostWrites(calls: readonly Call[]): string[] {
 }
 
 /** Describes each write that provably took effect more than once. */
-export function doubledWrites(calls: readonly Call[]): string[] {
+export function duplicatedWrites(calls: readonly Call[]): string[] {
   return [
-    ...doubledZones(calls),
-    ...[...fieldsOf(calls)].flatMap(([name, field]) => doubledValues(name, field)),
+    ...duplicatedZones(calls),
+    ...[...fieldsOf(calls)].flatMap(([name, field]) => duplicatedValues(name, field)),
   ];
 }
 
@@ -58,7 +58,7 @@ function lostZones(calls: readonly Call[]): string[] {
  * Finds zone ids assigned twice, and creations rejected for a name that no other call used, which must have conflicted
  * with their own retry.
  */
-function doubledZones(calls: readonly Call[]): string[] {
+function duplicatedZones(calls: readonly Call[]): string[] {
   const creates = calls.filter(({ action }) => action.type === "create_zone");
   const ids = creates.flatMap(({ outcome }) =>
     outcome.type === "answered" && outcome.result.type === "id" ? [outcome.result.id] : [],
@@ -85,7 +85,7 @@ function fieldsOf(calls: readonly Call[]): Map<string, Field> {
           const value = valueWritten(field, call.action);
           return value === undefined ? [] : [{ call, value }];
         }),
-        looks: own.flatMap((call) => {
+        reads: own.flatMap((call) => {
           const value = valueSeen(field, call);
           return value === undefined ? [] : [{ call, value }];
         }),
@@ -99,8 +99,8 @@ function fieldsOf(calls: readonly Call[]): Map<string, Field> {
  * Returns a field's newest acknowledged writes if the final read shows a value that only older writes produced. The
  * loss of a write that another acknowledged write overwrote is undetectable.
  */
-function lostValues(name: string, { writes, looks }: Field): string[] {
-  const last = looks.at(-1);
+function lostValues(name: string, { writes, reads }: Field): string[] {
+  const last = reads.at(-1);
   if (last === undefined) return [];
   const acknowledged = writes.filter(
     ({ call }) => isAcknowledged(call) && call.ended_ms < last.call.invoked_ms,
@@ -110,8 +110,8 @@ function lostValues(name: string, { writes, looks }: Field): string[] {
   );
   return newest
     .filter(({ call }) => {
-      const makers = writes.filter((other) => other.value === last.value);
-      return makers.every((maker) => isAcknowledged(maker.call) && maker.call.ended_ms < call.invoked_ms);
+      const writers = writes.filter((other) => other.value === last.value);
+      return writers.every((writer) => isAcknowledged(writer.call) && writer.call.ended_ms < call.invoked_ms);
     })
     .map(({ value, call }) => `${name}: ${call.action.type}, ${value}; it is ${last.value}`);
 }
@@ -120,13 +120,13 @@ function lostValues(name: string, { writes, looks }: Field): string[] {
  * Finds URIs that are read, disappear and then reappear. Each URI is written once, so its write was applied twice.
  * Reads whose index shows them to be stale are ignored.
  */
-function doubledValues(name: string, { looks }: Field): string[] {
+function duplicatedValues(name: string, { reads }: Field): string[] {
   const before = (call: Call, value: Value, is: boolean): Call[] =>
-    looks
-      .filter((look) => (look.value === value) === is && look.call.ended_ms < call.invoked_ms)
-      .filter((look) => shownAt(look.call) <= shownAt(call))
-      .map((look) => look.call);
-  const back = looks.filter(
+    reads
+      .filter((read) => (read.value === value) === is && read.call.ended_ms < call.invoked_ms)
+      .filter((read) => responseIndex(read.call) <= responseIndex(call))
+      .map((read) => read.call);
+  const back = reads.filter(
     ({ call, value }) =>
       typeof value === "string" &&
       before(call, value, false).some((gone) => before(gone, value, true).length > 0),
@@ -161,7 +161,7 @@ function valueSeen(field: "uri" | "zone", { read, outcome }: Call): Value | unde
   return result.node === null ? null : result.node[field];
 }
 
-function shownAt({ outcome }: Call): number {
+function responseIndex({ outcome }: Call): number {
   return outcome.type === "answered" ? (outcome.index ?? 0) : 0;
 }
 

@@ -9,7 +9,7 @@ import type { Model } from "./linearize.ts";
 type RegistryModel<State extends object | string | number> = Model<State, Action, Result>;
 
 /** The allowed results of an action, each with the next state. An unknown outcome takes the first. */
-type Possible<State> = readonly (readonly [result: Result, next: State])[];
+type Transitions<State> = readonly (readonly [result: Result, next: State])[];
 
 interface Zones {
   /** Id of the next zone. Ids are consecutive from 1 and never reused. */
@@ -45,11 +45,11 @@ export const counterModel: RegistryModel<number> = {
 export const zonesModel: RegistryModel<Zones> = {
   init: { next: 1, names: new Map() },
   step: (zones, action, result) => {
-    const possible = zonesAfter(zones, action);
+    const transitions = zonesAfter(zones, action);
     if (action.type === "delete_zone" && zones.names.has(action.zone)) {
-      return choose([...possible, [refusal("zone_in_use"), zones]], result);
+      return choose([...transitions, [refusal("zone_in_use"), zones]], result);
     }
-    return choose(possible, result);
+    return choose(transitions, result);
   },
   key: keyOfZones,
   isRead,
@@ -83,12 +83,12 @@ function isRead({ type }: Action, result: Result): boolean {
   return type === "read_zones" || type === "read_node" || result.type === "error";
 }
 
-function choose<State>(possible: Possible<State>, result: Result | undefined): State | null {
-  const found = possible.find(([would]) => result === undefined || sameResult(would, result));
+function choose<State>(transitions: Transitions<State>, result: Result | undefined): State | null {
+  const found = transitions.find(([would]) => result === undefined || sameResult(would, result));
   return found === undefined ? null : found[1];
 }
 
-function zonesAfter(zones: Zones, action: Action): Possible<Zones> {
+function zonesAfter(zones: Zones, action: Action): Transitions<Zones> {
   const { next, names } = zones;
   if (action.type === "read_zones") {
     return [[{ type: "zones", zones: listOf(zones) }, zones]];
@@ -107,7 +107,7 @@ function zonesAfter(zones: Zones, action: Action): Possible<Zones> {
   return [];
 }
 
-function nodeAfter(node: Node, action: Action): Possible<Node> {
+function nodeAfter(node: Node, action: Action): Transitions<Node> {
   const registered = node !== "unregistered";
   if (action.type === "read_node") return [[{ type: "node", node: registered ? node : null }, node]];
   if (action.type === "register_node") {
@@ -129,7 +129,7 @@ function nodeAfter(node: Node, action: Action): Possible<Node> {
   return [];
 }
 
-function placementAfter(placement: Placement, action: Action): Possible<Placement> {
+function placementAfter(placement: Placement, action: Action): Transitions<Placement> {
   const { zones, nodes } = placement;
   switch (action.type) {
     case "delete_zone":
@@ -140,10 +140,10 @@ function placementAfter(placement: Placement, action: Action): Possible<Placemen
       return withZones(placement, zonesAfter(zones, action));
     case "register_node":
       if (nodes.has(action.node)) return [[refusal("node_already_registered"), placement]];
-      return [into(placement, action)];
+      return [placeNode(placement, action)];
     case "move_node":
       if (!nodes.has(action.node)) return [[refusal("node_not_registered"), placement]];
-      return [into(placement, action)];
+      return [placeNode(placement, action)];
     case "unregister_node": {
       if (!nodes.has(action.node)) return [[refusal("node_not_registered"), placement]];
       const left = new Map(nodes);
@@ -159,14 +159,14 @@ function placementAfter(placement: Placement, action: Action): Possible<Placemen
   }
 }
 
-function withZones(placement: Placement, possible: Possible<Zones>): Possible<Placement> {
-  return possible.map(([result, zones]) => [
+function withZones(placement: Placement, transitions: Transitions<Zones>): Transitions<Placement> {
+  return transitions.map(([result, zones]) => [
     result,
     zones === placement.zones ? placement : { zones, nodes: placement.nodes },
   ]);
 }
 
-function into(
+function placeNode(
   placement: Placement,
   { node, zone }: { readonly node: string; readonly zone: number },
 ): readonly [Result, Placement] {
@@ -203,11 +203,11 @@ function keyOfZones({ next, names }: Zones): string {
 
 function describe(action: Action, result: Result | undefined): string {
   const { type, ...given } = action;
-  const asked = Object.values(given).join(", ");
-  return `${type}(${asked}) → ${result === undefined ? "no answer" : worded(result)}`;
+  const args = Object.values(given).join(", ");
+  return `${type}(${args}) → ${result === undefined ? "no answer" : formatResult(result)}`;
 }
 
-function worded(result: Result): string {
+function formatResult(result: Result): string {
   switch (result.type) {
     case "done":
       return "done";

@@ -14,8 +14,8 @@ if (values.help === true) {
   process.exit();
 }
 const short = values.short === true;
-const folder = join(import.meta.dirname, "../../docs/results");
-const lines = join(folder, "faults.jsonl");
+const directory = join(import.meta.dirname, "../../docs/results");
+const lines = join(directory, "faults.jsonl");
 const vitest = ["vitest", "run", "-c", "test/vitest.config.ts"];
 
 rmSync(lines, { force: true });
@@ -40,7 +40,7 @@ const rows = results.map(
     `| ${[scenario, seed ?? "–", acknowledged, refused, unknown, lost, doubled, Math.round(unavailable_ms), notes].join(" | ")} |`,
 );
 writeFileSync(
-  join(folder, "faults.md"),
+  join(directory, "faults.md"),
   `<!-- Written by \`npm run results\`; not to be edited. -->
 
 # Real agents under real faults

@@ -12,29 +12,33 @@ interface Indexed {
  * - a read with `min_index` returns at least that index;
  * - a linearizable read is no older than any response, from any agent, that preceded it.
  */
-export function brokenIndexes(calls: readonly Call[]): string[] {
-  const answered = calls.flatMap((call): Indexed[] => {
+export function findIndexViolations(calls: readonly Call[]): string[] {
+  const completed = calls.flatMap((call): Indexed[] => {
     const { outcome } = call;
     return outcome.type === "answered" && outcome.index !== null ? [{ call, index: outcome.index }] : [];
   });
-  const reads = answered.filter(({ call }) => call.read !== null);
+  const reads = completed.filter(({ call }) => call.read !== null);
   return [
     ...reads
       .filter(({ call, index }) => index < (call.read?.min_index ?? 0))
-      .map((read) => `${told(read)}: below its min_index ${read.call.read?.min_index}`),
-    ...[...Map.groupBy(answered, ({ call }) => `${call.agent} ${call.life}`).values()].flatMap((own) =>
-      own.flatMap((later) => fallsBehind(later, own).map((newer) => `${told(later)}: after ${told(newer)}`)),
+      .map((read) => `${formatCall(read)}: below its min_index ${read.call.read?.min_index}`),
+    ...[...Map.groupBy(completed, ({ call }) => `${call.agent} ${call.life}`).values()].flatMap((own) =>
+      own.flatMap((later) =>
+        newerPriorResponse(later, own).map((newer) => `${formatCall(later)}: after ${formatCall(newer)}`),
+      ),
     ),
     ...reads
       .filter(({ call }) => call.read?.consistency === "linearizable")
       .flatMap((read) =>
-        fallsBehind(read, answered).map((newer) => `stale: ${told(read)} linearizably, after ${told(newer)}`),
+        newerPriorResponse(read, completed).map(
+          (newer) => `stale: ${formatCall(read)} linearizably, after ${formatCall(newer)}`,
+        ),
       ),
   ];
 }
 
 /** Returns the highest-index response received before the call started, if the call's own index is lower. */
-function fallsBehind({ call, index }: Indexed, others: readonly Indexed[]): Indexed[] {
+function newerPriorResponse({ call, index }: Indexed, others: readonly Indexed[]): Indexed[] {
   let newest: Indexed | null = null;
   for (const other of others) {
     if (other.call.ended_ms < call.invoked_ms && other.index > (newest?.index ?? index)) newest = other;
@@ -42,7 +46,7 @@ function fallsBehind({ call, index }: Indexed, others: readonly Indexed[]): Inde
   return newest === null ? [] : [newest];
 }
 
-function told({ call, index }: Indexed): string {
+function formatCall({ call, index }: Indexed): string {
   const { agent, life, client, action, invoked_ms, ended_ms } = call;
   const span = `${invoked_ms.toFixed(1)}–${ended_ms.toFixed(1)} ms`;
   return `${span} client ${client}, ${action.type} at ${agent}/${life}, index ${index}`;

@@ -2,8 +2,8 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import { leaderOf, type AgentProcess } from "#test/support/agents.ts";
 
-import type { Wish } from "./attempt.ts";
-import { HOME, type Clients } from "./clients.ts";
+import type { ClientRequest } from "./attempt.ts";
+import { HOME_ZONE_ID, type Clients } from "./clients.ts";
 import type { Action, Call } from "./history.ts";
 
 /** Number of reads of each kind sent to a paused agent just before it resumes. */
@@ -13,21 +13,21 @@ const PROBES_MS = 100;
 /** Minimum pause. It exceeds the 2 s timeout between agents, so a resumed agent resends its pending requests. */
 const STOPPED_MS_MIN = 2500;
 /** Number of extra writes in flight when a fault is injected, in addition to the regular clients'. */
-const CONTESTED = 8;
+const CONFLICTING_WRITERS = 8;
 /** Client timeout at an isolated leader. It is shorter than the time the leader takes to step down. */
-const IMPATIENT_MS = 400;
+const SHORT_TIMEOUT_MS = 400;
 /** Number of write attempts that must finish or time out at an isolated leader. */
-const ALONE_WRITES = 12;
+const ISOLATED_LEADER_WRITES = 12;
 /** Acknowledged writes between two leadership transfers. */
 const HAND_OVER_WRITES = 5;
 
 /** A running stream of conflicting writes. `stop` starts no more and resolves after the last response. */
-interface Contest {
-  over(): Promise<void>;
+interface ConflictingWrites {
+  stop(): Promise<void>;
 }
 
 /** Injects faults into agents while the clients keep running. */
-export class Trial {
+export class FaultInjector {
   readonly #agents: readonly AgentProcess[];
   readonly #clients: Clients;
   readonly #nodes: readonly [string, string, ...string[]];
@@ -44,7 +44,7 @@ export class Trial {
   }
 
   /** Waits until `writes` more writes are acknowledged. */
-  async progress(writes: number): Promise<void> {
+  async waitForWrites(writes: number): Promise<void> {
     const goal = this.#clients.acknowledged + writes;
     await this.#until(`${writes} more writes are acknowledged`, () => this.#clients.acknowledged >= goal);
   }
@@ -52,8 +52,8 @@ export class Trial {
   /** Waits until all available agents name the same leader, because a single agent's view may be stale. */
   async leader(): Promise<AgentProcess> {
     let named: AgentProcess[] = [];
-    await this.#up().until("all name the same leader", async () => {
-      named = await Promise.all(this.#present().map((agent) => leaderOf(this.#agents, agent)));
+    await this.#anyAvailableAgent().until("all name the same leader", async () => {
+      named = await Promise.all(this.#availableAgents().map((agent) => leaderOf(this.#agents, agent)));
       return new Set(named).size === 1;
     });
     return named[0] as AgentProcess;
@@ -66,13 +66,13 @@ export class Trial {
 
   /** Kills the agent with writes in flight, waits for more writes to succeed, then restarts it. */
   async kill(agent: AgentProcess, writes: number): Promise<void> {
-    const contest = await this.#contest();
-    this.#clients.away(agent);
+    const contest = await this.#startConflictingWrites();
+    this.#clients.exclude(agent);
     await agent.stop("SIGKILL");
-    const answered = contest.over();
-    await this.progress(writes);
+    const drained = contest.stop();
+    await this.waitForWrites(writes);
     await this.#restart(agent);
-    await answered;
+    await drained;
   }
 
   /**
@@ -80,8 +80,8 @@ export class Trial {
    * former leader's state is most stale and a follower has not yet received the outcome of its writes.
    */
   async stop(agents: readonly AgentProcess[], writes: number): Promise<void> {
-    const contest = await this.#contest();
-    await this.#asleep(agents, contest, () => this.progress(writes));
+    const contest = await this.#startConflictingWrites();
+    await this.#whilePaused(agents, contest, () => this.waitForWrites(writes));
   }
 
   /**
@@ -90,13 +90,13 @@ export class Trial {
    * consider its disk too slow to lead.
    */
   async depose(leader: AgentProcess, writes: number): Promise<void> {
-    for (const agent of this.#agents) this.#clients.away(agent);
-    await leader.until("nothing is under way", () => Promise.resolve(this.#clients.underWay === 0));
-    await this.#asleep([leader], null, async () => {
+    for (const agent of this.#agents) this.#clients.exclude(agent);
+    await leader.until("nothing is under way", () => Promise.resolve(this.#clients.inFlight === 0));
+    await this.#whilePaused([leader], null, async () => {
       const others = this.#agents.filter((agent) => agent !== leader);
       await Promise.all(others.map((agent) => agent.stop("SIGKILL")));
       await Promise.all(others.map((agent) => this.#restart(agent)));
-      await this.progress(writes);
+      await this.waitForWrites(writes);
     });
   }
 
@@ -104,75 +104,75 @@ export class Trial {
    * Pauses the followers while clients write to the leader, then kills all agents and restarts the followers first.
    * Followers that were only paused would still read the leader's messages from their sockets.
    */
-  async outvote(leader: AgentProcess, writes: number): Promise<void> {
+  async isolateLeaderAndCrash(leader: AgentProcess, writes: number): Promise<void> {
     const others = this.#agents.filter((agent) => agent !== leader);
     for (const agent of others) {
-      this.#clients.away(agent);
+      this.#clients.exclude(agent);
       agent.signal("SIGSTOP");
     }
-    this.#clients.patienceMs = IMPATIENT_MS;
-    const goal = this.#clients.writesTried + ALONE_WRITES;
+    this.#clients.timeoutMs = SHORT_TIMEOUT_MS;
+    const goal = this.#clients.writesTried + ISOLATED_LEADER_WRITES;
     await this.#until("clients wrote at the leader", () => this.#clients.writesTried >= goal);
-    this.#clients.away(leader);
+    this.#clients.exclude(leader);
     await Promise.all(this.#agents.map((agent) => agent.stop("SIGKILL")));
-    this.#clients.patienceMs = null;
+    this.#clients.timeoutMs = null;
     await Promise.all(others.map((agent) => this.#restart(agent)));
-    await this.progress(writes);
+    await this.waitForWrites(writes);
     await this.#restart(leader);
   }
 
   /** Transfers leadership repeatedly, so writes that one leader already accepted are resent to the next. */
   async handOver(times: number): Promise<void> {
-    const contest = await this.#contest();
+    const contest = await this.#startConflictingWrites();
     for (let time = 0; time < times; time += 1) {
-      const heir = await this.follower();
-      await heir.post("/muster/v1/leader", { to: heir.name });
-      await this.progress(HAND_OVER_WRITES);
+      const candidate = await this.follower();
+      await candidate.post("/muster/v1/leader", { to: candidate.name });
+      await this.waitForWrites(HAND_OVER_WRITES);
     }
-    await contest.over();
+    await contest.stop();
   }
 
   /** Stops the clients and records final linearizable reads at every agent, which must show all acknowledged writes. */
   async finish(): Promise<void> {
     await this.#clients.stop();
     for (const agent of this.#agents) {
-      for (const wish of [readZones(), ...this.#nodes.map(readNode)]) {
+      for (const request of [readZones(), ...this.#nodes.map(readNode)]) {
         await agent.until("reads linearizably", async () => {
-          const { outcome } = await this.#clients.ask(agent, wish);
+          const { outcome } = await this.#clients.send(agent, request);
           return outcome.type === "answered";
         });
       }
     }
   }
 
-  async #asleep(
+  async #whilePaused(
     agents: readonly AgentProcess[],
-    contest: Contest | null,
+    contest: ConflictingWrites | null,
     meanwhile: () => Promise<void>,
   ): Promise<void> {
     for (const agent of agents) {
       agent.signal("SIGSTOP");
-      this.#clients.away(agent);
+      this.#clients.exclude(agent);
     }
-    const written = contest?.over();
+    const written = contest?.stop();
     const longEnough = sleep(STOPPED_MS_MIN);
-    const asked: Promise<unknown>[] = [];
+    const pending: Promise<unknown>[] = [];
     try {
       await meanwhile();
       await longEnough;
-      for (const agent of agents) asked.push(...this.#probes(agent));
+      for (const agent of agents) pending.push(...this.#sendProbes(agent));
       await sleep(PROBES_MS);
     } finally {
       for (const agent of agents) agent.signal("SIGCONT");
     }
-    for (const agent of agents) this.#clients.back(agent);
-    await Promise.all([written, ...asked]);
+    for (const agent of agents) this.#clients.include(agent);
+    await Promise.all([written, ...pending]);
   }
 
   async #restart(agent: AgentProcess): Promise<void> {
-    this.#clients.reborn(agent);
+    this.#clients.recordRestart(agent);
     await agent.start();
-    this.#clients.back(agent);
+    this.#clients.include(agent);
   }
 
   /**
@@ -180,35 +180,42 @@ export class Trial {
    * registrations and unregistrations must alternate, so a duplicated write is detectable. Resolves once the writers
    * are running.
    */
-  async #contest(): Promise<Contest> {
-    const present = this.#present();
+  async #startConflictingWrites(): Promise<ConflictingWrites> {
+    const present = this.#availableAgents();
     this.#contests += 1;
     const contest = this.#contests;
     const ending = new AbortController();
     let ended = 0;
-    const { promise: atIt, resolve: go } = Promise.withResolvers<void>();
-    const one = async (place: number): Promise<void> => {
-      const agent = present[place % present.length] as AgentProcess;
-      for (let turn = place; !ending.signal.aborted; turn += 1) {
-        await this.#clients.ask(agent, this.#contested(turn, `contest-${contest}-${turn}-${place}`));
+    const { promise: started, resolve: go } = Promise.withResolvers<void>();
+    const one = async (writerIndex: number): Promise<void> => {
+      const agent = present[writerIndex % present.length] as AgentProcess;
+      for (let turn = writerIndex; !ending.signal.aborted; turn += 1) {
+        await this.#clients.send(
+          agent,
+          this.#conflictingWrite(turn, `contest-${contest}-${turn}-${writerIndex}`),
+        );
         ended += 1;
-        if (ended === CONTESTED) go();
+        if (ended === CONFLICTING_WRITERS) go();
       }
     };
-    const asked = Promise.all(Array.from({ length: CONTESTED }, (_, place) => one(place)));
-    await atIt;
+    const pending = Promise.all(
+      Array.from({ length: CONFLICTING_WRITERS }, (_, writerIndex) => one(writerIndex)),
+    );
+    await started;
     return {
-      over: async () => {
+      stop: async () => {
         ending.abort();
-        await asked;
+        await pending;
       },
     };
   }
 
-  #contested(turn: number, uri: string): Wish {
+  #conflictingWrite(turn: number, uri: string): ClientRequest {
     const [, node] = this.#nodes;
     const action: Action =
-      turn % 2 === 0 ? { type: "register_node", node, zone: HOME, uri } : { type: "unregister_node", node };
+      turn % 2 === 0
+        ? { type: "register_node", node, zone: HOME_ZONE_ID, uri }
+        : { type: "unregister_node", node };
     return { action, read: null, key: null };
   }
 
@@ -216,34 +223,34 @@ export class Trial {
    * Sends reads to a paused agent. Call it just before resuming, or the agent would spend its first moments on requests
    * that have timed out.
    */
-  #probes(agent: AgentProcess): Promise<Call>[] {
-    const known: Wish = {
+  #sendProbes(agent: AgentProcess): Promise<Call>[] {
+    const known: ClientRequest = {
       ...readNode(this.#nodes[0]),
       read: { consistency: "default", min_index: this.#clients.newestIndex },
     };
     return Array.from({ length: PROBES }, () => [readZones(), known])
       .flat()
-      .map((wish) => this.#clients.ask(agent, wish));
+      .map((request) => this.#clients.send(agent, request));
   }
 
   #until(what: string, holds: () => boolean): Promise<void> {
-    return this.#up().until(what, () => Promise.resolve(holds()));
+    return this.#anyAvailableAgent().until(what, () => Promise.resolve(holds()));
   }
 
-  #present(): AgentProcess[] {
-    return this.#agents.filter((agent) => !this.#clients.isAway(agent));
+  #availableAgents(): AgentProcess[] {
+    return this.#agents.filter((agent) => !this.#clients.isExcluded(agent));
   }
 
-  #up(): AgentProcess {
-    return this.#present()[0] as AgentProcess;
+  #anyAvailableAgent(): AgentProcess {
+    return this.#availableAgents()[0] as AgentProcess;
   }
 }
 
-function readZones(): Wish {
+function readZones(): ClientRequest {
   return { action: { type: "read_zones" }, read: { consistency: "linearizable", min_index: 0 }, key: null };
 }
 
-function readNode(node: string): Wish {
+function readNode(node: string): ClientRequest {
   return {
     action: { type: "read_node", node },
     read: { consistency: "linearizable", min_index: 0 },

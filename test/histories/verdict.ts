@@ -1,16 +1,16 @@
-import { explain } from "./explain.ts";
+import { formatCounterexample } from "./explain.ts";
 import type { Action, Call, History, Result } from "./history.ts";
 import { linearize, partition, type Model, type Operation } from "./linearize.ts";
-import { doubledWrites, isAcknowledged, lostWrites } from "./losses.ts";
+import { duplicatedWrites, isAcknowledged, lostWrites } from "./losses.ts";
 import { counterModel, nodeModel, placementModel, zonesModel } from "./models.ts";
 import type { RunResult } from "./report.ts";
-import { brokenIndexes } from "./sessions.ts";
-import { brokenViews } from "./visible.ts";
+import { findIndexViolations } from "./sessions.ts";
+import { findVisibilityViolations } from "./visible.ts";
 
 /** Maximum number of violations reported per kind. */
-const TOLD_MAX = 5;
+const REPORTED_VIOLATIONS_MAX = 5;
 
-interface Judgement {
+interface HistoryCheck {
   /** Descriptions of the violated guarantees, empty if all held. An inconclusive search also counts. */
   readonly problems: readonly string[];
   readonly result: RunResult;
@@ -20,16 +20,16 @@ interface Judgement {
  * Checks a client history: writes and linearizable reads against the registry models, all reads against the index and
  * visibility guarantees, and the final state against the acknowledged writes.
  */
-export function judge({ scenario, seed, calls }: History): Judgement {
+export function checkHistory({ scenario, seed, calls }: History): HistoryCheck {
   const lost = lostWrites(calls);
-  const doubled = doubledWrites(calls);
+  const doubled = duplicatedWrites(calls);
   const problems = [
     ...lost.map((write) => `lost: ${write}`),
     ...doubled.map((write) => `doubled: ${write}`),
-    ...calls.filter(isDefect).map((call) => `a defect: ${JSON.stringify(call).slice(0, 400)}`),
-    ...some("index", brokenIndexes(calls)),
-    ...some("view", brokenViews(calls)),
-    ...brokenOrders(calls),
+    ...calls.filter(isUnexpectedResponse).map((call) => `a defect: ${JSON.stringify(call).slice(0, 400)}`),
+    ...summarize("index", findIndexViolations(calls)),
+    ...summarize("view", findVisibilityViolations(calls)),
+    ...findLinearizabilityViolations(calls),
   ];
   const writes = calls.filter(({ read }) => read === null);
   const ended = (type: Call["outcome"]["type"]): Call[] =>
@@ -51,19 +51,19 @@ export function judge({ scenario, seed, calls }: History): Judgement {
   };
 }
 
-function brokenOrders(calls: readonly Call[]): string[] {
+function findLinearizabilityViolations(calls: readonly Call[]): string[] {
   const operations = calls
     .filter(({ read }) => read === null || read.consistency === "linearizable")
     .flatMap(toOperation);
-  const about = (...types: Action["type"][]): Operation<Action, Result>[] =>
+  const ofTypes = (...types: Action["type"][]): Operation<Action, Result>[] =>
     operations.filter(({ input }) => types.includes(input.type));
-  const ofNodes = about("register_node", "unregister_node", "move_node", "set_uri", "read_node");
+  const ofNodes = ofTypes("register_node", "unregister_node", "move_node", "set_uri", "read_node");
   const perNode = partition(ofNodes, (action) => ("node" in action ? action.node : ""));
   return [
-    ...broken("zone ids", counterModel, about("create_zone").filter(isCount)),
-    ...broken("zones", zonesModel, about("create_zone", "delete_zone", "read_zones")),
-    ...[...perNode].flatMap(([node, own]) => broken(`node ${node}`, nodeModel, own)),
-    ...broken(
+    ...checkModel("zone ids", counterModel, ofTypes("create_zone").filter(mayConsumeId)),
+    ...checkModel("zones", zonesModel, ofTypes("create_zone", "delete_zone", "read_zones")),
+    ...[...perNode].flatMap(([node, own]) => checkModel(`node ${node}`, nodeModel, own)),
+    ...checkModel(
       "zones and nodes",
       placementModel,
       operations.filter(({ input }) => input.type !== "set_uri").map(withoutUri),
@@ -71,7 +71,7 @@ function brokenOrders(calls: readonly Call[]): string[] {
   ];
 }
 
-function broken<State>(
+function checkModel<State>(
   what: string,
   model: Model<State, Action, Result>,
   operations: readonly Operation<Action, Result>[],
@@ -83,7 +83,7 @@ function broken<State>(
     case "undecided":
       return [`${what}: undecided after ${verdict.configurations} configurations; use fewer operations`];
     case "not_linearizable":
-      return [`${what}: not linearizable\n${explain(model, verdict.counterexample)}`];
+      return [`${what}: not linearizable\n${formatCounterexample(model, verdict.counterexample)}`];
   }
 }
 
@@ -98,7 +98,7 @@ function toOperation(call: Call): Operation<Action, Result>[] {
 }
 
 /** A zone creation that is rejected for a duplicate name consumes no id. */
-function isCount({ completed }: Operation<Action, Result>): boolean {
+function mayConsumeId({ completed }: Operation<Action, Result>): boolean {
   return completed === null || completed.output.type === "id";
 }
 
@@ -111,7 +111,7 @@ function withoutUri(operation: Operation<Action, Result>): Operation<Action, Res
 }
 
 /** Returns whether the agent sent a 500 or another response that no client should receive. */
-function isDefect({ outcome }: Call): boolean {
+function isUnexpectedResponse({ outcome }: Call): boolean {
   return outcome.type === "unknown" && outcome.reason.startsWith("unexpected");
 }
 
@@ -121,10 +121,10 @@ function longestGapMs(acknowledged: readonly Call[]): number {
   return Math.round(Math.max(0, ...moments.map((moment, place) => moment - (moments[place - 1] ?? moment))));
 }
 
-function some(what: string, found: readonly string[]): string[] {
-  const more = found.length - TOLD_MAX;
+function summarize(what: string, found: readonly string[]): string[] {
+  const more = found.length - REPORTED_VIOLATIONS_MAX;
   return [
-    ...found.slice(0, TOLD_MAX).map((one) => `${what}: ${one}`),
+    ...found.slice(0, REPORTED_VIOLATIONS_MAX).map((one) => `${what}: ${one}`),
     ...(more > 0 ? [`${what}: ${more} more`] : []),
   ];
 }

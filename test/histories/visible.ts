@@ -10,13 +10,13 @@ interface Write {
 }
 
 /** A completed read and the value it returned. */
-interface Look<T> {
+interface Observation<T> {
   readonly agent: string;
   readonly invokedMs: number;
   readonly endedMs: number;
   readonly index: number;
-  readonly saw: T;
-  readonly told: string;
+  readonly value: T;
+  readonly description: string;
 }
 
 /**
@@ -26,17 +26,17 @@ interface Look<T> {
  * - A read at or after a write's index never returns the value that the write replaced.
  * - Within one process lifetime, an agent never reverts to an older value or a deleted zone.
  */
-export function brokenViews(calls: readonly Call[]): string[] {
-  return [...brokenUris(calls), ...brokenLists(calls)];
+export function findVisibilityViolations(calls: readonly Call[]): string[] {
+  return [...findUriViolations(calls), ...findZoneListViolations(calls)];
 }
 
-function brokenUris(calls: readonly Call[]): string[] {
+function findUriViolations(calls: readonly Call[]): string[] {
   const writes = new Map<string, Write>();
   for (const call of calls) {
     const { action } = call;
     if (action.type === "set_uri" || action.type === "register_node") writes.set(action.uri, toWrite(call));
   }
-  const looks = looksOf(calls, ({ action, outcome }) =>
+  const observations = observationsOf(calls, ({ action, outcome }) =>
     action.type === "read_node" && outcome.type === "answered" && outcome.result.type === "node"
       ? outcome.result.node === null
         ? null
@@ -44,39 +44,45 @@ function brokenUris(calls: readonly Call[]): string[] {
       : null,
   );
   const out: string[] = [];
-  for (const [node, own] of Map.groupBy(looks, ({ saw }) => saw.node)) {
+  for (const [node, own] of Map.groupBy(observations, ({ value }) => value.node)) {
     const written = calls.flatMap(({ action }) =>
       (action.type === "set_uri" || action.type === "register_node") && action.node === node
         ? [[action.uri, writes.get(action.uri) as Write] as const]
         : [],
     );
-    for (const look of own) {
-      const write = writes.get(look.saw.uri);
-      if (write === undefined || write.invokedMs > look.endedMs) {
-        out.push(`${look.told}: ${look.saw.uri} was not written by then`);
+    for (const observation of own) {
+      const write = writes.get(observation.value.uri);
+      if (write === undefined || write.invokedMs > observation.endedMs) {
+        out.push(`${observation.description}: ${observation.value.uri} was not written by then`);
         continue;
       }
       const missed = written.find(
-        ([, later]) => write.endedMs < later.invokedMs && later.index <= look.index,
+        ([, later]) => write.endedMs < later.invokedMs && later.index <= observation.index,
       );
       if (missed !== undefined) {
-        out.push(`${look.told}: ${look.saw.uri}, though ${missed[0]} replaced it at ${missed[1].index}`);
+        out.push(
+          `${observation.description}: ${observation.value.uri}, though ${missed[0]} replaced it at ${missed[1].index}`,
+        );
       }
       const newer = own.find(
         (earlier) =>
-          earlier.agent === look.agent &&
-          earlier.endedMs < look.invokedMs &&
-          write.endedMs < (writes.get(earlier.saw.uri)?.invokedMs ?? 0),
+          earlier.agent === observation.agent &&
+          earlier.endedMs < observation.invokedMs &&
+          write.endedMs < (writes.get(earlier.value.uri)?.invokedMs ?? 0),
       );
       if (newer !== undefined)
-        out.push(`${look.told}: ${look.saw.uri} after ${newer.saw.uri} (${newer.told})`);
+        out.push(
+          `${observation.description}: ${observation.value.uri} after ${newer.value.uri} (${newer.description})`,
+        );
     }
   }
   return out;
 }
 
-function brokenLists(calls: readonly Call[]): string[] {
-  const asked = new Set(calls.flatMap(({ action }) => (action.type === "create_zone" ? [action.name] : [])));
+function findZoneListViolations(calls: readonly Call[]): string[] {
+  const requestedNames = new Set(
+    calls.flatMap(({ action }) => (action.type === "create_zone" ? [action.name] : [])),
+  );
   const created = new Map<number, Write>();
   const deleted = new Map<number, Write>();
   const deleteTried = new Map<number, number>();
@@ -88,37 +94,43 @@ function brokenLists(calls: readonly Call[]): string[] {
     deleteTried.set(action.zone, Math.min(call.invoked_ms, deleteTried.get(action.zone) ?? Infinity));
     if (result?.type === "done") deleted.set(action.zone, toWrite(call));
   }
-  const looks = looksOf(calls, ({ outcome }) =>
+  const observations = observationsOf(calls, ({ outcome }) =>
     outcome.type === "answered" && outcome.result.type === "zones"
       ? new Map(outcome.result.zones.map(({ id, name }) => [id, name]))
       : null,
   );
   const out: string[] = [];
-  for (const look of looks) {
-    const { saw, told, index, endedMs } = look;
-    for (const [id, name] of saw) {
-      if (!asked.has(name)) out.push(`${told}: zone ${id} ${name} was created by nobody`);
-      if ((created.get(id)?.invokedMs ?? 0) > endedMs) out.push(`${told}: zone ${id} before it was created`);
+  for (const observation of observations) {
+    const { value, description, index, endedMs } = observation;
+    for (const [id, name] of value) {
+      if (!requestedNames.has(name)) out.push(`${description}: zone ${id} ${name} was created by nobody`);
+      if ((created.get(id)?.invokedMs ?? 0) > endedMs)
+        out.push(`${description}: zone ${id} before it was created`);
       if ((deleted.get(id)?.index ?? Infinity) <= index)
-        out.push(`${told}: zone ${id} though it was deleted`);
+        out.push(`${description}: zone ${id} though it was deleted`);
     }
     for (const [id, write] of created) {
-      if (saw.has(id) || write.index > index || (deleteTried.get(id) ?? Infinity) < endedMs) continue;
-      out.push(`${told}: without zone ${id}, created at ${write.index}`);
+      if (value.has(id) || write.index > index || (deleteTried.get(id) ?? Infinity) < endedMs) continue;
+      out.push(`${description}: without zone ${id}, created at ${write.index}`);
     }
   }
-  for (const own of Map.groupBy(looks, ({ agent }) => agent).values()) out.push(...returning(own));
+  for (const own of Map.groupBy(observations, ({ agent }) => agent).values())
+    out.push(...findReappearingZones(own));
   return out;
 }
 
 /** Finds zones that an agent lists after an earlier listing omitted them but included a higher id. */
-function returning(looks: readonly Look<ReadonlyMap<number, string>>[]): string[] {
-  const highest = new Map(looks.map((look) => [look, Math.max(0, ...look.saw.keys())]));
-  return looks.flatMap((look) => {
-    const before = looks.filter(({ endedMs }) => endedMs < look.invokedMs);
-    return [...look.saw.keys()].flatMap((id) => {
-      const without = before.find((one) => !one.saw.has(id) && (highest.get(one) ?? 0) > id);
-      return without === undefined ? [] : [`${look.told}: zone ${id}, which was gone (${without.told})`];
+function findReappearingZones(observations: readonly Observation<ReadonlyMap<number, string>>[]): string[] {
+  const highest = new Map(
+    observations.map((observation) => [observation, Math.max(0, ...observation.value.keys())]),
+  );
+  return observations.flatMap((observation) => {
+    const before = observations.filter(({ endedMs }) => endedMs < observation.invokedMs);
+    return [...observation.value.keys()].flatMap((id) => {
+      const without = before.find((one) => !one.value.has(id) && (highest.get(one) ?? 0) > id);
+      return without === undefined
+        ? []
+        : [`${observation.description}: zone ${id}, which was gone (${without.description})`];
     });
   });
 }
@@ -132,11 +144,11 @@ function toWrite({ invoked_ms, ended_ms, outcome }: Call): Write {
   };
 }
 
-function looksOf<T>(calls: readonly Call[], see: (call: Call) => T | null): Look<T>[] {
-  return calls.flatMap((call): Look<T>[] => {
+function observationsOf<T>(calls: readonly Call[], extract: (call: Call) => T | null): Observation<T>[] {
+  return calls.flatMap((call): Observation<T>[] => {
     const { agent, life, client, action, read, invoked_ms, ended_ms, outcome } = call;
-    const saw = see(call);
-    if (saw === null || outcome.type !== "answered") return [];
+    const value = extract(call);
+    if (value === null || outcome.type !== "answered") return [];
     const span = `${invoked_ms.toFixed(1)}–${ended_ms.toFixed(1)} ms`;
     return [
       {
@@ -144,8 +156,8 @@ function looksOf<T>(calls: readonly Call[], see: (call: Call) => T | null): Look
         invokedMs: invoked_ms,
         endedMs: ended_ms,
         index: outcome.index ?? 0,
-        saw,
-        told: `${span} client ${client}, ${read?.consistency} ${action.type} at ${agent}/${life}, index ${outcome.index}`,
+        value,
+        description: `${span} client ${client}, ${read?.consistency} ${action.type} at ${agent}/${life}, index ${outcome.index}`,
       },
     ];
   });

@@ -1,10 +1,10 @@
 import type { Prng } from "#shared/lib/prng.ts";
 
-import type { Wish } from "./attempt.ts";
+import type { ClientRequest } from "./attempt.ts";
 import type { Action } from "./history.ts";
 
 /** The state from which a client chooses its next request. */
-interface Knowledge {
+interface ClientState {
   readonly client: number;
   /** The client's request counter, used to generate unique names and values. */
   readonly count: number;
@@ -17,7 +17,7 @@ interface Knowledge {
 }
 
 /** Probability of each action, in percent. */
-const CHANCES: readonly (readonly [number, Action["type"], "write" | "linearizable" | "any"])[] = [
+const ACTION_WEIGHTS: readonly (readonly [number, Action["type"], "write" | "linearizable" | "any"])[] = [
   [12, "create_zone", "write"],
   [12, "delete_zone", "write"],
   [8, "register_node", "write"],
@@ -29,34 +29,38 @@ const CHANCES: readonly (readonly [number, Action["type"], "write" | "linearizab
   [8, "read_zones", "any"],
   [10, "read_node", "any"],
 ];
-const ALL = CHANCES.reduce((sum, [weight]) => sum + weight, 0);
+const TOTAL_WEIGHT = ACTION_WEIGHTS.reduce((sum, [weight]) => sum + weight, 0);
 
 /**
  * Picks a client's next request. Half the writes have an idempotency key, and about a third of the non-linearizable
  * reads set `min_index` to the client's latest index.
  */
-export function draw(prng: Prng, known: Knowledge): Wish {
-  const [type, how] = drawType(prng);
-  const action = drawAction(prng, type, known);
+export function randomRequest(prng: Prng, state: ClientState): ClientRequest {
+  const [type, how] = randomType(prng);
+  const action = randomAction(prng, type, state);
   if (how === "write") {
-    return { action, read: null, key: prng.chance(0.5) ? `${known.client}-${known.count}` : null };
+    return { action, read: null, key: prng.chance(0.5) ? `${state.client}-${state.count}` : null };
   }
   if (how === "linearizable")
     return { action, read: { consistency: "linearizable", min_index: 0 }, key: null };
   const consistency = prng.chance(0.3) ? "stale" : "default";
-  return { action, read: { consistency, min_index: prng.chance(0.3) ? known.index : 0 }, key: null };
+  return { action, read: { consistency, min_index: prng.chance(0.3) ? state.index : 0 }, key: null };
 }
 
-function drawType(prng: Prng): readonly [Action["type"], "write" | "linearizable" | "any"] {
-  let left = prng.below(ALL);
-  for (const [weight, type, how] of CHANCES) {
+function randomType(prng: Prng): readonly [Action["type"], "write" | "linearizable" | "any"] {
+  let left = prng.below(TOTAL_WEIGHT);
+  for (const [weight, type, how] of ACTION_WEIGHTS) {
     if (left < weight) return [type, how];
     left -= weight;
   }
   return ["read_zones", "linearizable"];
 }
 
-function drawAction(prng: Prng, type: Action["type"], { client, count, zones, nodes }: Knowledge): Action {
+function randomAction(
+  prng: Prng,
+  type: Action["type"],
+  { client, count, zones, nodes }: ClientState,
+): Action {
   const unique = `${client}-${count}`;
   const node = prng.pick(nodes);
   const zone = prng.pick(zones);

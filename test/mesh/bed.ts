@@ -14,7 +14,7 @@ import { RecordingLog } from "#test/support/recording-log.ts";
 export const CLUSTER = { clusterId: "test-cluster", incarnation: 1 } as const;
 
 /** System clock whose sleeps are 100 times shorter than requested. */
-export class HastyClock extends SystemClock {
+export class ShortSleepClock extends SystemClock {
   override sleep(ms: number, signal?: AbortSignal): Promise<void> {
     return super.sleep(ms / 100, signal);
   }
@@ -39,7 +39,7 @@ export interface Node {
 }
 
 /** Runs real meshes on 127.0.0.x in this process and closes them on disposal. */
-export class Bed implements AsyncDisposable {
+export class MeshHarness implements AsyncDisposable {
   readonly nodes: Node[] = [];
 
   async add(
@@ -78,7 +78,7 @@ export function addressOf(mesh: Mesh): PeerAddresses {
 }
 
 /** Adds all nodes to one cluster in a single tick, so that they dial each other simultaneously. */
-export function unite(nodes: readonly Node[]): void {
+export function joinIntoCluster(nodes: readonly Node[]): void {
   const members = nodes.map(({ mesh }) => addressOf(mesh));
   for (const { mesh } of nodes) mesh.setCluster(CLUSTER);
   for (const { mesh } of nodes) mesh.setMembers(members);

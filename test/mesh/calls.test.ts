@@ -1,7 +1,7 @@
 import { subscribe, unsubscribe } from "node:diagnostics_channel";
 import { expect, test } from "vitest";
 
-import { acceptedConnections, Bed, unite, until, untilMeshed } from "./bed.ts";
+import { acceptedConnections, MeshHarness, joinIntoCluster, until, untilMeshed } from "./bed.ts";
 
 /** Counts the connections accepted by servers in this process, using Node's diagnostics channel. */
 function countAccepted(): Disposable & { readonly count: number } {
@@ -20,14 +20,14 @@ function countAccepted(): Disposable & { readonly count: number } {
 test("agents that connect or reconnect simultaneously open few redundant connections", async () => {
   const AGENTS = 10;
   const LINKS = (AGENTS * (AGENTS - 1)) / 2;
-  await using bed = new Bed();
-  for (let i = 0; i < AGENTS; i += 1) await bed.add();
+  await using harness = new MeshHarness();
+  for (let i = 0; i < AGENTS; i += 1) await harness.add();
   for (const incarnation of [1, 2]) {
     using accepted = countAccepted();
-    if (incarnation === 1) unite(bed.nodes);
-    for (const { mesh } of bed.nodes) mesh.setCluster({ clusterId: "test-cluster", incarnation });
-    await untilMeshed(bed.nodes);
-    await until(async () => (await acceptedConnections(bed.nodes)) === LINKS);
+    if (incarnation === 1) joinIntoCluster(harness.nodes);
+    for (const { mesh } of harness.nodes) mesh.setCluster({ clusterId: "test-cluster", incarnation });
+    await untilMeshed(harness.nodes);
+    await until(async () => (await acceptedConnections(harness.nodes)) === LINKS);
     expect(accepted.count).toBeGreaterThanOrEqual(LINKS);
     expect(accepted.count).toBeLessThan(1.75 * LINKS);
   }

@@ -1,9 +1,9 @@
-import { GuessLine } from "#agent/credentials/guess-line.ts";
+import { QueuedLoginThrottle } from "#agent/credentials/guess-line.ts";
 import { expect, test } from "vitest";
 
-import { addressOf, Bed, unite, untilMeshed } from "./bed.ts";
-import { CopyServer } from "#agent/bootstrap/recovery/copy-server.ts";
-import { CopyQuestion } from "#agent/bootstrap/protocol/copy-messages.ts";
+import { addressOf, MeshHarness, joinIntoCluster, untilMeshed } from "./bed.ts";
+import { RegistryCopyServer } from "#agent/bootstrap/recovery/copy-server.ts";
+import { CopyQuery } from "#agent/bootstrap/protocol/copy-messages.ts";
 import { receive } from "#agent/bootstrap/protocol/receive.ts";
 import { fetchCopy } from "#agent/bootstrap/recovery/fetch-copy.ts";
 import { SystemClock } from "#agent/clock/system-clock.ts";
@@ -14,19 +14,19 @@ import { emptyState } from "#shared/registry/empty-state.ts";
 import { LocalRegistry } from "#test/support/local-registry.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 import { scram } from "#test/unit/agent/bootstrap/fake-host.ts";
-import { history, PASSWORD } from "#test/unit/agent/bootstrap/lost-cluster.ts";
+import { buildClusterLog, PASSWORD } from "#test/unit/agent/bootstrap/lost-cluster.ts";
 
 test("a member fetches another's registry copy in chunks without dropping their link", async () => {
-  await using bed = new Bed();
-  const asker = await bed.add();
-  const holder = await bed.add();
-  unite([asker, holder]);
-  await untilMeshed([asker, holder]);
+  await using harness = new MeshHarness();
+  const requester = await harness.add();
+  const holder = await harness.add();
+  joinIntoCluster([requester, holder]);
+  await untilMeshed([requester, holder]);
 
   const prng = new Prng(1);
   const noise = (): string =>
     Buffer.from(Array.from({ length: 90 }, () => prng.below(256))).toString("base64");
-  const entries = await history((log) => {
+  const entries = await buildClusterLog((log) => {
     for (let i = 0; i < 4000; i += 1) log.must({ type: "zone.create", name: noise() });
   });
   const state = emptyState();
@@ -34,12 +34,12 @@ test("a member fetches another's registry copy in chunks without dropping their 
   const registry = new LocalRegistry();
   registry.quorum = false;
   const identity = { clusterId: "c1", incarnation: 1, uid: 1, contacts: [] };
-  const copies = new CopyServer({
+  const copies = new RegistryCopyServer({
     self: holder.mesh.self,
     runtime: { registry, copy: () => Promise.resolve({ identity, state }) },
     identity: { cluster: () => Promise.resolve(identity) },
     scram,
-    guesses: new GuessLine({ clock: new SystemClock() }),
+    guesses: new QueuedLoginThrottle({ clock: new SystemClock() }),
     clock: new SystemClock(),
     log: new RecordingLog(),
     isMember: () => true,
@@ -59,7 +59,7 @@ test("a member fetches another's registry copy in chunks without dropping their 
       },
       [Symbol.asyncDispose]: () => channel[Symbol.asyncDispose](),
     };
-    await copies.answer(counted, await receive(channel, CopyQuestion, { timeoutMs: 5000 }));
+    await copies.handle(counted, await receive(channel, CopyQuery, { timeoutMs: 5000 }));
   });
 
   const { term, index, at } = state;
@@ -76,7 +76,7 @@ test("a member fetches another's registry copy in chunks without dropping their 
     ageMs: null,
   };
   const fetched = await fetchCopy(
-    { self: asker.mesh.self, scram, transport: asker.mesh, clock: new SystemClock() },
+    { self: requester.mesh.self, scram, transport: requester.mesh, clock: new SystemClock() },
     addressOf(holder.mesh),
     { info, credentials: { username: "admin", password: PASSWORD } },
     AbortSignal.timeout(20_000),
@@ -85,7 +85,7 @@ test("a member fetches another's registry copy in chunks without dropping their 
   expect(fetched.fingerprint.sum).toBe(state.fingerprint.sum);
   expect(conversations).toBe(1);
   expect(frames).toBeGreaterThan(5); // The frames are a reply, a challenge, a header and several full chunks.
-  expect(asker.mesh.connected()).toEqual([holder.mesh.self]);
-  expect(asker.events.map(({ type }) => type)).toEqual(["up"]);
+  expect(requester.mesh.connected()).toEqual([holder.mesh.self]);
+  expect(requester.events.map(({ type }) => type)).toEqual(["up"]);
   expect(holder.events.map(({ type }) => type)).toEqual(["up"]);
 });

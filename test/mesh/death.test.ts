@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { expect, test } from "vitest";
 
 import type { PeerAddresses } from "#agent/ports/transport.ts";
-import { addressOf, Bed, CLUSTER, until } from "./bed.ts";
+import { addressOf, MeshHarness, CLUSTER, until } from "./bed.ts";
 
 const CHILD = new URL("child.ts", import.meta.url).pathname;
 
@@ -25,7 +25,7 @@ class Child implements AsyncDisposable {
     return new Child(process, address);
   }
 
-  know(members: readonly PeerAddresses[]): void {
+  setMembers(members: readonly PeerAddresses[]): void {
     this.#process.send([...members]);
   }
 
@@ -43,17 +43,17 @@ class Child implements AsyncDisposable {
 
 test("detects a killed agent immediately and reconnects at its old or a new address", async () => {
   const dir = await mkdtemp(join(tmpdir(), "muster-mesh-"));
-  await using bed = new Bed();
-  const { mesh, events } = await bed.add();
+  await using harness = new MeshHarness();
+  const { mesh, events } = await harness.add();
   mesh.setCluster(CLUSTER);
   const connected = (count: number): Promise<void> => until(() => mesh.connected().length === count);
   {
     await using first = await Child.start(dir, "127.0.0.2");
-    first.know([addressOf(mesh)]);
+    first.setMembers([addressOf(mesh)]);
     mesh.setMembers([first.address]);
     await connected(1);
-    const asked = mesh.request(first.address.peer, "control", "never", null, { timeoutMs: 60_000 });
-    const failed = expect(asked).rejects.toMatchObject({ kind: "peer_timeout" });
+    const pendingRequest = mesh.request(first.address.peer, "control", "never", null, { timeoutMs: 60_000 });
+    const failed = expect(pendingRequest).rejects.toMatchObject({ kind: "peer_timeout" });
     await first.kill();
     await connected(0);
     await failed;
@@ -62,13 +62,13 @@ test("detects a killed agent immediately and reconnects at its old or a new addr
     const [, , host, , port] = first.address.meshAddrs[0]?.split("/") ?? [];
     await using second = await Child.start(dir, host, port);
     expect(second.address.peer).toBe(first.address.peer);
-    second.know([{ peer: mesh.self, meshAddrs: [] }]);
+    second.setMembers([{ peer: mesh.self, meshAddrs: [] }]);
     await connected(1);
     await second.kill();
     await connected(0);
     // The peer restarts at a new address and dials this mesh.
     await using third = await Child.start(dir, "127.0.0.3");
-    third.know([addressOf(mesh)]);
+    third.setMembers([addressOf(mesh)]);
     await connected(1);
   }
   // A second connection may have been opening when the first died, which adds an up and a down event.

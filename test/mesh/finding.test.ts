@@ -1,15 +1,15 @@
 import { expect, test } from "vitest";
 
-import { Beacon } from "#agent/mesh/beacon.ts";
+import { MulticastDiscovery } from "#agent/mesh/beacon.ts";
 import { freePorts } from "#test/support/free-port.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 import { createSocket } from "node:dgram";
-import { Bed, CLUSTER, until, untilMeshed, type Node } from "./bed.ts";
+import { MeshHarness, CLUSTER, until, untilMeshed, type Node } from "./bed.ts";
 
 // Tests discovery of members that are no longer at their last known address.
 
 /** Adds all nodes to one cluster without giving them each other's addresses. */
-function uniteBlind(nodes: readonly Node[]): void {
+function joinWithoutAddresses(nodes: readonly Node[]): void {
   const members = nodes.map(({ mesh }) => ({ peer: mesh.self, meshAddrs: [] }));
   for (const { mesh } of nodes) {
     mesh.setCluster(CLUSTER);
@@ -22,50 +22,53 @@ function portOf({ mesh }: Node): number {
 }
 
 test("discovers a member through a seed IP address or host name", async () => {
-  await using bed = new Bed();
-  const b = await bed.add({ listen: { address: "127.0.0.1", port: 0 } });
-  const byAddress = await bed.add({ seeds: [{ host: "127.0.0.1", port: portOf(b) }] });
-  const byName = await bed.add({
+  await using harness = new MeshHarness();
+  const b = await harness.add({ listen: { address: "127.0.0.1", port: 0 } });
+  const byAddress = await harness.add({ seeds: [{ host: "127.0.0.1", port: portOf(b) }] });
+  const byName = await harness.add({
     seeds: [
       { host: "localhost", port: portOf(b) },
       { host: "127.0.0.2", port: portOf(byAddress) },
     ],
   });
-  uniteBlind(bed.nodes);
-  await untilMeshed(bed.nodes);
+  joinWithoutAddresses(harness.nodes);
+  await untilMeshed(harness.nodes);
   expect(byName.mesh.connected()).toHaveLength(2);
 });
 
 test("ignores seeds that are unreachable or point to a non-member or the agent itself", async () => {
-  await using bed = new Bed();
-  const stranger = await bed.add();
-  const b = await bed.add();
+  await using harness = new MeshHarness();
+  const nonMember = await harness.add();
+  const b = await harness.add();
   const own = { host: "127.0.0.3", port: await freePorts("127.0.0.3", 1) };
-  const looking = await bed.add({
+  const seeker = await harness.add({
     listen: { address: own.host, port: own.port },
     seeds: [
-      { host: "127.0.0.1", port: portOf(stranger) },
+      { host: "127.0.0.1", port: portOf(nonMember) },
       own,
       { host: "127.0.0.1", port: 1 },
       { host: "no.such.name.invalid", port: 1 },
       { host: "127.0.0.2", port: portOf(b) },
     ],
   });
-  uniteBlind([b, looking]);
-  await untilMeshed([b, looking]);
-  expect(stranger.mesh.connected()).toEqual([]);
-  expect(looking.mesh.connected()).toEqual([b.mesh.self]);
+  joinWithoutAddresses([b, seeker]);
+  await untilMeshed([b, seeker]);
+  expect(nonMember.mesh.connected()).toEqual([]);
+  expect(seeker.mesh.connected()).toEqual([b.mesh.self]);
 });
 
 /** Creates a multicast beacon on loopback and records the peers that it discovers. */
-function beaconAt(self: string, port: number): { beacon: Beacon; heard: string[]; log: RecordingLog } {
+function beaconAt(
+  self: string,
+  port: number,
+): { beacon: MulticastDiscovery; heard: string[]; log: RecordingLog } {
   const heard: string[] = [];
   const log = new RecordingLog();
-  const beacon = new Beacon({
+  const beacon = new MulticastDiscovery({
     log,
     self,
-    places: () => [{ address: "127.0.0.1", port }],
-    heard: (peer, address) => heard.push(`${peer} ${address}`),
+    endpoints: () => [{ address: "127.0.0.1", port }],
+    onAnnouncement: (peer, address) => heard.push(`${peer} ${address}`),
   });
   return { beacon, heard, log };
 }
@@ -74,35 +77,35 @@ test("beacons discover each other but not themselves, and only while active", as
   const [a, b] = [beaconAt("peer-a", 1111), beaconAt("peer-b", 2222)];
   try {
     await until(async () => {
-      await a.beacon.look();
-      await b.beacon.look();
+      await a.beacon.discover();
+      await b.beacon.discover();
       return a.heard.length > 0 && b.heard.length > 0;
     });
     expect(new Set(a.heard)).toEqual(new Set(["peer-b /ip4/127.0.0.1/tcp/2222"]));
     expect(new Set(b.heard)).toEqual(new Set(["peer-a /ip4/127.0.0.1/tcp/1111"]));
-    b.beacon.rest();
+    b.beacon.suspend();
     const before = b.heard.length;
     const known = a.heard.length;
-    await a.beacon.look();
-    await b.beacon.look();
+    await a.beacon.discover();
+    await b.beacon.discover();
     await until(() => a.heard.length > known);
     expect(b.heard.length).toBe(before);
   } finally {
-    a.beacon.rest();
-    b.beacon.rest();
+    a.beacon.suspend();
+    b.beacon.suspend();
   }
 });
 
 test("a beacon ignores malformed announcements", async () => {
   const a = beaconAt("peer-a", 1111);
-  const mouth = createSocket("udp4");
-  mouth.bind({ address: "127.0.0.1", port: 0 });
-  await new Promise((resolve) => mouth.once("listening", resolve));
-  mouth.setMulticastInterface("127.0.0.1");
-  const say = (text: string): void => mouth.send(text, 9444, "239.255.94.44");
+  const sender = createSocket("udp4");
+  sender.bind({ address: "127.0.0.1", port: 0 });
+  await new Promise((resolve) => sender.once("listening", resolve));
+  sender.setMulticastInterface("127.0.0.1");
+  const send = (text: string): void => sender.send(text, 9444, "239.255.94.44");
   try {
     await until(async () => {
-      await a.beacon.look();
+      await a.beacon.discover();
       for (const text of [
         "",
         "{",
@@ -114,14 +117,14 @@ test("a beacon ignores malformed announcements", async () => {
         JSON.stringify({ muster: 1, peer: "x", port: 1, more: "y".repeat(600) }),
         JSON.stringify({ muster: 1, peer: "last", port: 1 }),
       ]) {
-        say(text);
+        send(text);
       }
       return a.heard.length > 0;
     });
     expect(new Set(a.heard)).toEqual(new Set(["last /ip4/127.0.0.1/tcp/1"]));
   } finally {
-    a.beacon.rest();
-    mouth.close();
+    a.beacon.suspend();
+    sender.close();
   }
 });
 
@@ -129,15 +132,15 @@ test("a beacon logs the failure and continues when multicast is unavailable", as
   const heard: string[] = [];
   const log = new RecordingLog();
   // This host does not have the address, so joining the multicast group and sending both fail.
-  const beacon = new Beacon({
+  const beacon = new MulticastDiscovery({
     log,
     self: "peer-a",
-    places: () => [{ address: "192.0.2.1", port: 1 }],
-    heard: (peer) => heard.push(peer),
+    endpoints: () => [{ address: "192.0.2.1", port: 1 }],
+    onAnnouncement: (peer) => heard.push(peer),
   });
-  await beacon.look();
-  await beacon.look();
-  beacon.rest();
+  await beacon.discover();
+  await beacon.discover();
+  beacon.suspend();
   expect(log.matching("no multicast on this interface")).toHaveLength(1);
   expect(log.matching("failed to send a multicast announcement")).toHaveLength(2);
 });

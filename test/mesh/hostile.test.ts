@@ -5,22 +5,30 @@ import { expect, test } from "vitest";
 import { JoinChannel } from "#agent/mesh/join-channel.ts";
 import { MESH_FRAME_BYTES_MAX, MESH_SEND_BUFFER_BYTES_MAX } from "#shared/lib/limits.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
-import { Bed, CLUSTER, newIdentity, orderedIdentities, unite, until, untilMeshed } from "./bed.ts";
+import {
+  MeshHarness,
+  CLUSTER,
+  newIdentity,
+  orderedIdentities,
+  joinIntoCluster,
+  until,
+  untilMeshed,
+} from "./bed.ts";
 import { frameOf, RawPeer, RawStream } from "./raw-peer.ts";
 
 const SOON = { timeoutMs: 10_000 } as const;
 
-async function meshWithRawMember(bed: Bed) {
+async function meshWithRawMember(harness: MeshHarness) {
   const identity = await newIdentity();
-  const node = await bed.add();
+  const node = await harness.add();
   node.mesh.setCluster(CLUSTER);
   node.mesh.setMembers([{ peer: identity.peerId, meshAddrs: [] }]);
   return { ...node, raw: await RawPeer.start(identity) };
 }
 
 test("decodes a frame that arrives byte by byte", async () => {
-  await using bed = new Bed();
-  const { mesh, raw } = await meshWithRawMember(bed);
+  await using harness = new MeshHarness();
+  const { mesh, raw } = await meshWithRawMember(harness);
   await using _raw = raw;
   const got = Promise.withResolvers<unknown>();
   mesh.onMessage("slow", (_from, body) => got.resolve(body));
@@ -38,8 +46,8 @@ test.each([
   ["a frame of no known kind", frameOf(JSON.stringify({ surprise: 1 }))],
   ["a second hello", frameOf(JSON.stringify({ hello: { cluster_id: "x" } }))],
 ])("%s closes the link and is logged", async (_name, frame) => {
-  await using bed = new Bed();
-  const { mesh, raw, events, log } = await meshWithRawMember(bed);
+  await using harness = new MeshHarness();
+  const { mesh, raw, events, log } = await meshWithRawMember(harness);
   await using _raw = raw;
   const { control } = await raw.link(mesh);
   control.stream.send(frame);
@@ -49,13 +57,13 @@ test.each([
 });
 
 test("accepts only handshake frames before the link is up", async () => {
-  await using bed = new Bed();
-  const { mesh, raw, log } = await meshWithRawMember(bed);
+  await using harness = new MeshHarness();
+  const { mesh, raw, log } = await meshWithRawMember(harness);
   await using _raw = raw;
   let handled = 0;
   mesh.onMessage("early", () => (handled += 1));
   mesh.onRequest("early", async () => (handled += 1));
-  const connection = await raw.call(mesh);
+  const connection = await raw.dial(mesh);
   const control = await connection.newStream("/muster/control/1");
   control.send(frameOf(JSON.stringify({ t: "early", b: 1 })));
   await until(() => control.status !== "open");
@@ -64,12 +72,12 @@ test("accepts only handshake frames before the link is up", async () => {
 });
 
 test("buffers messages sent right after the handshake until the bulk stream opens", async () => {
-  await using bed = new Bed();
-  const { mesh, raw, events } = await meshWithRawMember(bed);
+  await using harness = new MeshHarness();
+  const { mesh, raw, events } = await meshWithRawMember(harness);
   await using _raw = raw;
   const got: unknown[] = [];
   mesh.onMessage("prompt", (_from, body) => got.push(body));
-  const connection = await raw.call(mesh);
+  const connection = await raw.dial(mesh);
   const control = new RawStream(await connection.newStream("/muster/control/1"));
   control.sendJson({ hello: raw.hello() });
   await until(() => control.received.some((frame) => "hello" in (frame as object)));
@@ -92,10 +100,10 @@ test.each([
     "violation",
   ],
 ])("a hello %s is refused", async (_name, change, reason) => {
-  await using bed = new Bed();
-  const { mesh, raw, events } = await meshWithRawMember(bed);
+  await using harness = new MeshHarness();
+  const { mesh, raw, events } = await meshWithRawMember(harness);
   await using _raw = raw;
-  const connection = await raw.call(mesh);
+  const connection = await raw.dial(mesh);
   const control = new RawStream(await connection.newStream("/muster/control/1"));
   control.sendJson({ hello: { ...raw.hello(), ...change } });
   await until(() => control.ended);
@@ -104,10 +112,10 @@ test.each([
 });
 
 test("sends heartbeats only on an idle control stream and drops a peer that misses several", async () => {
-  await using bed = new Bed();
+  await using harness = new MeshHarness();
   const clock = new FakeClock();
   const [small, large] = await orderedIdentities();
-  const { mesh, events } = await bed.add({ clock, identity: large }); // With the larger peer id, the mesh marks the link up on the peer's last handshake frame.
+  const { mesh, events } = await harness.add({ clock, identity: large }); // With the larger peer id, the mesh marks the link up on the peer's last handshake frame.
   mesh.setCluster(CLUSTER);
   mesh.setMembers([{ peer: small.peerId, meshAddrs: [] }]);
   await using raw = await RawPeer.start(small);
@@ -118,12 +126,12 @@ test("sends heartbeats only on an idle control stream and drops a peer that miss
   await until(() => control.bytes === before[0] + 4);
   mesh.send(raw.id, "control", "any", null);
   await until(() => control.bytes > before[0] + 4);
-  const said = control.bytes;
+  const bytesSent = control.bytes;
   await clock.advance(30_000);
   mesh.send(raw.id, "control", "any", null);
   // No heartbeat is sent between the two messages.
-  await until(() => control.bytes >= said + (said - before[0] - 4));
-  expect(control.bytes).toBe(said + (said - before[0] - 4));
+  await until(() => control.bytes >= bytesSent + (bytesSent - before[0] - 4));
+  expect(control.bytes).toBe(bytesSent + (bytesSent - before[0] - 4));
   expect(bulk.bytes).toBe(before[1]);
   expect(events).toHaveLength(1);
   await clock.advance(30_000);
@@ -131,21 +139,21 @@ test("sends heartbeats only on an idle control stream and drops a peer that miss
 });
 
 test("closes the link to a member reported dead unless it responds to a ping", async () => {
-  await using bed = new Bed();
-  const { mesh, raw, events } = await meshWithRawMember(bed);
+  await using harness = new MeshHarness();
+  const { mesh, raw, events } = await meshWithRawMember(harness);
   await using _raw = raw;
   const { control } = await raw.link(mesh);
-  const asked = (): number[] => control.received.flatMap((frame) => (frame as { ping?: number }).ping ?? []);
-  mesh.doubt(raw.id);
-  mesh.doubt(raw.id); // Only one ping is outstanding at a time.
-  await until(() => asked().length > 0);
-  control.sendJson({ pong: asked()[0] });
+  const pings = (): number[] => control.received.flatMap((frame) => (frame as { ping?: number }).ping ?? []);
+  mesh.dropIfUnresponsive(raw.id);
+  mesh.dropIfUnresponsive(raw.id); // Only one ping is outstanding at a time.
+  await until(() => pings().length > 0);
+  control.sendJson({ pong: pings()[0] });
   mesh.send(raw.id, "control", "after", null);
   await until(() => control.received.some((frame) => (frame as { t?: string }).t === "after"));
-  expect([asked().length, events.length]).toEqual([1, 1]);
+  expect([pings().length, events.length]).toEqual([1, 1]);
   await until(() => {
-    mesh.doubt(raw.id); // No new ping is sent until the pong has arrived.
-    return asked().length > 1;
+    mesh.dropIfUnresponsive(raw.id); // No new ping is sent until the pong has arrived.
+    return pings().length > 1;
   });
   await until(() => events.length > 1);
   expect(events[1]).toEqual({ type: "down", peer: raw.id, reason: "silent" });
@@ -153,8 +161,8 @@ test("closes the link to a member reported dead unless it responds to a ping", a
 
 // A member that does not read must cost only a bounded buffer, and unsent requests must be reported as unsent.
 test("bounds the send buffer for a peer that does not read", async () => {
-  await using bed = new Bed();
-  const { mesh, raw } = await meshWithRawMember(bed);
+  await using harness = new MeshHarness();
+  const { mesh, raw } = await meshWithRawMember(harness);
   await using _raw = raw;
   const { connection, bulk } = await raw.link(mesh);
   bulk.stream.pause();
@@ -174,8 +182,8 @@ test("bounds the send buffer for a peer that does not read", async () => {
 });
 
 test("a request still queued at its timeout or at link failure fails with `peer_unreachable`", async () => {
-  await using bed = new Bed();
-  const { mesh, raw } = await meshWithRawMember(bed);
+  await using harness = new MeshHarness();
+  const { mesh, raw } = await meshWithRawMember(harness);
   await using _raw = raw;
   const { connection, bulk } = await raw.link(mesh);
   bulk.stream.pause();
@@ -188,11 +196,11 @@ test("a request still queued at its timeout or at link failure fails with `peer_
 });
 
 // A half-open connection must not block reconnection, regardless of which peer has the smaller id.
-test.each([0, 1])("a new connection replaces an unresponsive link (identity %i)", async (judge) => {
-  await using bed = new Bed();
+test.each([0, 1])("a new connection replaces an unresponsive link (identity %i)", async (identityIndex) => {
+  await using harness = new MeshHarness();
   const pair = await orderedIdentities();
-  const { mesh, events } = await bed.add({ identity: pair[judge] });
-  await using raw = await RawPeer.start(pair[1 - judge]);
+  const { mesh, events } = await harness.add({ identity: pair[identityIndex] });
+  await using raw = await RawPeer.start(pair[1 - identityIndex]);
   mesh.setCluster(CLUSTER);
   mesh.setMembers([{ peer: raw.id, meshAddrs: [] }]);
   const old = await raw.link(mesh); // The old link never responds to pings.
@@ -204,14 +212,14 @@ test.each([0, 1])("a new connection replaces an unresponsive link (identity %i)"
 });
 
 test("a new connection is rejected as a duplicate while the link is responsive", async () => {
-  await using bed = new Bed();
+  await using harness = new MeshHarness();
   const [small, large] = await orderedIdentities();
-  const { mesh, events } = await bed.add({ identity: small });
+  const { mesh, events } = await harness.add({ identity: small });
   await using raw = await RawPeer.start(large);
   mesh.setCluster(CLUSTER);
   mesh.setMembers([{ peer: raw.id, meshAddrs: [] }]);
   const old = await raw.link(mesh);
-  const connection = await raw.call(mesh);
+  const connection = await raw.dial(mesh);
   const young = new RawStream(await connection.newStream("/muster/control/1"));
   young.sendJson({ hello: raw.hello() });
   await until(() => old.control.received.some((frame) => "ping" in (frame as object)));
@@ -224,8 +232,8 @@ test("a new connection is rejected as a duplicate while the link is responsive",
 });
 
 test("a non-member can use only the join protocol, for one exchange", async () => {
-  await using bed = new Bed();
-  const [server, client] = [await bed.add(), await bed.add()];
+  await using harness = new MeshHarness();
+  const [server, client] = [await harness.add(), await harness.add()];
   server.mesh.setCluster(CLUSTER);
   server.mesh.onJoin(async (channel) => {
     const question = await channel.receive(SOON);
@@ -245,7 +253,7 @@ test("a non-member can use only the join protocol, for one exchange", async () =
   await expect(channel.send("more")).rejects.toMatchObject({ kind: "peer_unreachable" });
 
   await using raw = await RawPeer.start();
-  const connection = await raw.call(server.mesh);
+  const connection = await raw.dial(server.mesh);
   const stream = await connection.newStream("/muster/control/1");
   await until(() => connection.status !== "open");
   expect(stream.status).not.toBe("open");
@@ -253,8 +261,8 @@ test("a non-member can use only the join protocol, for one exchange", async () =
 });
 
 test("a join fails with `peer_unreachable` on a wrong peer id, a closed port or a handler error", async () => {
-  await using bed = new Bed();
-  const [server, client] = [await bed.add(), await bed.add()];
+  await using harness = new MeshHarness();
+  const [server, client] = [await harness.add(), await harness.add()];
   server.mesh.onJoin(() => Promise.reject(new Error("out of order")));
   const meshAddrs = server.mesh.listenAddrs();
   const unreachable = { kind: "peer_unreachable" };
@@ -264,36 +272,38 @@ test("a join fails with `peer_unreachable` on a wrong peer id, a closed port or 
   await expect(client.mesh.openJoin(nonsense, AbortSignal.timeout(10_000))).rejects.toMatchObject(
     unreachable,
   );
-  const nobody = { peer: server.mesh.self, meshAddrs: ["/ip4/127.0.0.1/tcp/1"] };
-  await expect(client.mesh.openJoin(nobody, AbortSignal.timeout(10_000))).rejects.toMatchObject(unreachable);
+  const deadTarget = { peer: server.mesh.self, meshAddrs: ["/ip4/127.0.0.1/tcp/1"] };
+  await expect(client.mesh.openJoin(deadTarget, AbortSignal.timeout(10_000))).rejects.toMatchObject(
+    unreachable,
+  );
   const target = { peer: server.mesh.self, meshAddrs };
   await using channel = await client.mesh.openJoin(target, AbortSignal.timeout(10_000));
   await expect(channel.receive(SOON)).rejects.toMatchObject(unreachable);
 });
 
 test("an oversized frame from a non-member closes the join channel", async () => {
-  await using bed = new Bed();
-  const { mesh } = await bed.add();
+  await using harness = new MeshHarness();
+  const { mesh } = await harness.add();
   const ended = Promise.withResolvers<unknown>();
   mesh.onJoin(async (channel) => {
     await channel.receive(SOON).catch(ended.resolve);
   });
   await using raw = await RawPeer.start();
-  const stream = await (await raw.call(mesh)).newStream("/muster/join/1");
+  const stream = await (await raw.dial(mesh)).newStream("/muster/join/1");
   stream.send(frameOf("", 1024 * 1024));
   expect(await ended.promise).toMatchObject({ kind: "peer_unreachable" });
   await until(() => stream.status !== "open");
 });
 
 test("disconnects non-members that flood streams or stay idle, without affecting members", async () => {
-  await using bed = new Bed();
-  const [a, b] = [await bed.add(), await bed.add()];
-  unite(bed.nodes);
-  await untilMeshed(bed.nodes);
+  await using harness = new MeshHarness();
+  const [a, b] = [await harness.add(), await harness.add()];
+  joinIntoCluster(harness.nodes);
+  await untilMeshed(harness.nodes);
   b.mesh.onRequest("echo", async (_from, body) => body);
   await using raw = await RawPeer.start();
-  const busy = await raw.call(b.mesh);
-  const silent = await raw.call(b.mesh);
+  const busy = await raw.dial(b.mesh);
+  const silent = await raw.dial(b.mesh);
   const refused = Array.from({ length: 2000 }, () =>
     busy.newStream("/muster/bulk/1").then(
       () => 0,
@@ -311,8 +321,8 @@ test.each([
   ["large pieces to their end", 32_000, true],
   ["tiny replies only until its budget is used up", 1, false],
 ])("a non-member may fetch %s", async (_what, chars, finishes) => {
-  await using bed = new Bed();
-  const { mesh } = await bed.add();
+  await using harness = new MeshHarness();
+  const { mesh } = await harness.add();
   mesh.onJoin(async (channel) => {
     for (;;) {
       await channel.receive(SOON);
@@ -320,7 +330,7 @@ test.each([
     }
   });
   await using raw = await RawPeer.start();
-  const connection = await raw.call(mesh);
+  const connection = await raw.dial(mesh);
   const channel = new JoinChannel({ connection, stream: await connection.newStream("/muster/join/1") });
   const fetchAll = async (): Promise<boolean> => {
     for (let n = 0; n < 600; n += 1) {

@@ -6,15 +6,15 @@ import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { FakeHost, passwords, proofs, request } from "#test/unit/agent/bootstrap/fake-host.ts";
-import { FakeStrangers } from "#test/unit/agent/bootstrap/fake-strangers.ts";
-import { failure, joinWith } from "#test/unit/agent/bootstrap/join-bed.ts";
+import { FakeJoinNetwork } from "#test/unit/agent/bootstrap/fake-strangers.ts";
+import { errorState, joinWith } from "#test/unit/agent/bootstrap/join-bed.ts";
 import { issueToken } from "#agent/bootstrap/admission/issue-token.ts";
 import { decodeToken, encodeToken } from "#agent/bootstrap/protocol/token.ts";
 import type { Mesh } from "#agent/mesh/mesh.ts";
-import type { PeerAddresses, StrangerChannel, Wire } from "#agent/ports/transport.ts";
+import type { PeerAddresses, NonMemberChannel, Wire } from "#agent/ports/transport.ts";
 import type { BootstrapRequest } from "#shared/bootstrap/config.ts";
 import type { BootstrapState } from "#shared/bootstrap/machine.ts";
-import { addressOf, Bed } from "./bed.ts";
+import { addressOf, MeshHarness } from "./bed.ts";
 
 // Tests what a man in the middle of a cluster join can read, alter and gain, on real connections.
 
@@ -25,37 +25,37 @@ const WAITING = { timeoutMs: 10_000 };
 const ADDRESS = "10.0.0.1";
 
 let dir: string;
-let bed: Bed;
-let founder: FakeHost;
+let harness: MeshHarness;
+let firstHost: FakeHost;
 let sponsor: Mesh;
 let joiner: FakeHost;
-let evil: Mesh;
+let attacker: Mesh;
 /** All messages that the attacker received. */
-let heard: Wire[];
+let intercepted: Wire[];
 
 beforeEach(async () => {
   dir = await mkdtemp(join(tmpdir(), "muster-mitm-"));
-  bed = new Bed();
-  heard = [];
-  [sponsor, evil] = [(await bed.add()).mesh, (await bed.add()).mesh];
-  founder = await hostOn(sponsor);
-  founder.sponsor();
-  await founder.driver.start("create_cluster", request({ clusterName: "my.cluster" }));
-  expect(await founder.settled()).toMatchObject({ name: "completed" });
-  joiner = await hostOn((await bed.add()).mesh);
+  harness = new MeshHarness();
+  intercepted = [];
+  [sponsor, attacker] = [(await harness.add()).mesh, (await harness.add()).mesh];
+  firstHost = await hostOn(sponsor);
+  firstHost.sponsor();
+  await firstHost.driver.start("create_cluster", request({ clusterName: "my.cluster" }));
+  expect(await firstHost.settled()).toMatchObject({ name: "completed" });
+  joiner = await hostOn((await harness.add()).mesh);
   // Align the agents' clocks with the registry log's timestamp.
-  const { at } = founder.runtime.registry.state;
-  for (const { clock } of [founder, joiner]) clock.jumpWall(at - clock.now());
-  joiner.runtime.follows = founder.runtime.registry;
+  const { at } = firstHost.runtime.registry.state;
+  for (const { clock } of [firstHost, joiner]) clock.jumpWall(at - clock.now());
+  joiner.runtime.follows = firstHost.runtime.registry;
 });
 afterEach(async () => {
-  await bed[Symbol.asyncDispose]();
+  await harness[Symbol.asyncDispose]();
   await rm(dir, { recursive: true, force: true });
 });
 
 /** Creates a fake host that uses the given mesh as its transport. */
 async function hostOn(mesh: Mesh): Promise<FakeHost> {
-  const host = new FakeHost({ peer: mesh.self, strangers: new FakeStrangers(), dir });
+  const host = new FakeHost({ peer: mesh.self, joinNetwork: new FakeJoinNetwork(), dir });
   host.listening = [...mesh.listenAddrs()];
   host.transport = mesh;
   await host.restart();
@@ -63,44 +63,44 @@ async function hostOn(mesh: Mesh): Promise<FakeHost> {
 }
 
 /** Attempts a join in which looking up the cluster address returns the `advertised` peer. */
-async function attempt(body: BootstrapRequest, told: PeerAddresses): Promise<BootstrapState> {
-  joiner.agents.set(ADDRESS, told);
+async function attempt(body: BootstrapRequest, advertised: PeerAddresses): Promise<BootstrapState> {
+  joiner.agents.set(ADDRESS, advertised);
   await joiner.driver.start("join_cluster", body);
   return joiner.settled();
 }
 
 async function token(): Promise<string> {
-  const { registry } = founder.runtime;
-  const made = await issueToken(
+  const { registry } = firstHost.runtime;
+  const issued = await issueToken(
     { registry, tokens: proofs.tokens, self: sponsor.self },
     { ttlMs: 3_600_000, note: "" },
     { by: "admin" },
   );
-  return made.token;
+  return issued.token;
 }
 
 /** Makes the attacker relay a join to the real cluster member, substituting its own peer id where that is checked. */
 function relay(): void {
-  evil.onJoin(async (victim) => {
-    await using real = await evil.openJoin(addressOf(sponsor), AbortSignal.timeout(10_000));
-    const hello = (await hear(victim)) as unknown as { member: object };
-    await real.send({ ...hello, member: { ...hello.member, peer: evil.self } });
-    await victim.send(await hear(real));
-    await real.send(await hear(victim));
-    await victim.send(await hear(real));
-    await victim.send(await hear(real));
+  attacker.onJoin(async (victim) => {
+    await using real = await attacker.openJoin(addressOf(sponsor), AbortSignal.timeout(10_000));
+    const hello = (await intercept(victim)) as unknown as { member: object };
+    await real.send({ ...hello, member: { ...hello.member, peer: attacker.self } });
+    await victim.send(await intercept(real));
+    await real.send(await intercept(victim));
+    await victim.send(await intercept(real));
+    await victim.send(await intercept(real));
   });
 }
 
-async function hear(channel: StrangerChannel): Promise<Wire> {
-  const said = await channel.receive(WAITING);
-  heard.push(said);
-  return said;
+async function intercept(channel: NonMemberChannel): Promise<Wire> {
+  const message = await channel.receive(WAITING);
+  intercepted.push(message);
+  return message;
 }
 
 /** Asserts that the cluster admitted no host and that the joining host joined no cluster. */
 function expectNothingHappened(): void {
-  expect([...founder.runtime.registry.state.members.keys()]).toEqual([sponsor.self]);
+  expect([...firstHost.runtime.registry.state.members.keys()]).toEqual([sponsor.self]);
   expect(joiner.runtime.steps).not.toContain("follow");
   expect(joiner.disk.durable.cluster).toBeNull();
 }
@@ -109,11 +109,11 @@ const BY_PASSWORD = request({ nodes: [ADDRESS] });
 
 test("password join: a relaying attacker is denied and sees neither password nor keys", async () => {
   relay();
-  expect(await attempt(BY_PASSWORD, addressOf(evil))).toMatchObject(failure("access_denied"));
+  expect(await attempt(BY_PASSWORD, addressOf(attacker))).toMatchObject(errorState("access_denied"));
   expectNothingHappened();
-  const transcript = JSON.stringify(heard);
-  const verifier = founder.runtime.registry.state.users.get("admin")?.verifier;
-  expect(heard.length).toBeGreaterThanOrEqual(4);
+  const transcript = JSON.stringify(intercepted);
+  const verifier = firstHost.runtime.registry.state.users.get("admin")?.verifier;
+  expect(intercepted.length).toBeGreaterThanOrEqual(4);
   for (const secret of [PASSWORD, verifier?.stored_key, verifier?.server_key]) {
     expect(transcript).not.toContain(secret);
   }
@@ -121,17 +121,17 @@ test("password join: a relaying attacker is denied and sees neither password nor
 
 test("password join: the joiner rejects an attacker that impersonates the cluster", async () => {
   const own = await passwords.derive("a password of his own");
-  evil.onJoin(async (victim) => {
-    await hear(victim);
+  attacker.onJoin(async (victim) => {
+    await intercept(victim);
     const { salt, n, r, p } = own;
     const nonce = proofs.nonce();
     await victim.send({ nonce, salt, n, r, p, cluster_id: "evil", incarnation: 1 });
-    await hear(victim);
+    await intercept(victim);
     await victim.send({ accepted: true, server_signature: own.server_key });
-    const contacts = [{ peer: evil.self, mesh_addrs: [...evil.listenAddrs()] }];
+    const contacts = [{ peer: attacker.self, mesh_addrs: [...attacker.listenAddrs()] }];
     await victim.send({ uid: 1, cluster_name: "my.cluster", contacts, join_index: 1 });
   });
-  expect(await attempt(BY_PASSWORD, addressOf(evil))).toMatchObject(failure("access_denied"));
+  expect(await attempt(BY_PASSWORD, addressOf(attacker))).toMatchObject(errorState("access_denied"));
   expectNothingHappened();
 });
 
@@ -141,10 +141,10 @@ test("token join: does not dial a peer whose key is not in the token", async () 
   // The agent's address in the token is stale, so only the address in the join request remains.
   const gone = decodeToken(text).peers.map(({ peer }) => ({ peer, meshAddrs: ["/ip4/127.0.0.1/tcp/1"] }));
   const stale = encodeToken({ ...decodeToken(text), peers: gone });
-  const end = await attempt(joinWith({ token: stale }, { nodes: [ADDRESS] }), addressOf(evil));
-  expect(end).toMatchObject(failure("connect_error"));
-  expect(JSON.stringify(end)).toContain(`(${evil.self}) is none of those that the token names`);
-  expect(heard).toEqual([]);
+  const end = await attempt(joinWith({ token: stale }, { nodes: [ADDRESS] }), addressOf(attacker));
+  expect(end).toMatchObject(errorState("connect_error"));
+  expect(JSON.stringify(end)).toContain(`(${attacker.self}) is none of those that the token names`);
+  expect(intercepted).toEqual([]);
   expectNothingHappened();
 });
 
@@ -152,14 +152,14 @@ test("token join: sends nothing to an attacker at the real agent's address", asy
   relay();
   const text = await token();
   const [pinned] = decodeToken(text).peers;
-  const hijacked = [{ peer: pinned?.peer ?? "", meshAddrs: evil.listenAddrs() }];
+  const hijacked = [{ peer: pinned?.peer ?? "", meshAddrs: attacker.listenAddrs() }];
   const end = await attempt(
     joinWith({ token: encodeToken({ ...decodeToken(text), peers: hijacked }) }),
     addressOf(sponsor),
   );
-  expect(end).toMatchObject(failure("connect_error"));
+  expect(end).toMatchObject(errorState("connect_error"));
   expect(JSON.stringify(end)).toContain("another agent answers there");
-  expect(heard).toEqual([]);
+  expect(intercepted).toEqual([]);
   expectNothingHappened();
 });
 
@@ -167,13 +167,13 @@ test("token join: sends nothing to an attacker that advertises the real agent's 
   relay();
   const text = await token();
   const gone = decodeToken(text).peers.map(({ peer }) => ({ peer, meshAddrs: ["/ip4/127.0.0.1/tcp/1"] }));
-  const told = { peer: sponsor.self, meshAddrs: evil.listenAddrs() };
+  const advertised = { peer: sponsor.self, meshAddrs: attacker.listenAddrs() };
   const body = joinWith({ token: encodeToken({ ...decodeToken(text), peers: gone }) }, { nodes: [ADDRESS] });
-  const end = await attempt(body, told);
-  expect(end).toMatchObject(failure("connect_error"));
+  const end = await attempt(body, advertised);
+  expect(end).toMatchObject(errorState("connect_error"));
   expect(JSON.stringify(end)).toContain("the connection was refused");
   expect(JSON.stringify(end)).toContain("another agent answers there");
-  expect(heard).toEqual([]);
+  expect(intercepted).toEqual([]);
   expectNothingHappened();
 });
 
@@ -197,24 +197,24 @@ test("token join: a proof replayed under the attacker's key is denied", async ()
   joiner.transport.openJoin = async (...args) => {
     const channel = await openJoin(...args);
     const send = channel.send.bind(channel);
-    return Object.assign(Object.create(channel) as StrangerChannel, {
+    return Object.assign(Object.create(channel) as NonMemberChannel, {
       remote: channel.remote,
       receive: channel.receive.bind(channel),
       send: (body: Wire) => {
-        heard.push(body);
-        return heard.length === 2 ? channel[Symbol.asyncDispose]() : send(body);
+        intercepted.push(body);
+        return intercepted.length === 2 ? channel[Symbol.asyncDispose]() : send(body);
       },
       [Symbol.asyncDispose]: () => channel[Symbol.asyncDispose](),
     });
   };
   await joiner.restart();
   expect(await attempt(joinWith({ token: text }), addressOf(sponsor))).toMatchObject(
-    failure("connect_error"),
+    errorState("connect_error"),
   );
-  const [hello, proof] = heard as unknown as [{ member: object }, Wire];
+  const [hello, proof] = intercepted as unknown as [{ member: object }, Wire];
 
-  await using channel = await evil.openJoin(addressOf(sponsor), AbortSignal.timeout(10_000));
-  await channel.send({ ...hello, member: { ...hello.member, peer: evil.self } });
+  await using channel = await attacker.openJoin(addressOf(sponsor), AbortSignal.timeout(10_000));
+  await channel.send({ ...hello, member: { ...hello.member, peer: attacker.self } });
   await channel.receive(WAITING);
   await channel.send(proof);
   expect(await channel.receive(WAITING)).toMatchObject({ refused: { code: "access_denied" } });

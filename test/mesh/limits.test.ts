@@ -3,8 +3,8 @@ import { connect, type Socket } from "node:net";
 
 import { expect, test } from "vitest";
 
-import { JOIN_STRANGERS_MAX, MESH_REQUESTS_MAX } from "#shared/lib/limits.ts";
-import { addressOf, Bed, CLUSTER, newIdentity, until } from "./bed.ts";
+import { JOIN_CONNECTIONS_MAX, MESH_REQUESTS_MAX } from "#shared/lib/limits.ts";
+import { addressOf, MeshHarness, CLUSTER, newIdentity, until } from "./bed.ts";
 import { frameOf, RawPeer } from "./raw-peer.ts";
 
 // Each mesh limit must be enforced and its slots released: a leaking counter would eventually lock out all peers.
@@ -12,28 +12,28 @@ import { frameOf, RawPeer } from "./raw-peer.ts";
 const SOON = { timeoutMs: 10_000 } as const;
 
 /** Creates a mesh with one member that sends no automatic responses. */
-async function meshWithRawMember(bed: Bed) {
+async function meshWithRawMember(harness: MeshHarness) {
   const identity = await newIdentity();
-  const { mesh } = await bed.add();
+  const { mesh } = await harness.add();
   mesh.setCluster(CLUSTER);
   mesh.setMembers([{ peer: identity.peerId, meshAddrs: [] }]);
   return { mesh, raw: await RawPeer.start(identity) };
 }
 
 test("closed non-member connections do not count toward the per-address limit", async () => {
-  await using bed = new Bed();
-  const [server, client] = [await bed.add(), await bed.add()];
+  await using harness = new MeshHarness();
+  const [server, client] = [await harness.add(), await harness.add()];
   server.mesh.onJoin(async (channel) => channel.send(await channel.receive(SOON)));
   await using raw = await RawPeer.start();
-  for (let n = 0; n < JOIN_STRANGERS_MAX / 2; n += 1) await (await raw.call(server.mesh)).close();
+  for (let n = 0; n < JOIN_CONNECTIONS_MAX / 2; n += 1) await (await raw.dial(server.mesh)).close();
   await using channel = await client.mesh.openJoin(addressOf(server.mesh), AbortSignal.timeout(10_000));
   await channel.send("may I?");
   expect(await channel.receive(SOON)).toBe("may I?");
 });
 
 test("limits stalled handshakes per address, so hosts at other addresses can join", async () => {
-  await using bed = new Bed();
-  const [server, client] = [await bed.add({ handshakesMax: 6 }), await bed.add()];
+  await using harness = new MeshHarness();
+  const [server, client] = [await harness.add({ handshakesMax: 6 }), await harness.add()];
   const over = Promise.withResolvers<void>();
   server.mesh.onJoin(async (channel) => {
     await channel.send(await channel.receive(SOON));
@@ -58,8 +58,8 @@ test("limits stalled handshakes per address, so hosts at other addresses can joi
 });
 
 test("accepts 100 concurrent join channels from one address", async () => {
-  await using bed = new Bed();
-  const { mesh } = await bed.add();
+  await using harness = new MeshHarness();
+  const { mesh } = await harness.add();
   const all = Promise.withResolvers<void>();
   let here = 0;
   mesh.onJoin(async (channel) => {
@@ -71,15 +71,15 @@ test("accepts 100 concurrent join channels from one address", async () => {
   await using raw = await RawPeer.start();
   for (let n = 0; n < 100; n += 1) {
     // Dial sequentially: libp2p merges concurrent dials into one connection.
-    const stream = await (await raw.call(mesh)).newStream("/muster/join/1");
+    const stream = await (await raw.dial(mesh)).newStream("/muster/join/1");
     stream.send(frameOf('"may I?"'));
   }
   await all.promise;
 });
 
 test("disconnects a non-member that exceeds 16 unread messages", async () => {
-  await using bed = new Bed();
-  const { mesh } = await bed.add();
+  await using harness = new MeshHarness();
+  const { mesh } = await harness.add();
   const ended = Promise.withResolvers<void>();
   const read = Promise.withResolvers<unknown[]>();
   mesh.onJoin(async (channel) => {
@@ -93,7 +93,7 @@ test("disconnects a non-member that exceeds 16 unread messages", async () => {
     read.resolve(messages);
   });
   await using raw = await RawPeer.start();
-  const stream = await (await raw.call(mesh)).newStream("/muster/join/1");
+  const stream = await (await raw.dial(mesh)).newStream("/muster/join/1");
   const words = Array.from({ length: 20 }, (_, n) => n + 1);
   stream.send(Buffer.concat(words.map((word) => frameOf(JSON.stringify(word)))));
   await until(() => stream.status !== "open");
@@ -102,8 +102,8 @@ test("disconnects a non-member that exceeds 16 unread messages", async () => {
 });
 
 test("limits pending outgoing requests and frees their slots on abort", async () => {
-  await using bed = new Bed();
-  const { mesh, raw } = await meshWithRawMember(bed);
+  await using harness = new MeshHarness();
+  const { mesh, raw } = await meshWithRawMember(harness);
   await using _raw = raw;
   const { control } = await raw.link(mesh);
   const over = new AbortController();
@@ -114,30 +114,31 @@ test("limits pending outgoing requests and frees their slots on abort", async ()
   over.abort(new Error("enough"));
   for (const { status } of await Promise.allSettled(waiting)) expect(status).toBe("rejected");
 
-  const answered = ask();
+  const pendingRequest = ask();
   const id = MESH_REQUESTS_MAX + 1; // The rejected request used no id.
   await until(() => control.received.some((frame) => (frame as { q?: number }).q === id));
   control.sendJson({ a: id, b: "at last" });
-  expect(await answered).toBe("at last");
+  expect(await pendingRequest).toBe("at last");
 });
 
 test("limits concurrent incoming requests and frees their slots on completion", async () => {
-  await using bed = new Bed();
-  const { mesh, raw } = await meshWithRawMember(bed);
+  await using harness = new MeshHarness();
+  const { mesh, raw } = await meshWithRawMember(harness);
   await using _raw = raw;
   const { control } = await raw.link(mesh);
   const done = Promise.withResolvers<null>();
   mesh.onRequest("slow", () => done.promise);
   const ask = (q: number): void => control.sendJson({ q, m: "slow", b: null });
-  const answer = (q: number): unknown => control.received.find((frame) => (frame as { a?: number }).a === q);
+  const responseTo = (q: number): unknown =>
+    control.received.find((frame) => (frame as { a?: number }).a === q);
   for (let q = 1; q <= MESH_REQUESTS_MAX + 1; q += 1) ask(q);
-  await until(() => answer(MESH_REQUESTS_MAX + 1) !== undefined);
-  expect(answer(MESH_REQUESTS_MAX + 1)).toMatchObject({ e: { kind: "overloaded" } });
-  expect(answer(MESH_REQUESTS_MAX)).toBeUndefined();
+  await until(() => responseTo(MESH_REQUESTS_MAX + 1) !== undefined);
+  expect(responseTo(MESH_REQUESTS_MAX + 1)).toMatchObject({ e: { kind: "overloaded" } });
+  expect(responseTo(MESH_REQUESTS_MAX)).toBeUndefined();
 
   done.resolve(null);
-  await until(() => answer(MESH_REQUESTS_MAX) !== undefined);
+  await until(() => responseTo(MESH_REQUESTS_MAX) !== undefined);
   ask(MESH_REQUESTS_MAX + 2);
-  await until(() => answer(MESH_REQUESTS_MAX + 2) !== undefined);
-  expect(answer(MESH_REQUESTS_MAX + 2)).toEqual({ a: MESH_REQUESTS_MAX + 2, b: null });
+  await until(() => responseTo(MESH_REQUESTS_MAX + 2) !== undefined);
+  expect(responseTo(MESH_REQUESTS_MAX + 2)).toEqual({ a: MESH_REQUESTS_MAX + 2, b: null });
 });

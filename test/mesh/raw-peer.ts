@@ -33,13 +33,13 @@ export class RawPeer implements AsyncDisposable {
     );
   }
 
-  async call(mesh: Mesh): Promise<Connection> {
+  async dial(mesh: Mesh): Promise<Connection> {
     return this.#node.dial(multiaddr(`${mesh.listenAddrs()[0]}/p2p/${mesh.self}`), { force: true });
   }
 
   /** Dials the mesh as a member and completes the handshake. */
   async link(mesh: Mesh): Promise<{ connection: Connection; control: RawStream; bulk: RawStream }> {
-    const connection = await this.call(mesh);
+    const connection = await this.dial(mesh);
     const control = new RawStream(await connection.newStream("/muster/control/1"));
     const bulk = new RawStream(await connection.newStream("/muster/bulk/1"));
     control.sendJson({ hello: this.hello() });

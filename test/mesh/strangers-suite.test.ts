@@ -1,16 +1,16 @@
-import { strangersSuite } from "#test/suites/strangers.ts";
-import { addressOf, Bed, newIdentity } from "./bed.ts";
+import { joinTransportSuite } from "#test/suites/strangers.ts";
+import { addressOf, MeshHarness, newIdentity } from "./bed.ts";
 
-strangersSuite("Mesh on libp2p", async () => {
-  const bed = new Bed();
-  const { mesh: joiner } = await bed.add();
-  const { mesh: sponsor } = await bed.add();
+joinTransportSuite("Mesh on libp2p", async () => {
+  const harness = new MeshHarness();
+  const { mesh: joiner } = await harness.add();
+  const { mesh: sponsor } = await harness.add();
   const { peerId } = await newIdentity();
   return {
     joiner,
     sponsor,
     sponsorAt: addressOf(sponsor),
-    nobody: { peer: peerId, meshAddrs: ["/ip4/127.0.0.1/tcp/1"] },
-    [Symbol.asyncDispose]: () => bed[Symbol.asyncDispose](),
+    absentPeer: { peer: peerId, meshAddrs: ["/ip4/127.0.0.1/tcp/1"] },
+    [Symbol.asyncDispose]: () => harness[Symbol.asyncDispose](),
   };
 });

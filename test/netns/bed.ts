@@ -16,7 +16,7 @@ const MESH_PORT = 9500;
 const STARTS_AT_ONCE = 4;
 
 /** Hosts on an isolated network, each with an agent, and clients that write through all agents. */
-export class Bed implements AsyncDisposable {
+export class NetnsHarness implements AsyncDisposable {
   readonly agents: AgentProcess[] = [];
   readonly network: Network;
   readonly random: Prng;
@@ -30,11 +30,11 @@ export class Bed implements AsyncDisposable {
     this.random = options.random;
   }
 
-  static async create(random: Prng): Promise<Bed> {
+  static async create(random: Prng): Promise<NetnsHarness> {
     const root = await mkdtemp(join(tmpdir(), `${PREFIX}${process.pid}-`));
     const network = new Network();
     await network.start();
-    return new Bed({ root, network, random });
+    return new NetnsHarness({ root, network, random });
   }
 
   /** Adds a host without starting its agent. With `diskMiB`, the host gets its own tmpfs of that size. */
@@ -53,14 +53,14 @@ export class Bed implements AsyncDisposable {
       dir: join(this.#root, name),
       apiPort: API_PORT,
       meshPort: MESH_PORT,
-      elsewhere: this.network.onHost(host),
+      launcher: this.network.onHost(host),
     });
     this.agents.push(agent);
     return agent;
   }
 
   /** Adds `size` hosts and starts their agents without bootstrapping them. */
-  async running(size: number, disk: { diskMiB?: number } = {}): Promise<AgentProcess[]> {
+  async startAgents(size: number, disk: { diskMiB?: number } = {}): Promise<AgentProcess[]> {
     const added: AgentProcess[] = [];
     for (let i = 0; i < size; i += 1) added.push(await this.add(disk));
     for (let i = 0; i < size; i += STARTS_AT_ONCE) {
@@ -70,8 +70,8 @@ export class Bed implements AsyncDisposable {
   }
 
   /** Starts `size` hosts and forms a cluster from them. */
-  async formed(size: number, disk: { diskMiB?: number } = {}): Promise<AgentProcess[]> {
-    const agents = await this.running(size, disk);
+  async startCluster(size: number, disk: { diskMiB?: number } = {}): Promise<AgentProcess[]> {
+    const agents = await this.startAgents(size, disk);
     await formCluster(agents);
     return agents;
   }

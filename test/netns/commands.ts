@@ -9,7 +9,7 @@ export async function run(program: string, ...args: string[]): Promise<string> {
 }
 
 /** Runs a program synchronously, for cleanup at process exit. Ignores failures: the next test run removes leftovers. */
-export function runNow(program: string, ...args: string[]): string {
+export function runSync(program: string, ...args: string[]): string {
   try {
     return execFileSync(program, args, { encoding: "utf8", stdio: ["ignore", "pipe", "ignore"] });
   } catch {

@@ -3,11 +3,11 @@ import { test } from "vitest";
 import { Prng } from "#shared/lib/prng.ts";
 import { KINDS, type Kind } from "#test/support/databases.ts";
 
-import { drawSteps, type Step } from "./databases/faults.ts";
-import { trial } from "./databases/trial.ts";
-import type { SetPromise } from "./databases/world.ts";
-import { guardEnd, sweep } from "./leftovers.ts";
-import { whyNot } from "./requirements.ts";
+import { randomSteps, type Step } from "./databases/faults.ts";
+import { runFaultScenario } from "./databases/trial.ts";
+import type { DurabilityMode } from "./databases/world.ts";
+import { cleanUpOnExit, removeOrphans } from "./leftovers.ts";
+import { netnsSkipReason } from "./requirements.ts";
 
 // Tests replica sets under load while hosts, processes, links and disks fail. `npm run test:databases -- --seeds 100`
 // injects random faults.
@@ -20,33 +20,33 @@ import { whyNot } from "./requirements.ts";
 // Uses the first Redis in PATH, which may be Valkey. A failure reports its seed and a directory with the timeline and
 // all logs.
 
-const reason = whyNot();
+const reason = netnsSkipReason();
 if (reason === null) {
-  sweep();
-  guardEnd();
+  removeOrphans();
+  cleanUpOnExit();
 }
 
-const PROMISES: readonly SetPromise[] = ["fast", "safe"];
-const chosen = process.env["DATABASES_PROMISE"] as SetPromise | undefined;
+const DURABILITY_MODES: readonly DurabilityMode[] = ["fast", "safe"];
+const chosen = process.env["DATABASES_PROMISE"] as DurabilityMode | undefined;
 const engine = process.env["DATABASES_ENGINE"] as Kind | undefined;
 const kinds = engine === undefined ? KINDS : [engine];
 /** Each seed takes minutes, so seeded runs are opt-in. */
-const asked = process.env["DATABASES_SEEDS"];
-const seeds = (asked ?? "1").split(",").map(Number);
+const requestedSeeds = process.env["DATABASES_SEEDS"];
+const seeds = (requestedSeeds ?? "1").split(",").map(Number);
 
-test.skipIf(reason !== null || asked === undefined).each(seeds)(
+test.skipIf(reason !== null || requestedSeeds === undefined).each(seeds)(
   "replica sets keep one primary and their data under random faults (seed %i)",
   (seed) => {
     const random = new Prng(seed);
-    const promise = chosen ?? random.pick(PROMISES);
-    return trial(`seed-${seed}`, random, { kinds, promise, steps: drawSteps(random, kinds) });
+    const promise = chosen ?? random.pick(DURABILITY_MODES);
+    return runFaultScenario(`seed-${seed}`, random, { kinds, promise, steps: randomSteps(random, kinds) });
   },
 );
 
-const LASTS_MS = 2500;
+const FAULT_DURATION_MS = 2500;
 
 /** Common host faults, injected one after another on the primary's host. */
-const EXPECTED = [
+const COMMON_FAULTS = [
   "stop of the agent",
   "frozen host",
   "host cut off",
@@ -55,17 +55,17 @@ const EXPECTED = [
   "power cut of all",
 ] as const;
 
-test.skipIf(reason !== null || asked !== undefined).each(PROMISES)(
+test.skipIf(reason !== null || requestedSeeds !== undefined).each(DURABILITY_MODES)(
   "replica sets in %s mode survive each common fault on the primary's host",
   (promise) => {
-    const steps = EXPECTED.map((fault, i): Step => ({
+    const steps = COMMON_FAULTS.map((fault, i): Step => ({
       fault,
       kind: KINDS[i % KINDS.length] as Kind,
       waits: true,
-      afterMs: LASTS_MS, // Keeps the faults from overlapping.
+      afterMs: FAULT_DURATION_MS, // Keeps the faults from overlapping.
       role: 0,
-      lastsMs: LASTS_MS,
+      lastsMs: FAULT_DURATION_MS,
     }));
-    return trial(`common-faults-${promise}`, new Prng(1), { kinds: KINDS, promise, steps });
+    return runFaultScenario(`common-faults-${promise}`, new Prng(1), { kinds: KINDS, promise, steps });
   },
 );

@@ -15,9 +15,9 @@ async function expectReads(agent: AgentProcess): Promise<void> {
 scenario(
   "with all disks full, writes are rejected and reads continue until space is freed",
   "long",
-  async (bed) => {
-    const agents = await bed.formed(3, { diskMiB: DISK_MIB });
-    const load = await bed.startLoad();
+  async (harness) => {
+    const agents = await harness.startCluster(3, { diskMiB: DISK_MIB });
+    const load = await harness.startLoad();
     const free = await Promise.all(agents.map(({ dir }) => fill(dir)));
     await load.untilRefused(agents);
     for (const agent of agents) await expectReads(agent);
@@ -29,13 +29,13 @@ scenario(
 scenario(
   "the other agents keep accepting writes when a follower's or the leader's disk is full",
   "long",
-  async (bed) => {
-    const agents = await bed.formed(3, { diskMiB: DISK_MIB });
-    const load = await bed.startLoad();
-    const [follower] = bed.others(await leaderOf(agents)) as [AgentProcess];
+  async (harness) => {
+    const agents = await harness.startCluster(3, { diskMiB: DISK_MIB });
+    const load = await harness.startLoad();
+    const [follower] = harness.others(await leaderOf(agents)) as [AgentProcess];
     for (const victim of [follower, await leaderOf(agents)]) {
       const free = await fill(victim.dir);
-      await load.untilMore(40, bed.others(victim));
+      await load.untilMore(40, harness.others(victim));
       await expectReads(victim);
       await free();
       await load.untilMore(5, [victim]);

@@ -1,28 +1,28 @@
 import { leaderOf } from "#test/support/agents.ts";
 
-import type { Bed } from "./bed.ts";
-import { ask, pause, type Load } from "./load.ts";
+import type { NetnsHarness } from "./bed.ts";
+import { callOverSocket, pause, type Load } from "./load.ts";
 import { scenario } from "./scenario.ts";
 
 // A suspended process resumes with stale state. A deposed leader must not serve reads from that state (etcd#20418), and
 // its uncommitted entries are void.
 
 /** Suspends the leader for `forMs` under load, then reads the latest write from it the moment it resumes. */
-async function freezeLeader(bed: Bed, load: Load, forMs: number): Promise<void> {
-  const leader = await leaderOf(bed.agents);
+async function freezeLeader(harness: NetnsHarness, load: Load, forMs: number): Promise<void> {
+  const leader = await leaderOf(harness.agents);
   const frozen = pause(forMs);
   leader.signal("SIGSTOP");
-  const successors = bed.others(leader);
+  const successors = harness.others(leader);
   if (forMs >= 5000) await load.untilMore(20, successors);
   await frozen;
 
   // These requests queue in the suspended leader's socket, so it handles them first on resuming.
   const newest = load.newest(successors);
   const path = `/api/v1/zone/${newest.id}?consistency=linearizable`;
-  const reads = Array.from({ length: 10 }, () => ask(leader, path));
+  const reads = Array.from({ length: 10 }, () => callOverSocket(leader, path));
   const writes = Array.from({ length: 10 }, (_, i) => load.writeOnce(leader, `late ${newest.id} ${i}`));
   leader.signal("SIGCONT");
-  for (const read of reads) load.judgeRead(leader, newest, await read);
+  for (const read of reads) load.checkRead(leader, newest, await read);
   await Promise.all(writes);
   await load.untilMore(5, [leader]);
 }
@@ -30,14 +30,14 @@ async function freezeLeader(bed: Bed, load: Load, forMs: number): Promise<void> 
 scenario(
   "SIGSTOP of the leader for 6 s causes no stale linearizable read or stale commit",
   "short",
-  async (bed) => {
-    await bed.formed(3);
-    await freezeLeader(bed, await bed.startLoad(), 6000);
+  async (harness) => {
+    await harness.startCluster(3);
+    await freezeLeader(harness, await harness.startLoad(), 6000);
   },
 );
 
-scenario("SIGSTOP of the leader for 1 s, 3 s, 10 s and 30 s", "long", async (bed) => {
-  await bed.formed(3);
-  const load = await bed.startLoad();
-  for (const forMs of [1000, 3000, 10_000, 30_000]) await freezeLeader(bed, load, forMs);
+scenario("SIGSTOP of the leader for 1 s, 3 s, 10 s and 30 s", "long", async (harness) => {
+  await harness.startCluster(3);
+  const load = await harness.startLoad();
+  for (const forMs of [1000, 3000, 10_000, 30_000]) await freezeLeader(harness, load, forMs);
 });

@@ -1,7 +1,7 @@
-import { removeOf } from "./leftovers.ts";
+import { removeOwnedBy } from "./leftovers.ts";
 
 // Waits for the process with the given pid to exit, then removes its network namespaces and temporary directories. See
 // `cleanUpOnExit` in leftovers.ts.
 
 process.stdin.resume();
-process.stdin.once("close", () => removeOf(Number(process.argv[2])));
+process.stdin.once("close", () => removeOwnedBy(Number(process.argv[2])));

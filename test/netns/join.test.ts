@@ -20,7 +20,7 @@ function upTo(count: number): number[] {
 }
 
 /** Retries the cluster join after each failure until it completes. */
-async function joinAtLast(joiner: AgentProcess, sponsors: readonly AgentProcess[]): Promise<void> {
+async function joinWithRetry(joiner: AgentProcess, sponsors: readonly AgentProcess[]): Promise<void> {
   await joiner.until("has joined", async () => {
     const state = await joiner.bootstrapState();
     if (state === "idle" || state === "error") await joiner.join(sponsors);
@@ -28,55 +28,55 @@ async function joinAtLast(joiner: AgentProcess, sponsors: readonly AgentProcess[
   });
 }
 
-scenario(`join storm: ${STORM} hosts at once`, "long", async (bed) => {
-  const [first] = (await bed.formed(1)) as [AgentProcess];
-  await bed.startLoad();
-  const joiners = await bed.running(STORM);
+scenario(`join storm: ${STORM} hosts at once`, "long", async (harness) => {
+  const [first] = (await harness.startCluster(1)) as [AgentProcess];
+  await harness.startLoad();
+  const joiners = await harness.startAgents(STORM);
   const beganMs = performance.now();
-  const answers = await Promise.all(joiners.map((joiner) => joiner.join([first])));
-  expect(answers.map(({ status }) => status)).toEqual(joiners.map(() => 200));
+  const responses = await Promise.all(joiners.map((joiner) => joiner.join([first])));
+  expect(responses.map(({ status }) => status)).toEqual(joiners.map(() => 200));
   await Promise.all(joiners.map((joiner) => joiner.untilState("completed")));
   const tookMs = performance.now() - beganMs;
-  await untilVoters(bed.agents, 5);
-  await untilAllAlive(bed.agents);
+  await untilVoters(harness.agents, 5);
+  await untilAllAlive(harness.agents);
   expect(await uidsOf(first)).toEqual(upTo(STORM + 1));
   return `all joined after ${Math.round(tookMs)} ms`;
 });
 
-scenario("a joiner is killed at random moments and tries again", "long", async (bed) => {
-  const members = await bed.formed(3);
-  await bed.startLoad({ writers: 1, pauseMs: 150 });
-  const joiners = await bed.running(3);
+scenario("a joiner is killed at random moments and tries again", "long", async (harness) => {
+  const members = await harness.startCluster(3);
+  await harness.startLoad({ writers: 1, pauseMs: 150 });
+  const joiners = await harness.startAgents(3);
   const atMs: number[] = [];
   for (const joiner of joiners) {
     for (let attempt = 0; attempt < 4; attempt += 1) {
       if ((await joiner.bootstrapState()) === "completed") break;
-      await joiner.join([bed.anyOf(members)]);
-      const afterMs = bed.random.between(0, 300);
+      await joiner.join([harness.anyOf(members)]);
+      const afterMs = harness.random.between(0, 300);
       atMs.push(afterMs);
       await pause(afterMs);
       await joiner.stop("SIGKILL");
       await joiner.start();
       expect(["idle", "error", "completed"]).toContain(await joiner.bootstrapState());
     }
-    await joinAtLast(joiner, members);
+    await joinWithRetry(joiner, members);
   }
-  const [later] = (await bed.running(1)) as [AgentProcess];
+  const [later] = (await harness.startAgents(1)) as [AgentProcess];
   await later.join(members);
   await later.untilState("completed");
-  await untilAllAlive(bed.agents);
+  await untilAllAlive(harness.agents);
   expect((await uidsOf(later)).length).toBe(7);
   expect(new Set(await uidsOf(later)).size).toBe(7);
   return `killed after ${atMs.join(", ")} ms`;
 });
 
-scenario("join while one of three voters is dead, and while the leader dies", "long", async (bed) => {
-  const voters = await bed.formed(3);
-  const load = await bed.startLoad();
-  const [early, late] = (await bed.running(2)) as [AgentProcess, AgentProcess];
+scenario("join while one of three voters is dead, and while the leader dies", "long", async (harness) => {
+  const voters = await harness.startCluster(3);
+  const load = await harness.startLoad();
+  const [early, late] = (await harness.startAgents(2)) as [AgentProcess, AgentProcess];
 
   const leader = await leaderOf(voters);
-  const [dead, other] = bed.others(leader).filter((agent) => voters.includes(agent)) as [
+  const [dead, other] = harness.others(leader).filter((agent) => voters.includes(agent)) as [
     AgentProcess,
     AgentProcess,
   ];
@@ -88,10 +88,10 @@ scenario("join while one of three voters is dead, and while the leader dies", "l
 
   const second = await leaderOf(voters);
   await late.join(voters);
-  await pause(bed.random.between(0, 200));
+  await pause(harness.random.between(0, 200));
   await second.stop("SIGKILL");
-  await joinAtLast(late, voters);
+  await joinWithRetry(late, voters);
   await second.start();
-  await untilAllAlive(bed.agents);
+  await untilAllAlive(harness.agents);
   expect(await uidsOf(late)).toHaveLength(5);
 });

@@ -18,7 +18,7 @@ export interface Verdict {
 }
 
 /** Compares the clients' history with each agent's final state. All agents must be running and connected. */
-export async function judge(load: Load, agents: readonly AgentProcess[]): Promise<Verdict> {
+export async function checkConsistency(load: Load, agents: readonly AgentProcess[]): Promise<Verdict> {
   const copies = await Promise.all(agents.map(zonesOf));
   const [first = []] = copies;
   const byName = Map.groupBy(first, ({ name }) => name);
@@ -42,9 +42,9 @@ export async function judge(load: Load, agents: readonly AgentProcess[]): Promis
 async function zonesOf(agent: AgentProcess): Promise<readonly Zone[]> {
   let zones: readonly Zone[] = [];
   await agent.until("reads linearizably in the end", async () => {
-    const answer = await agent.get("/api/v1/zone?consistency=linearizable");
-    if (answer.status === 200) zones = answer.json.data as Zone[];
-    return answer.status === 200;
+    const response = await agent.get("/api/v1/zone?consistency=linearizable");
+    if (response.status === 200) zones = response.json.data as Zone[];
+    return response.status === 200;
   });
   return zones;
 }

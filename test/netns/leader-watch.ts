@@ -1,17 +1,17 @@
 import type { AgentProcess } from "#test/support/agents.ts";
 
-import { ask, pause } from "./load.ts";
+import { callOverSocket, pause } from "./load.ts";
 
-const LOOK_MS = 100;
+const POLL_INTERVAL_MS = 100;
 
 /** Polls all agents and records the leader of each Raft term. */
-export class LeaderWatch implements AsyncDisposable {
+export class LeaderMonitor implements AsyncDisposable {
   readonly #leaders = new Map<number, string>();
   readonly #stop = new AbortController();
   readonly #work: Promise<unknown>;
 
   constructor(agents: readonly AgentProcess[]) {
-    this.#work = Promise.all(agents.map((agent) => this.#look(agent)));
+    this.#work = Promise.all(agents.map((agent) => this.#poll(agent)));
   }
 
   /** Number of elections won since monitoring started, excluding the initial leader's. */
@@ -20,7 +20,7 @@ export class LeaderWatch implements AsyncDisposable {
   }
 
   /** The observed leaders in term order. */
-  get story(): string {
+  get history(): string {
     return [...this.#leaders]
       .toSorted(([a], [b]) => a - b)
       .map(([term, leader]) => `${leader} in ${term}`)
@@ -32,12 +32,12 @@ export class LeaderWatch implements AsyncDisposable {
     await this.#work;
   }
 
-  async #look(agent: AgentProcess): Promise<void> {
+  async #poll(agent: AgentProcess): Promise<void> {
     while (!this.#stop.signal.aborted) {
-      const answer = await ask(agent, "/muster/v1/status");
-      const registry = answer === "away" || answer instanceof Error ? null : answer.json?.registry;
+      const response = await callOverSocket(agent, "/muster/v1/status");
+      const registry = response === "away" || response instanceof Error ? null : response.json?.registry;
       if (typeof registry?.leader === "string") this.#leaders.set(registry.term as number, registry.leader);
-      await pause(LOOK_MS);
+      await pause(POLL_INTERVAL_MS);
     }
   }
 }

@@ -1,16 +1,16 @@
 import type { AgentProcess } from "#test/support/agents.ts";
-import { call, type Answer } from "#test/support/http.ts";
+import { call, type ApiResponse } from "#test/support/http.ts";
 
 /** Error code for a duplicate zone name. Each name is written once, so it means a write was applied twice. */
 const ZONE_EXISTS = 101;
 /** Slightly below the maximum number of zones in a cluster. */
 const WRITES_MAX = 4000;
 /** Multiplies the pauses after half of `WRITES_MAX`, so that long runs on slow machines stay below the limit. */
-const THINNED = 10;
+const SLOWDOWN_FACTOR = 10;
 /** Client request timeout, longer than any pause in a scenario. */
 const CLIENT_MS_MAX = 90_000;
 /** Delay before a client retries an agent that is not running. */
-const AWAY_MS = 100;
+const RECONNECT_DELAY_MS = 100;
 /** Timeout for expected writes to be acknowledged. */
 const AWAIT_MS = 60_000;
 
@@ -30,11 +30,11 @@ interface Acknowledged {
 }
 
 /** An unacknowledged write and how long it took to fail. */
-interface Vain {
+interface FailedWrite {
   readonly by: string;
   readonly name: string;
   /** The error response or connection error. */
-  readonly told: string;
+  readonly message: string;
   readonly tookMs: number;
 }
 
@@ -45,8 +45,8 @@ interface Vain {
 export class Load {
   readonly agents: readonly AgentProcess[];
   readonly acknowledged: Acknowledged[] = [];
-  readonly refused: Vain[] = [];
-  readonly unknown: Vain[] = [];
+  readonly refused: FailedWrite[] = [];
+  readonly unknown: FailedWrite[] = [];
   /** Descriptions of responses that no write or read should ever get. */
   readonly surprises: string[] = [];
   /** Writes that were applied twice. */
@@ -131,44 +131,49 @@ export class Load {
         return;
       }
       await this.writeOnce(agent, `${agent.name} ${number} ${i}`);
-      const thinned = this.acknowledged.length > WRITES_MAX / 2 ? THINNED : 1;
-      await pause(this.#options.pauseMs * thinned);
+      const slowdown = this.acknowledged.length > WRITES_MAX / 2 ? SLOWDOWN_FACTOR : 1;
+      await pause(this.#options.pauseMs * slowdown);
     }
   }
 
   /** Creates one zone, whose name must be unique, and records the outcome. */
   async writeOnce(agent: AgentProcess, name: string): Promise<void> {
     const startedMs = performance.now();
-    const answer = await ask(agent, "/api/v1/zone", { name });
+    const response = await callOverSocket(agent, "/api/v1/zone", { name });
     const by = agent.name;
-    const vain = (told: string): Vain => ({ by, name, told, tookMs: performance.now() - startedMs });
-    if (answer === "away") await pause(AWAY_MS);
-    else if (answer instanceof Error) this.unknown.push(vain(answer.message));
-    else if (answer.status === 504) this.unknown.push(vain(answer.text));
-    else if (answer.status === 503) this.refused.push(vain(answer.text));
-    else if (answer.status === 200) {
-      this.acknowledged.push({ by, id: answer.json.data.id as number, name, atMs: performance.now() });
-    } else if (answer.json?.error?.code === ZONE_EXISTS) this.doubled.push(name);
-    else this.surprises.push(`${by} answered a write with ${answer.status} ${answer.text}`);
+    const failedWrite = (message: string): FailedWrite => ({
+      by,
+      name,
+      message,
+      tookMs: performance.now() - startedMs,
+    });
+    if (response === "away") await pause(RECONNECT_DELAY_MS);
+    else if (response instanceof Error) this.unknown.push(failedWrite(response.message));
+    else if (response.status === 504) this.unknown.push(failedWrite(response.text));
+    else if (response.status === 503) this.refused.push(failedWrite(response.text));
+    else if (response.status === 200) {
+      this.acknowledged.push({ by, id: response.json.data.id as number, name, atMs: performance.now() });
+    } else if (response.json?.error?.code === ZONE_EXISTS) this.doubled.push(name);
+    else this.surprises.push(`${by} answered a write with ${response.status} ${response.text}`);
   }
 
   async #read(agent: AgentProcess): Promise<void> {
-    let life = 0;
+    let lastPid = 0;
     let index = 0;
     while (!this.#stop.signal.aborted) {
       await this.#readNewest(agent);
       const pid = agent.running ? agent.pid : 0;
-      const answer = await ask(agent, "/api/v1/zones/weights");
-      this.plainReads.count(answer);
-      if (answer !== "away" && !(answer instanceof Error) && answer.status === 200) {
-        const seen = Number(answer.headers["x-muster-index"]);
-        if (pid === life && seen < index) {
+      const response = await callOverSocket(agent, "/api/v1/zones/weights");
+      this.plainReads.count(response);
+      if (response !== "away" && !(response instanceof Error) && response.status === 200) {
+        const seen = Number(response.headers["x-muster-index"]);
+        if (pid === lastPid && seen < index) {
           this.surprises.push(`${agent.name} went back from ${index} to ${seen}`);
         }
-        index = pid === life ? Math.max(index, seen) : seen;
-        life = pid;
+        index = pid === lastPid ? Math.max(index, seen) : seen;
+        lastPid = pid;
       }
-      await pause(answer === "away" ? AWAY_MS : this.#options.pauseMs);
+      await pause(response === "away" ? RECONNECT_DELAY_MS : this.#options.pauseMs);
     }
   }
 
@@ -176,16 +181,25 @@ export class Load {
   async #readNewest(agent: AgentProcess): Promise<void> {
     if (this.acknowledged.length === 0) return;
     const newest = this.newest();
-    this.judgeRead(agent, newest, await ask(agent, `/api/v1/zone/${newest.id}?consistency=linearizable`));
+    this.checkRead(
+      agent,
+      newest,
+      await callOverSocket(agent, `/api/v1/zone/${newest.id}?consistency=linearizable`),
+    );
   }
 
-  judgeRead(agent: AgentProcess, expected: Acknowledged, answer: Told): void {
-    this.linearizableReads.count(answer);
-    if (answer === "away" || answer instanceof Error || answer.status === 503 || answer.status === 504)
+  checkRead(agent: AgentProcess, expected: Acknowledged, response: CallResult): void {
+    this.linearizableReads.count(response);
+    if (
+      response === "away" ||
+      response instanceof Error ||
+      response.status === 503 ||
+      response.status === 504
+    )
       return;
-    if (answer.status !== 200 || answer.json.data[0]?.name !== expected.name) {
+    if (response.status !== 200 || response.json.data[0]?.name !== expected.name) {
       this.surprises.push(
-        `${agent.name} read stale: no ${expected.name} but ${answer.status} ${answer.text}`,
+        `${agent.name} read stale: no ${expected.name} but ${response.status} ${response.text}`,
       );
     }
   }
@@ -193,28 +207,28 @@ export class Load {
 
 /** Outcomes of read requests. */
 class Reads {
-  answered = 0;
+  succeeded = 0;
   /** Status and body of each error response. */
   readonly refused: string[] = [];
   /** Connection errors that occurred before a response arrived. */
   readonly broken: string[] = [];
 
-  count(answer: Told): void {
-    if (answer === "away") return;
-    if (answer instanceof Error) this.broken.push(answer.message);
-    else if (answer.status !== 200) this.refused.push(`${answer.status} ${answer.text}`);
-    else this.answered += 1;
+  count(response: CallResult): void {
+    if (response === "away") return;
+    if (response instanceof Error) this.broken.push(response.message);
+    else if (response.status !== 200) this.refused.push(`${response.status} ${response.text}`);
+    else this.succeeded += 1;
   }
 }
 
 /** Outcome of a request. `away`: no listener, so nothing was sent. An error: possibly sent, but no response. */
-type Told = Answer | "away" | Error;
+type CallResult = ApiResponse | "away" | Error;
 
 /**
  * Sends a request over the agent's Unix socket. Uses a new connection because the agent may close a keep-alive
  * connection just as it is reused.
  */
-export async function ask(agent: AgentProcess, path: string, body?: unknown): Promise<Told> {
+export async function callOverSocket(agent: AgentProcess, path: string, body?: unknown): Promise<CallResult> {
   const headers = { connection: "close" };
   try {
     const write = body === undefined ? {} : { method: "POST", body };

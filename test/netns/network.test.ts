@@ -5,7 +5,7 @@ import { expect, test } from "vitest";
 
 import { run } from "./commands.ts";
 import { Network } from "./network.ts";
-import { whyNot } from "./requirements.ts";
+import { netnsSkipReason } from "./requirements.ts";
 
 // Verifies that network fault injection works. Otherwise scenarios could pass without any fault.
 
@@ -34,7 +34,7 @@ const SENDER = `
 `;
 
 /** Sends `PACKETS` datagrams from one host to another and returns how many arrived. */
-async function passed(network: Network, from: number, to: number): Promise<number> {
+async function countDelivered(network: Network, from: number, to: number): Promise<number> {
   const onHost = (host: number, ...args: string[]): [string, ...string[]] => [
     ...(network.onHost(host) as [string]),
     process.execPath,
@@ -50,26 +50,26 @@ async function passed(network: Network, from: number, to: number): Promise<numbe
 }
 
 test("the test network applies partitions, packet loss and address changes", async (context) => {
-  const reason = whyNot();
+  const reason = netnsSkipReason();
   if (reason !== null) context.skip(reason);
   await using network = new Network();
   await network.start();
   await network.addHost(1);
   await network.addHost(2);
-  expect(await passed(network, 1, 2)).toBe(PACKETS);
+  expect(await countDelivered(network, 1, 2)).toBe(PACKETS);
 
   await network.cutOneWay([1], [2]);
-  const [there, back] = await Promise.all([passed(network, 1, 2), passed(network, 2, 1)]);
+  const [there, back] = await Promise.all([countDelivered(network, 1, 2), countDelivered(network, 2, 1)]);
   expect({ there, back }).toEqual({ there: 0, back: PACKETS });
 
   await network.move(2, 102);
-  expect(await passed(network, 1, 2)).toBe(0);
+  expect(await countDelivered(network, 1, 2)).toBe(0);
 
   await network.heal();
-  expect(await passed(network, 1, 2)).toBe(PACKETS);
+  expect(await countDelivered(network, 1, 2)).toBe(PACKETS);
 
-  await network.lose(0.5);
-  const half = await passed(network, 1, 2);
+  await network.setPacketLoss(0.5);
+  const half = await countDelivered(network, 1, 2);
   // The tolerance is six standard deviations.
   expect(Math.abs(half - PACKETS / 2)).toBeLessThan(43);
 });

@@ -1,6 +1,6 @@
 import { run } from "./commands.ts";
 import { PREFIX, removeNamespace } from "./leftovers.ts";
-import { dropping } from "./packet-filter.ts";
+import { buildDropFilter } from "./packet-filter.ts";
 
 // Network fault injection. A classic BPF program on each host's bridge port silently drops packets to given addresses.
 // Unplugging a host takes its bridge port down. guard.ts cleans up, even after Ctrl-C or kill -9. MUSTER_RESULTS=FILE
@@ -8,7 +8,7 @@ import { dropping } from "./packet-filter.ts";
 
 const SUBNET = "10.77.0";
 
-interface Place {
+interface Endpoint {
   readonly namespace: string;
   address: string;
   /** Hosts to which all packets from this host are dropped. */
@@ -23,7 +23,7 @@ let networks = 0;
  */
 export class Network implements AsyncDisposable {
   readonly #name = `${PREFIX}${process.pid}-${(networks += 1)}`;
-  readonly #places = new Map<number, Place>();
+  readonly #endpoints = new Map<number, Endpoint>();
   #loss = 0;
 
   get #bridge(): string {
@@ -38,18 +38,21 @@ export class Network implements AsyncDisposable {
 
   /** Creates a host's namespace and attaches it to the bridge. */
   async addHost(host: number): Promise<void> {
-    const place = {
+    const endpoint = {
       namespace: `${this.#name}-${host}`,
       address: `${SUBNET}.${host}`,
       cutFrom: new Set<number>(),
     };
-    await run("ip", "netns", "add", place.namespace);
-    this.#places.set(host, place);
-    await this.#ip(place.namespace, "link set lo up");
-    await this.#ip(this.#bridge, `link add ${port(host)} type veth peer name eth0 netns ${place.namespace}`);
+    await run("ip", "netns", "add", endpoint.namespace);
+    this.#endpoints.set(host, endpoint);
+    await this.#ip(endpoint.namespace, "link set lo up");
+    await this.#ip(
+      this.#bridge,
+      `link add ${port(host)} type veth peer name eth0 netns ${endpoint.namespace}`,
+    );
     await this.#ip(this.#bridge, `link set ${port(host)} master bridge0 up`);
-    await this.#ip(place.namespace, `address add ${place.address}/24 dev eth0`);
-    await this.#ip(place.namespace, "link set eth0 up");
+    await this.#ip(endpoint.namespace, `address add ${endpoint.address}/24 dev eth0`);
+    await this.#ip(endpoint.namespace, "link set eth0 up");
     await run("tc", "-n", this.#bridge, "qdisc", "add", "dev", port(host), "clsact");
     await this.#filter(host);
   }
@@ -94,15 +97,15 @@ export class Network implements AsyncDisposable {
 
   /** Blocks exactly these one-way paths and restores all others. Unplugged hosts stay unplugged. */
   async setCuts(paths: readonly (readonly [from: number, to: number])[]): Promise<void> {
-    for (const { cutFrom } of this.#places.values()) cutFrom.clear();
+    for (const { cutFrom } of this.#endpoints.values()) cutFrom.clear();
     for (const [from, to] of paths) this.#at(from).cutFrom.add(to);
-    await Promise.all([...this.#places.keys()].map((host) => this.#filter(host)));
+    await Promise.all([...this.#endpoints.keys()].map((host) => this.#filter(host)));
   }
 
   /** Drops this fraction (0 to 1) of packets on every path, independently in each direction. */
-  async lose(share: number): Promise<void> {
+  async setPacketLoss(share: number): Promise<void> {
     this.#loss = share;
-    await Promise.all([...this.#places.keys()].map((host) => this.#filter(host)));
+    await Promise.all([...this.#endpoints.keys()].map((host) => this.#filter(host)));
   }
 
   /** Limits the host's outgoing bandwidth in Mbit/s. Null removes the limit. */
@@ -140,36 +143,36 @@ export class Network implements AsyncDisposable {
 
   /** Removes all partitions and packet loss, and plugs in all hosts. */
   async heal(): Promise<void> {
-    for (const { cutFrom } of this.#places.values()) cutFrom.clear();
-    await this.lose(0);
-    await Promise.all([...this.#places.keys()].map((host) => this.plug(host)));
+    for (const { cutFrom } of this.#endpoints.values()) cutFrom.clear();
+    await this.setPacketLoss(0);
+    await Promise.all([...this.#endpoints.keys()].map((host) => this.plug(host)));
   }
 
   /** Changes the last octet of the host's address. */
   async move(host: number, last: number): Promise<void> {
-    const place = this.#at(host);
-    await this.#ip(place.namespace, `address del ${place.address}/24 dev eth0`);
-    place.address = `${SUBNET}.${last}`;
-    await this.#ip(place.namespace, `address add ${place.address}/24 dev eth0`);
-    await Promise.all([...this.#places.keys()].map((other) => this.#filter(other)));
+    const endpoint = this.#at(host);
+    await this.#ip(endpoint.namespace, `address del ${endpoint.address}/24 dev eth0`);
+    endpoint.address = `${SUBNET}.${last}`;
+    await this.#ip(endpoint.namespace, `address add ${endpoint.address}/24 dev eth0`);
+    await Promise.all([...this.#endpoints.keys()].map((other) => this.#filter(other)));
   }
 
   /** Deletes the namespaces, which also deletes their veth pairs. */
   async [Symbol.asyncDispose](): Promise<void> {
-    for (const { namespace } of this.#places.values()) removeNamespace(namespace);
+    for (const { namespace } of this.#endpoints.values()) removeNamespace(namespace);
     removeNamespace(this.#bridge);
   }
 
-  #at(host: number): Place {
-    const place = this.#places.get(host);
-    if (place === undefined) throw new Error(`no host ${host}`);
-    return place;
+  #at(host: number): Endpoint {
+    const endpoint = this.#endpoints.get(host);
+    if (endpoint === undefined) throw new Error(`no host ${host}`);
+    return endpoint;
   }
 
   async #filter(host: number): Promise<void> {
     const unreachable = [...this.#at(host).cutFrom].map((other) => this.addressOf(other));
     const rule = `filter replace dev ${port(host)} ingress prio 1 handle 1 bpf direct-action bytecode`;
-    await run("tc", "-n", this.#bridge, ...rule.split(" "), dropping(unreachable, this.#loss));
+    await run("tc", "-n", this.#bridge, ...rule.split(" "), buildDropFilter(unreachable, this.#loss));
   }
 
   async #ip(namespace: string, command: string): Promise<void> {

@@ -20,23 +20,23 @@ const DROP = 2;
  * Builds a program for `tc filter … bpf direct-action bytecode` that silently drops IPv4 packets to `destinations` and
  * a fraction of all other IPv4 packets. ARP passes, since senders would otherwise get errors.
  */
-export function dropping(destinations: readonly string[], loss: number): string {
+export function buildDropFilter(destinations: readonly string[], loss: number): string {
   const checks = destinations.length;
   // BPF jump offsets count skipped instructions. The last two instructions are `pass` and `drop`.
   const length = 2 + (checks > 0 ? checks + 1 : 0) + (loss > 0 ? 2 : 0) + 2;
   const program: string[] = [];
-  const over = (target: "pass" | "drop"): number =>
+  const offsetTo = (target: "pass" | "drop"): number =>
     length - (target === "pass" ? 2 : 1) - (program.length + 1);
   const add = (code: number, ifTrue: number, ifFalse: number, value: number): void => {
     program.push(`${code} ${ifTrue} ${ifFalse} ${value}`);
   };
   add(LOAD_HALF_WORD, 0, 0, ETHER_TYPE_AT);
-  add(JUMP_IF_EQUAL, 0, over("pass"), IPV4);
+  add(JUMP_IF_EQUAL, 0, offsetTo("pass"), IPV4);
   if (checks > 0) add(LOAD_WORD, 0, 0, DESTINATION_AT);
-  for (const address of destinations) add(JUMP_IF_EQUAL, over("drop"), 0, numberOf(address));
+  for (const address of destinations) add(JUMP_IF_EQUAL, offsetTo("drop"), 0, numberOf(address));
   if (loss > 0) {
     add(LOAD_WORD, 0, 0, RANDOM_AT);
-    add(JUMP_IF_AT_LEAST, over("pass"), over("drop"), Math.round(loss * 2 ** 32));
+    add(JUMP_IF_AT_LEAST, offsetTo("pass"), offsetTo("drop"), Math.round(loss * 2 ** 32));
   }
   add(RETURN, 0, 0, PASS);
   add(RETURN, 0, 0, DROP);

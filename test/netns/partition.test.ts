@@ -1,6 +1,6 @@
 import { expect } from "vitest";
 
-import { LEVEL_KNOWN } from "#shared/registry/level.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/level.ts";
 import { AUTH, leaderOf, type AgentProcess } from "#test/support/agents.ts";
 
 import { untilAllAlive } from "./expectations.ts";
@@ -9,9 +9,9 @@ import { scenario } from "./scenario.ts";
 
 /** Performs a local read and returns the staleness that it reports, in milliseconds. */
 async function ageOf(agent: AgentProcess): Promise<number> {
-  const answer = await agent.get("/api/v1/zone");
-  expect(answer.status).toBe(200);
-  return Number(answer.headers["x-muster-age-ms"]);
+  const response = await agent.get("/api/v1/zone");
+  expect(response.status).toBe(200);
+  return Number(response.headers["x-muster-age-ms"]);
 }
 
 /**
@@ -20,15 +20,15 @@ async function ageOf(agent: AgentProcess): Promise<number> {
  */
 async function expectMinority(agent: AgentProcess): Promise<void> {
   await agent.until("refuses writes", async () => {
-    const answer = await agent.post("/api/v1/zone", { name: `minority ${performance.now()}` });
-    if (answer.status === 504) return false;
-    expect(answer.status).toBe(503);
-    expect(answer.json).toMatchObject({
+    const response = await agent.post("/api/v1/zone", { name: `minority ${performance.now()}` });
+    if (response.status === 504) return false;
+    expect(response.status).toBe(503);
+    expect(response.json).toMatchObject({
       error: { code: 202, message: "quorum_lost" },
       data: {},
       status: false,
     });
-    expect(Number(answer.headers["retry-after"])).toBeGreaterThan(0);
+    expect(Number(response.headers["retry-after"])).toBeGreaterThan(0);
     return true;
   });
   const [before, beganMs] = [await ageOf(agent), performance.now()];
@@ -59,40 +59,40 @@ const tag = (agent: AgentProcess, name: string) =>
 scenario(
   "in a full partition only the majority accepts writes, and both sides converge afterwards",
   "short",
-  async (bed) => {
-    const agents = await bed.formed(3);
-    const load = await bed.startLoad();
-    const lonely = await leaderOf(agents);
-    await lonely.until("there can be jobs", async () => {
-      return (await lonely.get("/muster/v1/status")).json?.cluster?.level === LEVEL_KNOWN;
+  async (harness) => {
+    const agents = await harness.startCluster(3);
+    const load = await harness.startLoad();
+    const isolated = await leaderOf(agents);
+    await isolated.until("there can be jobs", async () => {
+      return (await isolated.get("/muster/v1/status")).json?.cluster?.level === SUPPORTED_LEVEL;
     });
-    const majority = bed.others(lonely);
-    await bed.network.cut(bed.hosts(lonely), bed.hosts(...majority));
+    const majority = harness.others(isolated);
+    await harness.network.cut(harness.hosts(isolated), harness.hosts(...majority));
     await load.untilMore(30, majority);
-    await expectMinority(lonely);
-    expect((await tag(lonely, "lost")).status).toBe(503);
-    await bed.network.heal();
-    await load.untilMore(10, [lonely]);
-    await expectNoLostTag(agents, lonely);
+    await expectMinority(isolated);
+    expect((await tag(isolated, "lost")).status).toBe(503);
+    await harness.network.heal();
+    await load.untilMore(10, [isolated]);
+    await expectNoLostTag(agents, isolated);
     await untilAllAlive(agents);
   },
 );
 
-scenario("two of five hosts rejoin automatically after a one-minute partition", "long", async (bed) => {
-  const agents = await bed.formed(5);
-  const load = await bed.startLoad({ writers: 1, pauseMs: 150 });
-  const [one, two, ...majority] = bed.random.shuffle(agents) as [
+scenario("two of five hosts rejoin automatically after a one-minute partition", "long", async (harness) => {
+  const agents = await harness.startCluster(5);
+  const load = await harness.startLoad({ writers: 1, pauseMs: 150 });
+  const [one, two, ...majority] = harness.random.shuffle(agents) as [
     AgentProcess,
     AgentProcess,
     ...AgentProcess[],
   ];
-  await bed.network.cut(bed.hosts(one, two), bed.hosts(...majority));
+  await harness.network.cut(harness.hosts(one, two), harness.hosts(...majority));
   const over = pause(60_000);
   await load.untilMore(30, majority);
   await expectMinority(one);
   await expectMinority(two);
   await over;
-  await bed.network.heal();
+  await harness.network.heal();
   await load.untilMore(10, [one]);
   await load.untilMore(10, [two]);
   await untilAllAlive(agents);

@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 
 import { expect, test } from "vitest";
 
-import { anywhere } from "#test/support/locate.ts";
+import { permissiveLocator } from "#test/support/locate.ts";
 import { SystemClock } from "#agent/clock/system-clock.ts";
 import { DRIVERS } from "#agent/databases/engines/kinds.ts";
 import type { Command } from "#agent/supervision/running.ts";
@@ -12,7 +12,7 @@ import type { Supervisor } from "#agent/supervision/supervisor.ts";
 
 import { Disk } from "./databases/disk.ts";
 import { PREFIX } from "./leftovers.ts";
-import { whyNot } from "./requirements.ts";
+import { netnsSkipReason } from "./requirements.ts";
 
 const JOURNAL_END = Buffer.from("d510aded", "hex");
 const WRITTEN = {
@@ -20,19 +20,19 @@ const WRITTEN = {
   tarantool: ["00000000000000000000.xlog", Buffer.concat([Buffer.from("XLOG\n0.13\n\n"), JOURNAL_END])],
 } as const;
 
-test.skipIf(whyNot() !== null).each(["redis", "tarantool"] as const)(
+test.skipIf(netnsSkipReason() !== null).each(["redis", "tarantool"] as const)(
   "syncs the journal of a killed %s to disk before restarting it",
   async (engine) => {
     await using stack = new AsyncDisposableStack();
     const root = await mkdtemp(join(tmpdir(), `${PREFIX}${process.pid}-`));
     stack.defer(() => rm(root, { recursive: true }));
     const workDir = join(root, "work");
-    const disk = stack.use(await Disk.make(workDir, 16));
+    const disk = stack.use(await Disk.create(workDir, 16));
     const commands: Command[] = [];
     const supervisor = { run: (command: Command) => void commands.push(command) } as unknown as Supervisor;
     const listen = { address: "127.0.0.1", port: 1 };
     const setting = { engine, name: "a", uuid: null, workDir, listen, command: null, managed: true };
-    const options = { uuid: "a", folder: root, locate: anywhere, watcher: {} };
+    const options = { uuid: "a", directory: root, locate: permissiveLocator, watcher: {} };
     const hosted = await DRIVERS[engine].host({ clock: new SystemClock(), supervisor }, setting, options);
     stack.use(hosted.engine);
     hosted.run?.();
@@ -43,7 +43,7 @@ test.skipIf(whyNot() !== null).each(["redis", "tarantool"] as const)(
     await writeFile(join(workDir, "other"), content);
     await commands[0]?.prepare?.();
     await disk.losePower();
-    await disk.comeBack();
+    await disk.restorePower();
     expect(await readFile(join(workDir, name))).toEqual(content);
     // Control: a file that was never synced is lost.
     expect(await readFile(join(workDir, "other"), "latin1").catch(() => "")).toBe("");

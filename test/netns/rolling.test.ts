@@ -9,13 +9,13 @@ const REFUSAL_MS_MAX = 2000;
 scenario(
   `${ROUNDS} rolling restarts fail no read and leave no write outcome unknown`,
   "long",
-  async (bed) => {
-    const agents = await bed.formed(3);
-    const load = await bed.startLoad();
+  async (harness) => {
+    const agents = await harness.startCluster(3);
+    const load = await harness.startLoad();
     for (let round = 0; round < ROUNDS; round += 1) {
       for (const agent of agents) {
         expect(await agent.stop("SIGTERM")).toBe(0);
-        await load.untilMore(5, bed.others(agent));
+        await load.untilMore(5, harness.others(agent));
         await agent.start();
         await load.untilMore(5, [agent]);
       }
@@ -25,6 +25,6 @@ scenario(
     expect({ refused, broken }).toEqual({ refused: [], broken: [] });
     expect(load.unknown).toEqual([]);
     expect(load.refused.filter(({ tookMs }) => tookMs >= REFUSAL_MS_MAX)).toEqual([]);
-    return `${load.plainReads.answered} plain reads`;
+    return `${load.plainReads.succeeded} plain reads`;
   },
 );

@@ -7,15 +7,15 @@ import { expect, test } from "vitest";
 import { Prng } from "#shared/lib/prng.ts";
 import { appendResult } from "#test/histories/report.ts";
 
-import { Bed } from "./bed.ts";
-import { judge } from "./judge.ts";
-import { guardEnd, sweep } from "./leftovers.ts";
-import { whyNot } from "./requirements.ts";
+import { NetnsHarness } from "./bed.ts";
+import { checkConsistency } from "./judge.ts";
+import { cleanUpOnExit, removeOrphans } from "./leftovers.ts";
+import { netnsSkipReason } from "./requirements.ts";
 
-const reason = whyNot();
+const reason = netnsSkipReason();
 if (reason === null) {
-  sweep();
-  guardEnd();
+  removeOrphans();
+  cleanUpOnExit();
 } else {
   console.warn(`no host can be built of network namespaces here, so nothing is tested: ${reason}`);
 }
@@ -31,18 +31,18 @@ const short = process.env["MUSTER_NETNS"] === "short";
 export function scenario(
   name: string,
   set: "short" | "long",
-  body: (bed: Bed) => Promise<string | void>,
+  body: (harness: NetnsHarness) => Promise<string | void>,
 ): void {
   test(name, async (context) => {
     if (reason !== null) context.skip(reason);
     if (short && set === "long") context.skip("not in the short set");
     const seed = Number(process.env["MUSTER_SEED"] ?? Math.floor(Math.random() * 2 ** 32));
-    await using bed = await Bed.create(new Prng(seed));
+    await using harness = await NetnsHarness.create(new Prng(seed));
     try {
-      const notes = await body(bed);
-      await conclude({ name, seed, notes: notes ?? "" }, bed);
+      const notes = await body(harness);
+      await verifyAndReport({ name, seed, notes: notes ?? "" }, harness);
     } catch (error) {
-      const logs = await keepLogs(name, bed);
+      const logs = await saveLogs(name, harness);
       throw new Error(`${String(error)}\nMUSTER_SEED=${seed}; what the agents said: ${logs}`, {
         cause: error,
       });
@@ -50,13 +50,13 @@ export function scenario(
   });
 }
 
-async function conclude(
+async function verifyAndReport(
   { name, seed, notes }: { readonly name: string; readonly seed: number; readonly notes: string },
-  { load, agents }: Bed,
+  { load, agents }: NetnsHarness,
 ): Promise<void> {
   if (load === null) throw new Error("a scenario without load proves nothing");
   await load.stop();
-  const verdict = await judge(load, agents);
+  const verdict = await checkConsistency(load, agents);
   await appendResult({
     scenario: `netns: ${name}`,
     seed,
@@ -66,7 +66,7 @@ async function conclude(
     lost: verdict.lost.length,
     doubled: verdict.doubled.length,
     unavailable_ms: Math.round(load.unavailableMs),
-    notes: `${agents.length} agents; ${load.linearizableReads.answered} linearizable reads${notes === "" ? "" : `; ${notes}`}`,
+    notes: `${agents.length} agents; ${load.linearizableReads.succeeded} linearizable reads${notes === "" ? "" : `; ${notes}`}`,
   });
   expect({ ...verdict, surprises: load.surprises }).toEqual({
     lost: [],
@@ -77,9 +77,12 @@ async function conclude(
   });
 }
 
-async function keepLogs(name: string, { agents }: Bed): Promise<string> {
-  const folder = join(tmpdir(), `muster-netns-failed-${name.replaceAll(/[^a-z0-9]+/gi, "-").slice(0, 60)}`);
-  await mkdir(folder, { recursive: true });
-  for (const agent of agents) await writeFile(join(folder, `${agent.name}.log`), agent.output);
-  return folder;
+async function saveLogs(name: string, { agents }: NetnsHarness): Promise<string> {
+  const directory = join(
+    tmpdir(),
+    `muster-netns-failed-${name.replaceAll(/[^a-z0-9]+/gi, "-").slice(0, 60)}`,
+  );
+  await mkdir(directory, { recursive: true });
+  for (const agent of agents) await writeFile(join(directory, `${agent.name}.log`), agent.output);
+  return directory;
 }

@@ -7,7 +7,7 @@ import { formCluster, type AgentProcess } from "#test/support/agents.ts";
 import { APPLICATION } from "#test/support/application.ts";
 import {
   declareDatabases,
-  detected,
+  waitForDetection,
   KINDS,
   stageSet,
   type Database,
@@ -16,7 +16,7 @@ import {
 import { untilDown, WebServer } from "#test/support/web-server.ts";
 import { writeEverywhere } from "#test/support/write-everywhere.ts";
 
-import type { Bed } from "./bed.ts";
+import type { NetnsHarness } from "./bed.ts";
 import { run } from "./commands.ts";
 import { scenario } from "./scenario.ts";
 
@@ -24,18 +24,21 @@ const LONG = { timeout: 60_000, interval: 100 };
 const PORTS = { tarantool: 3301, redis: 6379 };
 
 /** A database with a client on the same host, so that no partition separates them. */
-interface Used extends Database {
+interface DatabaseWithClient extends Database {
   readonly write: (key: string) => Promise<void>;
   readonly reads: (key: string) => Promise<boolean>;
 }
 
 /** Adds a host with Tarantool, Redis, a web server and local clients. */
-async function addHost(bed: Bed, stack: AsyncDisposableStack): Promise<readonly Used[]> {
-  const host = await bed.add();
-  const [number = 0] = bed.hosts(host);
-  const launch = bed.network.onHost(number);
+async function addHost(
+  harness: NetnsHarness,
+  stack: AsyncDisposableStack,
+): Promise<readonly DatabaseWithClient[]> {
+  const host = await harness.add();
+  const [number = 0] = harness.hosts(host);
+  const launch = harness.network.onHost(number);
   const server = new WebServer(join(host.dir, "nginx"), "127.0.0.1:80", launch);
-  host.env["MUSTER_SERVICES"] = server.declared;
+  host.env["MUSTER_SERVICES"] = server.servicesSetting;
   await server.start();
   const tarantool = stack.use(await TarantoolClient.start(APPLICATION, launch));
   return declareDatabases(host, host.address, PORTS).map((database) => {
@@ -61,26 +64,30 @@ async function addHost(bed: Bed, stack: AsyncDisposableStack): Promise<readonly 
 scenario(
   "partitioning the primaries' host fails over without split brain and marks its services down",
   "short",
-  async (bed) => {
+  async (harness) => {
     await using stack = new AsyncDisposableStack();
-    const hosts = [await addHost(bed, stack), await addHost(bed, stack), await addHost(bed, stack)];
-    const agents = bed.agents as [AgentProcess, AgentProcess, AgentProcess];
+    const hosts = [
+      await addHost(harness, stack),
+      await addHost(harness, stack),
+      await addHost(harness, stack),
+    ];
+    const agents = harness.agents as [AgentProcess, AgentProcess, AgentProcess];
     await Promise.all(agents.map((agent) => agent.start()));
     await formCluster(agents);
-    const [lonely, other, third] = agents;
-    const load = await bed.startLoad({ writers: 1, pauseMs: 200 });
+    const [isolated, other, third] = agents;
+    const load = await harness.startLoad({ writers: 1, pauseMs: 200 });
 
-    const sets = new Map<Kind, readonly Used[]>();
+    const sets = new Map<Kind, readonly DatabaseWithClient[]>();
     for (const kind of KINDS) {
       const set = hosts.flat().filter((database) => database.kind === kind);
       sets.set(kind, set);
-      await stageSet(lonely, set, await detected(lonely, set));
+      await stageSet(isolated, set, await waitForDetection(isolated, set));
     }
-    expect((await lonely.post("/api/v1/version", undefined)).status).toBe(200);
-    const arrives = (database: Used | undefined, key: string) =>
+    expect((await isolated.post("/api/v1/version", undefined)).status).toBe(200);
+    const arrives = (database: DatabaseWithClient | undefined, key: string) =>
       vi.waitFor(async () => expect(await database?.reads(key)).toBe(true), LONG);
-    for (const [master, ...replicas] of sets.values()) {
-      await vi.waitFor(() => master?.write("before"), LONG);
+    for (const [primary, ...replicas] of sets.values()) {
+      await vi.waitFor(() => primary?.write("before"), LONG);
       for (const replica of replicas) await arrives(replica, "before");
     }
     for (const agent of agents) await untilDown(agent, 0);
@@ -91,19 +98,19 @@ scenario(
         100,
       ),
     );
-    await bed.network.cut(bed.hosts(lonely), bed.hosts(other, third));
+    await harness.network.cut(harness.hosts(isolated), harness.hosts(other, third));
     for (const [, ...replicas] of sets.values())
       await vi.waitFor(() => Promise.any(replicas.map(({ write }) => write("meanwhile"))), LONG);
     await untilDown(other, 1);
-    await untilDown(lonely, 2);
+    await untilDown(isolated, 2);
     await load.untilMore(10, [other, third]);
 
-    await bed.network.heal();
+    await harness.network.heal();
     for (const agent of agents) await untilDown(agent, 0);
-    for (const [master] of sets.values()) await arrives(master, "meanwhile");
+    for (const [primary] of sets.values()) await arrives(primary, "meanwhile");
     for (const { stop } of writing) {
       const { refused } = await stop();
-      expect(refused).toContain(lonely.name);
+      expect(refused).toContain(isolated.name);
     }
   },
 );

@@ -10,13 +10,13 @@ import { ROOT } from "#test/tidy/files.ts";
 // Checks the packaged alert rules and dashboard with promtool. test/e2e/metrics.test.ts checks that the agent exports
 // the metrics that they use.
 
-const folder = mkdtempSync(join(tmpdir(), "muster-alerts-"));
-afterAll(() => rmSync(folder, { recursive: true }));
+const directory = mkdtempSync(join(tmpdir(), "muster-alerts-"));
+afterAll(() => rmSync(directory, { recursive: true }));
 
 /** Writes a file as JSON, which is valid YAML, and returns its path. */
-function written(name: string, content: unknown): string {
-  writeFileSync(join(folder, name), JSON.stringify(content));
-  return join(folder, name);
+function writeYaml(name: string, content: unknown): string {
+  writeFileSync(join(directory, name), JSON.stringify(content));
+  return join(directory, name);
 }
 
 /** Samples by series, one per minute for 30 minutes: `5+2x30` starts at 5 and increases by 2. */
@@ -24,7 +24,7 @@ type Series = Readonly<Record<string, string>>;
 const [NO, YES, GROWS] = ["0x30", "1x30", "0+60x30"];
 const DAY_S = 86_400;
 
-const WELL: Series = {
+const HEALTHY: Series = {
   "up{}": YES,
   'muster_build_info{version="1"}': YES,
   'muster_bootstrap_state{state="completed"}': YES,
@@ -108,7 +108,7 @@ test("each alert fires for its fault and for no other", () => {
   const tests = CASES.map(([name, alert, series]) => ({
     name,
     interval: "1m",
-    input_series: Object.entries({ ...WELL, ...series }).map(([text, values]) => ({
+    input_series: Object.entries({ ...HEALTHY, ...series }).map(([text, values]) => ({
       series: text.replace("{", '{job="muster",instance="a",'),
       values,
     })),
@@ -120,9 +120,9 @@ test("each alert fires for its fault and for no other", () => {
       },
     ],
   }));
-  expect(promtool(["test", "rules", written("tests.yml", { rule_files: [join(ROOT, ALERTS)], tests })])).toBe(
-    "",
-  );
+  expect(
+    promtool(["test", "rules", writeYaml("tests.yml", { rule_files: [join(ROOT, ALERTS)], tests })]),
+  ).toBe("");
   const tested = new Set(CASES.flatMap(([, alert]) => (alert === null ? [] : `Muster${alert}`)));
   expect(tested).toEqual(new Set(alertQueries().keys()));
 });
@@ -130,6 +130,6 @@ test("each alert fires for its fault and for no other", () => {
 test("promtool accepts the alert rules and dashboard queries", () => {
   const rules = dashboardQueries().map((expr, place) => ({ record: `panel:${place}`, expr }));
   expect(rules.length).toBeGreaterThan(20);
-  const panels = written("panels.yml", { groups: [{ name: "panels", rules }] });
+  const panels = writeYaml("panels.yml", { groups: [{ name: "panels", rules }] });
   expect(promtool(["check", "rules", "--lint-fatal", join(ROOT, ALERTS), panels])).toBe("");
 });

@@ -30,7 +30,7 @@ test.for([
     env,
     cwd: dir.path,
   });
-  await terminal.shows(/ready> /);
+  await terminal.waitForOutput(/ready> /);
   terminal.type(`${setUp}; muster() { echo "got:$*:"; }\n`);
   const lines = [
     ["inst\tres\tweb1", "instances restart web1"],
@@ -38,9 +38,9 @@ test.for([
     ["backup insp\tmy.c\t", "backup inspect my.cluster.backup"],
   ];
   for (const [keys, words] of lines) {
-    await terminal.shows(/\n.*ready> $/);
+    await terminal.waitForOutput(/\n.*ready> $/);
     terminal.type(`muster ${keys}\n`);
-    await terminal.shows(new RegExp(`got:${words}:`));
+    await terminal.waitForOutput(new RegExp(`got:${words}:`));
   }
   terminal.type("exit\n");
   expect(await terminal.ended).toBe(0);

@@ -6,7 +6,7 @@ import { basename, join } from "node:path";
 
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 
-import { Storage } from "#agent/instances/storage.ts";
+import { InstanceStorage } from "#agent/instances/storage.ts";
 import { hasProgram } from "#agent/programs/find.ts";
 import { diskSuite, writeAt } from "#test/suites/disks.ts";
 import { volumesIn } from "#test/support/volumes.ts";
@@ -42,7 +42,7 @@ describe.skipIf(WITHOUT_QEMU !== null)(WITHOUT_QEMU ?? "qcow2", () => {
     async (option) => {
       const local = await mkdtemp(join(tmpdir(), "muster-disks-"));
       onTestFinished(() => rm(local, { recursive: true }));
-      const storage = new Storage({ local, shared: null });
+      const storage = new InstanceStorage({ local, shared: null });
       const instance = {
         ...form,
         uuid: "i-1",
@@ -50,7 +50,7 @@ describe.skipIf(WITHOUT_QEMU !== null)(WITHOUT_QEMU ?? "qcow2", () => {
         installed: 1,
         made: false,
       };
-      const { disks } = await storage.make(instance);
+      const { disks } = await storage.ensure(instance);
       await writeFile(join(local, "secret"), "secret");
       qemuImg(
         "create",
@@ -61,7 +61,7 @@ describe.skipIf(WITHOUT_QEMU !== null)(WITHOUT_QEMU ?? "qcow2", () => {
         disks[0]?.path ?? "",
         "4M",
       );
-      await expect(storage.make(instance)).rejects.toThrow("names another file");
+      await expect(storage.ensure(instance)).rejects.toThrow("names another file");
       await expect(storage.pack(instance, new AbortController().signal)).rejects.toThrow(
         "names another file",
       );
@@ -78,13 +78,13 @@ describe.skipIf(WITHOUT_LVM !== null)(WITHOUT_LVM ?? "volumes of LVM", () => {
   let loop: string;
 
   beforeAll(async () => {
-    const folder = await mkdtemp(join(tmpdir(), "muster-lvm-"));
-    env.LVM_SYSTEM_DIR = folder;
-    await writeFile(join(folder, "disk"), Buffer.alloc(32 * 1024 * 1024, "former"));
-    loop = run("losetup", "--find", "--show", join(folder, "disk"));
+    const directory = await mkdtemp(join(tmpdir(), "muster-lvm-"));
+    env.LVM_SYSTEM_DIR = directory;
+    await writeFile(join(directory, "disk"), Buffer.alloc(32 * 1024 * 1024, "former"));
+    loop = run("losetup", "--find", "--show", join(directory, "disk"));
     // Restrict LVM to the test's loop device.
     await writeFile(
-      join(folder, "lvm.conf"),
+      join(directory, "lvm.conf"),
       `devices { use_devicesfile = 0 global_filter = ["a|^${loop}$|", "r|.*|"] }\n`,
     );
     await mkdir(nodes);
@@ -93,7 +93,7 @@ describe.skipIf(WITHOUT_LVM !== null)(WITHOUT_LVM ?? "volumes of LVM", () => {
   afterAll(async () => {
     run("vgremove", "--force", group);
     run("losetup", "--detach", loop);
-    for (const folder of [nodes, env.LVM_SYSTEM_DIR]) await rm(folder, { recursive: true });
+    for (const directory of [nodes, env.LVM_SYSTEM_DIR]) await rm(directory, { recursive: true });
   });
 
   diskSuite({

@@ -3,17 +3,17 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 import { createLog } from "#agent/log/logger.ts";
 import { Notifier } from "#agent/systemd/notify.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
-import { ServiceManager } from "#test/support/service-manager.ts";
+import { NotifyReceiver } from "#test/support/service-manager.ts";
 
 // Uses the real systemd-notify and a real datagram socket. Only systemd itself is faked.
 
 const quiet = await createLog({ level: "error", format: "json", host: "test" }, { write: () => undefined });
 
-let manager: ServiceManager;
+let manager: NotifyReceiver;
 let socket: string;
 
 beforeEach(async () => {
-  manager = await ServiceManager.start();
+  manager = await NotifyReceiver.start();
   ({ socket } = manager);
 });
 

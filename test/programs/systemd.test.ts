@@ -14,7 +14,7 @@ const unit = read("systemd/muster.service");
 const EXEC_START = /^ExecStart=.*$/m;
 
 /** Returns the errors that systemd-analyze finds in a unit. Substitutes /bin/true, since muster is not installed. */
-function complaints(text: string): string {
+function verifyUnit(text: string): string {
   const path = join(dir, "muster.service");
   writeFileSync(path, text.replace(EXEC_START, "ExecStart=/bin/true agent"));
   const { stdout, stderr, status, error } = spawnSync("systemd-analyze", ["verify", "--man=no", path], {
@@ -27,11 +27,11 @@ function complaints(text: string): string {
 }
 
 test("systemd-analyze accepts the unit", () => {
-  expect(complaints(unit)).toBe("");
+  expect(verifyUnit(unit)).toBe("");
 });
 
 test("systemd-analyze reports a misspelled directive", () => {
-  expect(complaints(unit.replace("WatchdogSec=", "WatchdogSeconds="))).toContain("WatchdogSeconds");
+  expect(verifyUnit(unit.replace("WatchdogSec=", "WatchdogSeconds="))).toContain("WatchdogSeconds");
 });
 
 test("the unit's security exposure score is at most 2.0", () => {

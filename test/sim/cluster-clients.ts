@@ -1,7 +1,7 @@
 import type { ClusterOracle } from "./cluster-oracle.ts";
 import type { Process, SimHost } from "./cluster-host.ts";
 import type { Schedule } from "./cluster-schedule.ts";
-import { randomConfiguring } from "./registry-commands.ts";
+import { randomConfigCommand } from "./registry-commands.ts";
 import type { ClusterIdentity } from "#agent/ports/store.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { Prng } from "#shared/lib/prng.ts";
@@ -10,10 +10,10 @@ import type { Command } from "#shared/registry/commands.ts";
 const WRITE_MS = 2500;
 const READ_MS = 2000;
 /** Time without a response after which a client retries on another agent. */
-const IMPATIENT_MS = 4000;
+const RETRY_AFTER_MS = 4000;
 
 /** The parts of the simulation that clients depend on. */
-interface ClientWorld {
+interface ClientContext {
   readonly schedule: Schedule;
   readonly prng: Prng;
   /** Oracle for the cluster's newest incarnation. */
@@ -35,45 +35,45 @@ interface Operation {
   readonly key: string | undefined;
   tries: number;
   /** Whether some attempt of the write may have been applied. */
-  exposed: boolean;
-  over: boolean;
+  mayHaveApplied: boolean;
+  finished: boolean;
 }
 
 /** Simulated clients of all agents. They record responses and retry writes that get none. */
 export class Clients {
-  readonly #world: ClientWorld;
+  readonly #sim: ClientContext;
   #operations = 0;
 
-  constructor(world: ClientWorld) {
-    this.#world = world;
+  constructor(sim: ClientContext) {
+    this.#sim = sim;
   }
 
   /** Submits a random write to a random agent. */
   write(): void {
-    const host = this.#someone();
-    if (host !== null) this.order(host, this.#command());
+    const host = this.#randomMember();
+    if (host !== null) this.submit(host, this.#command());
   }
 
   /** Submits a write to the host, retrying elsewhere if it has an idempotency key. `done()` reports completion. */
-  order(host: SimHost, command: Command): { readonly done: () => boolean } {
-    const { prng } = this.#world;
+  submit(host: SimHost, command: Command): { readonly done: () => boolean } {
+    const { prng } = this.#sim;
     this.#operations += 1;
     const name = `op-${this.#operations}`;
     const key = prng.chance(0.4) ? `key-${this.#operations}` : undefined;
-    const operation: Operation = { name, command, key, tries: 0, exposed: false, over: false };
-    this.#world.begun(name);
+    const operation: Operation = { name, command, key, tries: 0, mayHaveApplied: false, finished: false };
+    this.#sim.begun(name);
     this.#try(host, operation);
-    return { done: () => operation.over };
+    return { done: () => operation.finished };
   }
 
   async read(): Promise<void> {
-    const { prng, count, defect } = this.#world;
-    const host = this.#someone();
+    const { prng, count, defect } = this.#sim;
+    const host = this.#randomMember();
     const process = host?.process ?? null;
     if (host === null || process === null) return;
     const { replica } = process;
     const { identity } = process.cluster;
-    const oracle = this.#world.oracleOf(identity);
+    const oracle = this.#sim.oracleOf(identity);
     const before = oracle.acknowledged;
     const linearizable = prng.chance(0.5);
     try {
@@ -92,45 +92,45 @@ export class Clients {
   }
 
   /** Checks that the index served by a member's default reads never decreases. */
-  glance({ peer, process }: SimHost): void {
+  checkMonotonicRead({ peer, process }: SimHost): void {
     if (process === null) return;
     const { index } = process.replica.state;
     const member = process.bootstrap.state.name === "completed";
-    if (member && index < process.shown) {
-      this.#world.defect(new Error(`broken: ${peer} showed ${process.shown}, and now ${index}`));
+    if (member && index < process.highestReadIndex) {
+      this.#sim.defect(new Error(`broken: ${peer} showed ${process.highestReadIndex}, and now ${index}`));
     }
-    process.shown = member ? index : 0;
+    process.highestReadIndex = member ? index : 0;
   }
 
   #try(host: SimHost, operation: Operation): void {
     const { process } = host;
     if (process === null) return;
     operation.tries += 1;
-    let answered = false;
-    void this.#attempt(process, operation).finally(() => (answered = true));
-    this.#world.schedule.after(IMPATIENT_MS, () => {
-      if (answered || operation.over) return;
-      operation.exposed = true;
-      this.#again(operation);
+    let settled = false;
+    void this.#attempt(process, operation).finally(() => (settled = true));
+    this.#sim.schedule.after(RETRY_AFTER_MS, () => {
+      if (settled || operation.finished) return;
+      operation.mayHaveApplied = true;
+      this.#retry(operation);
     });
   }
 
   /** Attempts the write once. Never rejects, and never settles if the agent dies. */
   async #attempt(process: Process, operation: Operation): Promise<void> {
-    const { count, defect } = this.#world;
+    const { count, defect } = this.#sim;
     const { name, command, key } = operation;
     // Check the response against the cluster incarnation in which the request was sent.
-    const oracle = this.#world.oracleOf(process.cluster.identity);
+    const oracle = this.#sim.oracleOf(process.cluster.identity);
     const options = { by: name, timeoutMs: WRITE_MS, ...(key === undefined ? {} : { key }) };
     try {
       const { index, result } = await process.replica.submit(command, options);
       if (!result.ok && result.refusal.kind === "request_expired") {
-        operation.exposed = true;
+        operation.mayHaveApplied = true;
         return;
       }
-      operation.over = true;
+      operation.finished = true;
       count(result.ok ? `done: ${command.type}` : `refused: ${result.refusal.kind}`);
-      oracle.told(name, {
+      oracle.recordOutcome(name, {
         index,
         outcome: result.ok ? { value: result.value } : { refused: result.refusal.kind },
       });
@@ -141,31 +141,31 @@ export class Clients {
         return;
       }
       count(`writes: ${error.kind}`);
-      if (error.kind === "outcome_unknown") operation.exposed = true;
-      else if (!operation.exposed && !operation.over) oracle.told(name, "refused");
-      this.#again(operation);
+      if (error.kind === "outcome_unknown") operation.mayHaveApplied = true;
+      else if (!operation.mayHaveApplied && !operation.finished) oracle.recordOutcome(name, "refused");
+      this.#retry(operation);
     }
   }
 
   /** Retries a write on a random member, which is safe only with an idempotency key. */
-  #again(operation: Operation): void {
-    const { schedule, prng } = this.#world;
-    if (operation.key === undefined || operation.over || operation.tries >= 4) return;
+  #retry(operation: Operation): void {
+    const { schedule, prng } = this.#sim;
+    if (operation.key === undefined || operation.finished || operation.tries >= 4) return;
     schedule.after(prng.between(20, 500), () => {
-      const host = this.#someone();
-      if (host === null || operation.over) return;
-      this.#world.begun(operation.name);
+      const host = this.#randomMember();
+      if (host === null || operation.finished) return;
+      this.#sim.begun(operation.name);
       this.#try(host, operation);
     });
   }
 
-  #someone(): SimHost | null {
-    const members = this.#world.members();
-    return members.length === 0 ? null : this.#world.prng.pick(members);
+  #randomMember(): SimHost | null {
+    const members = this.#sim.members();
+    return members.length === 0 ? null : this.#sim.prng.pick(members);
   }
 
   #command(): Command {
-    const { prng, oracle } = this.#world;
+    const { prng, oracle } = this.#sim;
     const { zones, hosts, zoneIds, nodes } = oracle.rules;
     const uuid = `uuid-${prng.between(1, hosts.length + 1)}`;
     const zone = zones.length > 0 && prng.chance(0.8) ? prng.pick(zones).id : prng.below(zoneIds + 3);
@@ -181,7 +181,7 @@ export class Clients {
       () => ({ type: "node.update", uuid, zone_id: zone }),
       () => ({ type: "node.unregister", uuid }),
       () => ({ type: "group.create", uuid: `group-${this.#operations}`, name: `g${prng.below(40)}` }),
-      () => (prng.chance(0.3) ? { type: "replicaset.create", ...set } : randomConfiguring(prng)),
+      () => (prng.chance(0.3) ? { type: "replicaset.create", ...set } : randomConfigCommand(prng)),
     ])();
   }
 }

@@ -5,11 +5,11 @@ import type { Prng } from "#shared/lib/prng.ts";
 import { request } from "#test/unit/agent/bootstrap/fake-host.ts";
 
 /** Delay before retrying the disaster when every possible set of survivors would still have a quorum. */
-const AGAIN_MS = 500;
+const RETRY_MS = 500;
 /** Probability per poll that the simulated operator requests a cluster recovery. */
-const ASKS = 0.3;
+const RECOVERY_PROBABILITY = 0.3;
 
-interface DisasterWorld {
+interface DisasterContext {
   readonly prng: Prng;
   readonly schedule: Schedule;
   readonly hosts: readonly SimHost[];
@@ -18,7 +18,7 @@ interface DisasterWorld {
   readonly note: (line: string) => void;
 }
 
-interface Deeds {
+interface OperatorActions {
   /** Destroys the host's disk and schedules a replacement host. */
   lose(host: SimHost): void;
   /** Takes the host down until `untilMs`, preserving its disk. */
@@ -33,65 +33,65 @@ interface Deeds {
  * its own registry copy or the best of the others. Some survivors return later with the old incarnation.
  */
 export class Disaster {
-  readonly #world: DisasterWorld;
-  readonly #deeds: Deeds;
+  readonly #sim: DisasterContext;
+  readonly #actions: OperatorActions;
   #chosen: SimHost | null = null;
   #nodes: readonly string[] = [];
   #over = false;
 
-  constructor(world: DisasterWorld, deeds: Deeds) {
-    this.#world = world;
-    this.#deeds = deeds;
+  constructor(sim: DisasterContext, actions: OperatorActions) {
+    this.#sim = sim;
+    this.#actions = actions;
   }
 
   /** Whether the disks were destroyed and the cluster has not recovered yet. */
-  get lasts(): boolean {
+  get isOngoing(): boolean {
     return this.#chosen !== null && !this.#over;
   }
 
   /** Triggers the disaster after `atMs`, retrying until survivors without a quorum exist or `calm` returns true. */
-  await(atMs: number, calm: () => boolean): void {
-    const { schedule } = this.#world;
+  scheduleAfter(atMs: number, calm: () => boolean): void {
+    const { schedule } = this.#sim;
     schedule.after(atMs, () => {
-      if (!calm() && !this.#strike()) this.await(AGAIN_MS, calm);
+      if (!calm() && !this.#strike()) this.scheduleAfter(RETRY_MS, calm);
     });
   }
 
   /** Requests a cluster recovery on the chosen survivor until it succeeds. */
-  tend(host: SimHost, process: Process): void {
+  driveRecovery(host: SimHost, process: Process): void {
     if (host !== this.#chosen || this.#over) return;
-    const { prng, count, note } = this.#world;
+    const { prng, count, note } = this.#sim;
     if ((process.cluster.identity?.incarnation ?? 1) > 1) {
       this.#over = true;
       count("recoveries done");
       note(`${host.peer} has recovered the cluster`);
       return;
     }
-    if (!prng.chance(ASKS)) return;
+    if (!prng.chance(RECOVERY_PROBABILITY)) return;
     count("recoveries begun");
     const failed = recoveryOf(process.bootstrap.state);
     if (failed !== null) count(`recoveries broken off: ${failed}`);
     process.bootstrap
       .start("recover_cluster", request({ nodes: this.#nodes }))
-      .catch((error: unknown) => this.#deeds.refused(error));
+      .catch((error: unknown) => this.#actions.refused(error));
   }
 
   /**
    * Returns whether a host can never learn of the recovery, because its stale registry lists no member of the recovered
    * cluster. The operator must clear it (docs/OUTAGE.md, "Recovering a lost cluster").
    */
-  cannotBeTold(process: Process): boolean {
+  isStranded(process: Process): boolean {
     const incarnationOf = (of: Process | null): number => of?.cluster.identity?.incarnation ?? 1;
     const own = incarnationOf(process);
-    const later = this.#world.members().filter((host) => incarnationOf(host.process) > own);
+    const later = this.#sim.members().filter((host) => incarnationOf(host.process) > own);
     const { members } = process.replica.state;
     return this.#over && later.length > 0 && !later.some(({ peer }) => members.has(peer));
   }
 
   #strike(): boolean {
-    const { prng, schedule, hosts, count, note } = this.#world;
-    const members = this.#world.members().filter((host) => !this.#deeds.isRemoved(host));
-    const left = drawSurvivors(members, prng);
+    const { prng, schedule, hosts, count, note } = this.#sim;
+    const members = this.#sim.members().filter((host) => !this.#actions.isRemoved(host));
+    const left = pickSurvivors(members, prng);
     const [chosen, ...others] = left;
     if (chosen === undefined) return false;
     count("disasters");
@@ -99,19 +99,19 @@ export class Disaster {
     this.#chosen = chosen;
     this.#nodes = prng.chance(0.7) ? others.map(({ address }) => address) : [];
     for (const host of hosts) {
-      if (!host.retired && !left.includes(host) && !isOutside(host.process)) this.#deeds.lose(host);
+      if (!host.retired && !left.includes(host) && !isOutside(host.process)) this.#actions.lose(host);
     }
     for (const host of others) {
       if (!prng.chance(0.5)) continue;
       count("stragglers");
-      this.#deeds.sendAway(host, schedule.nowMs + prng.between(2000, 10_000));
+      this.#actions.sendAway(host, schedule.nowMs + prng.between(2000, 10_000));
     }
     return true;
   }
 }
 
 /** Picks random survivors that can never form a quorum. Returns an empty list if there are none. */
-function drawSurvivors(members: readonly SimHost[], prng: Prng): readonly SimHost[] {
+function pickSurvivors(members: readonly SimHost[], prng: Prng): readonly SimHost[] {
   const left: SimHost[] = [];
   for (const host of prng.shuffle(members)) {
     if (left.length > 0 && prng.chance(0.2)) continue;

@@ -1,4 +1,4 @@
-import type { Life } from "./cluster-life.ts";
+import type { ProcessLifetime } from "./cluster-life.ts";
 import type { Schedule } from "./cluster-schedule.ts";
 import { WriteFailed, type StoreDisk, type Stores } from "#agent/ports/store.ts";
 import type { Prng } from "#shared/lib/prng.ts";
@@ -6,12 +6,12 @@ import {
   copyOf,
   emptyContent,
   heldIn,
-  writers,
-  type Change,
-  type Content,
+  storeWriters,
+  type DiskChange,
+  type DiskContent,
 } from "#test/support/store-content.ts";
 
-export interface DiskWeather {
+export interface DiskConditions {
   /** Maximum write latency. */
   readonly delayMsMax: number;
   /** Probability that a write fails. A failed write may still have reached the disk. */
@@ -20,7 +20,7 @@ export interface DiskWeather {
   readonly full: boolean;
 }
 
-export const GOOD_DISK: DiskWeather = { delayMsMax: 2, failure: 0, full: false };
+export const GOOD_DISK: DiskConditions = { delayMsMax: 2, failure: 0, full: false };
 
 const SIZE_BYTES = 1e9;
 
@@ -30,15 +30,15 @@ const SIZE_BYTES = 1e9;
  * random prefix of all unsynced batches.
  */
 export class SimDisk {
-  weather: DiskWeather = GOOD_DISK;
+  conditions: DiskConditions = GOOD_DISK;
   readonly #schedule: Schedule;
   readonly #prng: Prng;
   readonly #uuid: string;
   #durable = emptyContent();
-  #seen = emptyContent();
+  #visible = emptyContent();
   /** Writes that are visible to readers but not yet synced. */
-  #unsynced: Change[] = [];
-  #underWay: Change[] = [];
+  #unsynced: DiskChange[] = [];
+  #inFlight: DiskChange[] = [];
   #busyUntilMs = 0;
 
   constructor(
@@ -51,8 +51,8 @@ export class SimDisk {
   }
 
   /** The disk content currently visible to readers. */
-  get content(): Readonly<Content> {
-    return this.#seen;
+  get content(): Readonly<DiskContent> {
+    return this.#visible;
   }
 
   /** Delays new writes until `ms` has passed. */
@@ -62,28 +62,28 @@ export class SimDisk {
 
   crash(powerCut: boolean): void {
     const sure = powerCut ? [] : this.#unsynced;
-    const unsure = powerCut ? [...this.#unsynced, ...this.#underWay] : this.#underWay;
+    const unsure = powerCut ? [...this.#unsynced, ...this.#inFlight] : this.#inFlight;
     const kept = [...sure, ...unsure.slice(0, this.#prng.below(unsure.length + 1))];
     for (const change of kept) change(this.#durable);
-    this.#seen = copyOf(this.#durable);
+    this.#visible = copyOf(this.#durable);
     this.#unsynced = [];
-    this.#underWay = [];
+    this.#inFlight = [];
     this.#busyUntilMs = 0;
   }
 
   /** Opens the disk's stores for one process. */
-  open(life: Life): Stores & { readonly disk: StoreDisk } {
+  open(lifetime: ProcessLifetime): Stores & { readonly disk: StoreDisk } {
     let host: Promise<{ uuid: string; starts: number }> | null = null;
     /** As in the real store, a failed write leaves the content unknown, so further writes are rejected. */
     let failure: WriteFailed | null = null;
-    const read = <T>(get: (content: Content) => T): Promise<T> =>
+    const read = <T>(get: (content: DiskContent) => T): Promise<T> =>
       new Promise((resolve) => {
-        if (!life.dies("disk")) life.after(1, () => resolve(get(this.#seen)));
+        if (!lifetime.dies("disk")) lifetime.after(1, () => resolve(get(this.#visible)));
       });
-    const write = async (sync: boolean, change: Change): Promise<void> => {
+    const write = async (sync: boolean, change: DiskChange): Promise<void> => {
       if (failure !== null) throw failure;
       try {
-        await this.#write(life, sync, change);
+        await this.#write(lifetime, sync, change);
       } catch (error) {
         if (error instanceof WriteFailed) failure = error;
         throw error;
@@ -95,7 +95,7 @@ export class SimDisk {
       await write(true, (content) => void (content.host = now));
       return now;
     };
-    const { log, save, recover, forgetCluster } = writers(write);
+    const { log, save, recover, forgetCluster } = storeWriters(write);
     return {
       log: {
         ...log,
@@ -115,7 +115,7 @@ export class SimDisk {
       },
       recover,
       held: () => read(heldIn),
-      clearRemains: () => Promise.resolve(),
+      purgeDeletedData: () => Promise.resolve(),
       forgetCluster,
       disk: {
         path: "/simulated",
@@ -123,43 +123,43 @@ export class SimDisk {
           return failure;
         },
         space: () =>
-          read(() => ({ totalBytes: SIZE_BYTES, freeBytes: this.weather.full ? 0 : SIZE_BYTES / 2 })),
-        probe: () => this.#write(life, true, () => undefined),
+          read(() => ({ totalBytes: SIZE_BYTES, freeBytes: this.conditions.full ? 0 : SIZE_BYTES / 2 })),
+        probe: () => this.#write(lifetime, true, () => undefined),
         scrub: () => read(() => null),
         scrubbedAll: true,
         reopen: async () => {
-          await this.#write(life, true, () => undefined);
+          await this.#write(lifetime, true, () => undefined);
           failure = null;
         },
       },
     };
   }
 
-  #write(life: Life, sync: boolean, change: Change): Promise<void> {
-    const { delayMsMax, failure, full } = this.weather;
+  #write(lifetime: ProcessLifetime, sync: boolean, change: DiskChange): Promise<void> {
+    const { delayMsMax, failure, full } = this.conditions;
     return new Promise((resolve, reject) => {
-      if (life.dies("disk")) return;
+      if (lifetime.dies("disk")) return;
       const fails = full || this.#prng.chance(failure);
       // A failed write may still have reached the disk.
       const effect = fails && this.#prng.chance(0.5) ? (): void => undefined : change;
-      this.#underWay.push(effect);
+      this.#inFlight.push(effect);
       const { nowMs } = this.#schedule;
       this.#busyUntilMs = Math.max(this.#busyUntilMs, nowMs) + this.#prng.between(1, delayMsMax);
       this.#schedule.after(this.#busyUntilMs - nowMs, () => {
-        if (!life.alive) return;
-        this.#underWay.shift();
+        if (!lifetime.alive) return;
+        this.#inFlight.shift();
         try {
-          effect(this.#seen);
+          effect(this.#visible);
         } catch (error) {
-          life.enter(() => reject(error));
+          lifetime.enter(() => reject(error));
           return;
         }
         this.#unsynced.push(effect);
         if (sync && !fails) {
           for (const each of this.#unsynced.splice(0)) each(this.#durable);
         }
-        if (life.dies("disk")) return;
-        life.enter(() => {
+        if (lifetime.dies("disk")) return;
+        lifetime.enter(() => {
           if (fails) reject(new WriteFailed(new Error(full ? "ENOSPC" : "EIO"), { full }));
           else resolve();
         });

@@ -1,4 +1,4 @@
-import type { NetWeather } from "./cluster-net.ts";
+import type { NetworkConditions } from "./cluster-net.ts";
 import type { Prng } from "#shared/lib/prng.ts";
 
 /** Fault types and rates for one seed. Each seed gets its own mix, so that no fault always masks another. */
@@ -6,7 +6,7 @@ export interface Faults {
   readonly hosts: number;
   /** Number of hosts present at the start. The rest are added later. */
   readonly first: number;
-  readonly net: NetWeather;
+  readonly net: NetworkConditions;
   readonly diskMsMax: number;
   readonly diskFailure: number;
   /** Probability that a process crashes at each disk operation, network send or join protocol step. */
@@ -44,7 +44,7 @@ export interface Faults {
 
 const NEVER = Number.POSITIVE_INFINITY;
 
-export function drawFaults(prng: Prng): Faults {
+export function randomFaults(prng: Prng): Faults {
   const hosts = prng.pick([3, 3, 4, 4, 5, 5, 6, 7]);
   return {
     hosts,

@@ -1,27 +1,27 @@
 import { SimCredentials } from "./cluster-credentials.ts";
 import { SimDisk } from "./cluster-disk.ts";
-import { Life, LifeClock, type Boundary, type HostTime } from "./cluster-life.ts";
+import { ProcessLifetime, ProcessClock, type CrashPoint, type HostTime } from "./cluster-life.ts";
 import type { SimNet } from "./cluster-net.ts";
 import type { ClusterOracle } from "./cluster-oracle.ts";
 import type { Schedule } from "./cluster-schedule.ts";
-import type { Strangers } from "./cluster-strangers.ts";
+import type { SimJoinChannels } from "./cluster-strangers.ts";
 import { SimTransport } from "./cluster-transport.ts";
-import { watchCore } from "./cluster-watch.ts";
+import { observeCore } from "./cluster-watch.ts";
 import { NoClusterYet, type ResolvePeer } from "#agent/bootstrap/discovery/resolve-peer.ts";
 import type { BootstrapDriver } from "#agent/bootstrap/driver.ts";
 import type { Departure } from "#agent/bootstrap/leaving/departure.ts";
-import { GuessLine } from "#agent/credentials/guess-line.ts";
+import { QueuedLoginThrottle } from "#agent/credentials/guess-line.ts";
 import { joinProofs } from "#agent/credentials/join-proofs.ts";
 import {
   buildBootstrap,
   buildDeparture,
-  buildGroup,
-  comeBack,
-  speakForItself,
-  type Group,
+  buildMemberComponents,
+  resumeAfterRestart,
+  publishHostState,
+  type MemberComponents,
 } from "#agent/member.ts";
 import { WriteFailed, type ClusterIdentity, type Stores } from "#agent/ports/store.ts";
-import type { ReplicaOptions } from "#agent/registry/options.ts";
+import type { RegistryNodeOptions } from "#agent/registry/options.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 import { RaftCore } from "#shared/consensus/core.ts";
 import type { Prng } from "#shared/lib/prng.ts";
@@ -38,12 +38,12 @@ const STOP_MS_MAX = 5000;
 const HAND_OVER_MS_MAX = 1500;
 
 /** The parts of the simulation that a host depends on. */
-export interface HostWorld {
+export interface HostContext {
   readonly schedule: Schedule;
   readonly prng: Prng;
   readonly net: SimNet;
-  readonly strangers: Strangers;
-  readonly raft: Partial<ReplicaOptions>;
+  readonly strangers: SimJoinChannels;
+  readonly raft: Partial<RegistryNodeOptions>;
   readonly joiningMs: number;
   /** Returns the oracle for the given cluster incarnation. */
   oracleOf(identity: ClusterIdentity | null): ClusterOracle;
@@ -51,7 +51,7 @@ export interface HostWorld {
   recovers(host: SimHost, recovered: Parameters<Stores["recover"]>[0]): void;
   newClusterId(): string;
   /** Randomly crashes the process at this I/O point. Returns whether it crashed. */
-  mayDie(host: SimHost, at: Boundary): boolean;
+  mayDie(host: SimHost, at: CrashPoint): boolean;
   /** Returns the host that has the given API address, or null. */
   hostAt(address: string): SimHost | null;
   readonly count: (what: string) => void;
@@ -60,14 +60,14 @@ export interface HostWorld {
 }
 
 /** One run of the agent on a host. */
-export interface Process extends Group {
-  readonly life: Life;
-  readonly clock: LifeClock;
+export interface Process extends MemberComponents {
+  readonly life: ProcessLifetime;
+  readonly clock: ProcessClock;
   readonly bootstrap: BootstrapDriver;
   readonly departure: Departure;
   readonly starts: number;
   /** Highest log index that this process has served in a default read. */
-  shown: number;
+  highestReadIndex: number;
   /** When the agent was first seen halted, or null if it is not halted. */
   haltedSinceMs: number | null;
 }
@@ -83,7 +83,7 @@ export class SimHost {
   readonly backups = new FakeBackups();
   readonly time: HostTime;
   /** Lifetime of the running or starting process, or null while the host is down. */
-  life: Life | null = null;
+  life: ProcessLifetime | null = null;
   /** The running agent, or null until it has started. */
   process: Process | null = null;
   /** When the host went down, or null while it is up. */
@@ -92,46 +92,46 @@ export class SimHost {
   version: string;
   /** Whether the host is permanently decommissioned. */
   retired = false;
-  readonly #world: HostWorld;
+  readonly #sim: HostContext;
   #stopping: (() => Promise<void>) | null = null;
 
-  constructor(world: HostWorld, n: number, drift: number) {
-    this.#world = world;
+  constructor(sim: HostContext, n: number, drift: number) {
+    this.#sim = sim;
     this.peer = `peer-${n}`;
     this.uuid = `uuid-${n}`;
     this.name = `host-${this.peer}`;
     this.address = `10.0.${n >> 8}.${n & 255}`;
-    this.disk = new SimDisk(world, { uuid: this.uuid });
-    this.version = world.prng.chance(0.5) ? OLD_VERSION : SOFTWARE_VERSION;
-    this.time = { rate: 1 + (world.prng.next() * 2 - 1) * drift, wallOffsetMs: 0 };
+    this.disk = new SimDisk(sim, { uuid: this.uuid });
+    this.version = sim.prng.chance(0.5) ? OLD_VERSION : SOFTWARE_VERSION;
+    this.time = { rate: 1 + (sim.prng.next() * 2 - 1) * drift, wallOffsetMs: 0 };
   }
 
   /** Starts the agent, which resumes from its persisted state. */
   boot(): void {
-    const { schedule } = this.#world;
-    const life = new Life({ schedule, mayDie: (at) => this.#world.mayDie(this, at) });
+    const { schedule } = this.#sim;
+    const life = new ProcessLifetime({ schedule, mayDie: (at) => this.#sim.mayDie(this, at) });
     this.life = life;
     this.downSinceMs = null;
     this.#boot(life).catch((error: unknown) => {
       if (!life.alive) return;
-      this.#world.note(`${this.peer} does not start: ${String(error)}`);
-      if (!(error instanceof WriteFailed)) this.#world.defect(error);
+      this.#sim.note(`${this.peer} does not start: ${String(error)}`);
+      if (!(error instanceof WriteFailed)) this.#sim.defect(error);
       this.crash(false);
     });
   }
 
-  async #boot(life: Life): Promise<void> {
-    const world = this.#world;
-    const { schedule, net, strangers, prng } = world;
-    const clock = new LifeClock({ schedule, life, time: this.time });
+  async #boot(life: ProcessLifetime): Promise<void> {
+    const sim = this.#sim;
+    const { schedule, net, strangers, prng } = sim;
+    const clock = new ProcessClock({ schedule, life, time: this.time });
     const opened = this.disk.open(life);
     const stores: typeof opened = {
       ...opened,
       recover: (recovered) => {
         try {
-          world.recovers(this, recovered);
+          sim.recovers(this, recovered);
         } catch (error) {
-          world.defect(error); // Fail the test directly: the agent would treat a thrown error as a failed recovery and retry.
+          sim.defect(error); // Fail the test directly: the agent would treat a thrown error as a failed recovery and retry.
         }
         return opened.recover(recovered);
       },
@@ -142,7 +142,7 @@ export class SimHost {
     const credentials = new SimCredentials();
     const inventory = new FakeInventory(factsOf([hostAddress(address)]));
     const part = (): SilentLog => new SilentLog();
-    let takesPart = 0;
+    let coreCount = 0;
     const deps = {
       transport,
       stores,
@@ -152,25 +152,25 @@ export class SimHost {
       passwords: credentials,
       scram: credentials,
       proofs: joinProofs(),
-      guesses: new GuessLine({ clock }),
+      guesses: new QueuedLoginThrottle({ clock }),
       backups,
       random: () => prng.next(),
       packing: {
         pack: (body: Uint8Array) => Promise.resolve(body),
         unpack: (packed: Uint8Array) => Promise.resolve(packed),
       },
-      checkFolder: async () => {
+      checkDirectory: async () => {
         await clock.sleep(1);
         return { totalBytes: null };
       },
-      newClusterId: () => world.newClusterId(),
+      newClusterId: () => sim.newClusterId(),
       createCore: (...args: ConstructorParameters<typeof RaftCore>) => {
-        takesPart += 1;
-        return watchCore(new RaftCore(...args), args[1], {
-          oracle: world.oracleOf(group.cluster.identity),
-          who: `${peer}/${starts}/${takesPart}`,
+        coreCount += 1;
+        return observeCore(new RaftCore(...args), args[1], {
+          oracle: sim.oracleOf(group.cluster.identity),
+          who: `${peer}/${starts}/${coreCount}`,
           alive: () => life.alive,
-          count: (what) => world.count(what),
+          count: (what) => sim.count(what),
         });
       },
       self: {
@@ -185,7 +185,11 @@ export class SimHost {
       },
     };
     const stack = new AsyncDisposableStack();
-    const group: Group = buildGroup(deps, { starts, raft: world.raft, joiningMs: world.joiningMs });
+    const group: MemberComponents = buildMemberComponents(deps, {
+      starts,
+      raft: sim.raft,
+      joiningMs: sim.joiningMs,
+    });
     stack.use(group.cluster);
     net.attach(transport);
     group.membership.start();
@@ -199,28 +203,37 @@ export class SimHost {
       // exempt because it loads the registry later.
       const started = this.process?.life === life;
       if (started && life.alive && name === "completed" && !members.has(peer) && !tombstones.has(peer)) {
-        world.defect(new Error(`broken: ${peer} calls itself a member and does not hold the registry`));
+        sim.defect(new Error(`broken: ${peer} calls itself a member and does not hold the registry`));
       }
     });
-    await comeBack(deps, group, bootstrap);
+    await resumeAfterRestart(deps, group, bootstrap);
     const departure = buildDeparture(deps, group, bootstrap);
-    stack.use(speakForItself({ ...deps, departure }, group, bootstrap));
-    stack.defer(() => group.replica.handOver(HAND_OVER_MS_MAX));
-    this.process = { ...group, life, clock, bootstrap, departure, starts, shown: 0, haltedSinceMs: null };
+    stack.use(publishHostState({ ...deps, departure }, group, bootstrap));
+    stack.defer(() => group.replica.transferLeadership(HAND_OVER_MS_MAX));
+    this.process = {
+      ...group,
+      life,
+      clock,
+      bootstrap,
+      departure,
+      starts,
+      highestReadIndex: 0,
+      haltedSinceMs: null,
+    };
     this.#stopping = () => stack.disposeAsync();
-    world.note(`${peer} is up, start ${starts}, ${bootstrap.state.name}`);
+    sim.note(`${peer} is up, start ${starts}, ${bootstrap.state.name}`);
   }
 
   /** Kills the agent process immediately. */
   crash(powerCut: boolean): void {
     if (this.life === null) return;
-    this.#world.note(`${this.peer} ${powerCut ? "loses power" : "is killed"}`);
+    this.#sim.note(`${this.peer} ${powerCut ? "loses power" : "is killed"}`);
     this.life.end();
     this.disk.crash(powerCut);
     this.life = null;
     this.process = null;
     this.#stopping = null;
-    this.downSinceMs = this.#world.schedule.nowMs;
+    this.downSinceMs = this.#sim.schedule.nowMs;
   }
 
   /** Stops the agent as systemd would: gracefully with a leadership transfer, then by force after a timeout. */
@@ -228,25 +241,25 @@ export class SimHost {
     const { life } = this;
     const stopping = this.#stopping;
     if (life === null || stopping === null) return;
-    this.#world.note(`${this.peer} stops`);
+    this.#sim.note(`${this.peer} stops`);
     this.process = null;
     this.#stopping = null;
     const end = (): void => {
       if (this.life === life) this.crash(false);
     };
-    this.#world.schedule.after(STOP_MS_MAX, end);
-    stopping().then(end, (error: unknown) => this.#world.defect(error));
+    this.#sim.schedule.after(STOP_MS_MAX, end);
+    stopping().then(end, (error: unknown) => this.#sim.defect(error));
   }
 
   /** Returns a function that queries an API address for its peer id over the simulated network. */
-  #resolvePeer(life: Life): ResolvePeer {
+  #resolvePeer(life: ProcessLifetime): ResolvePeer {
     return (address) =>
       new Promise((resolve, reject) => {
         if (life.dies("join")) return;
-        const { net } = this.#world;
-        const other = this.#world.hostAt(address);
-        const there = other === null ? null : net.travel(this.peer, other.peer);
-        const back = other === null ? null : net.travel(other.peer, this.peer);
+        const { net } = this.#sim;
+        const other = this.#sim.hostAt(address);
+        const there = other === null ? null : net.sampleLatencyMs(this.peer, other.peer);
+        const back = other === null ? null : net.sampleLatencyMs(other.peer, this.peer);
         life.after((there ?? 500) + (back ?? 500), () => {
           const { bootstrap, cluster } = other?.process ?? {};
           if (other === null || bootstrap === undefined || there === null || back === null) {

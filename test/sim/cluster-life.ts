@@ -1,22 +1,22 @@
 import type { Schedule } from "./cluster-schedule.ts";
-import type { Beat, Clock } from "#agent/ports/clock.ts";
+import type { IntervalTimer, Clock } from "#agent/ports/clock.ts";
 import { epochMs, type EpochMs } from "#shared/lib/time.ts";
 
 /** Kinds of I/O at which a simulated process may crash. */
-export type Boundary = "disk" | "network" | "join";
+export type CrashPoint = "disk" | "network" | "join";
 
 /**
  * Delivers all simulated events to one process. After the process exits, events are dropped and its promises never
  * settle. While it is frozen (SIGSTOP), events are queued in order.
  */
-export class Life {
+export class ProcessLifetime {
   readonly #schedule: Schedule;
-  readonly #mayDie: (at: Boundary) => boolean;
+  readonly #mayDie: (at: CrashPoint) => boolean;
   #alive = true;
   #frozen = false;
   #held: (() => void)[] = [];
 
-  constructor(deps: { readonly schedule: Schedule; readonly mayDie: (at: Boundary) => boolean }) {
+  constructor(deps: { readonly schedule: Schedule; readonly mayDie: (at: CrashPoint) => boolean }) {
     this.#schedule = deps.schedule;
     this.#mayDie = deps.mayDie;
   }
@@ -56,7 +56,7 @@ export class Life {
   }
 
   /** Returns true if the process is already dead or randomly crashes at this point. */
-  dies(at: Boundary): boolean {
+  dies(at: CrashPoint): boolean {
     return !this.#alive || this.#mayDie(at);
   }
 }
@@ -70,14 +70,18 @@ export interface HostTime {
 const EPOCH_MS = Date.UTC(2026, 0, 1);
 
 /** A simulated host's clock, with timers bound to one process's lifetime. */
-export class LifeClock implements Clock {
+export class ProcessClock implements Clock {
   readonly #schedule: Schedule;
-  readonly #life: Life;
+  readonly #lifetime: ProcessLifetime;
   readonly #time: HostTime;
 
-  constructor(deps: { readonly schedule: Schedule; readonly life: Life; readonly time: HostTime }) {
+  constructor(deps: {
+    readonly schedule: Schedule;
+    readonly life: ProcessLifetime;
+    readonly time: HostTime;
+  }) {
     this.#schedule = deps.schedule;
-    this.#life = deps.life;
+    this.#lifetime = deps.life;
     this.#time = deps.time;
   }
 
@@ -98,7 +102,7 @@ export class LifeClock implements Clock {
       }
       const stop = (): void => reject(signal?.reason as Error);
       signal?.addEventListener("abort", stop, { once: true });
-      this.#life.after(ms / this.#time.rate, () => {
+      this.#lifetime.after(ms / this.#time.rate, () => {
         signal?.removeEventListener("abort", stop);
         resolve();
       });
@@ -106,13 +110,13 @@ export class LifeClock implements Clock {
   }
 
   /** Calls `callback` periodically. Like `setInterval`, it skips missed ticks. */
-  every(ms: number, callback: (lateMs: number) => void): Beat {
+  every(ms: number, callback: (lateMs: number) => void): IntervalTimer {
     let [setMs, dueMs, turn, stopped] = [this.monotonicMs(), 0, 0, false];
     const at = (due: number): void => {
       dueMs = due;
       turn += 1;
       const mine = turn;
-      this.#life.after(Math.max(0, dueMs - this.monotonicMs()) / this.#time.rate, () => {
+      this.#lifetime.after(Math.max(0, dueMs - this.monotonicMs()) / this.#time.rate, () => {
         if (stopped || turn !== mine) return;
         setMs = this.monotonicMs();
         const lateMs = Math.max(0, setMs - dueMs);
@@ -127,8 +131,8 @@ export class LifeClock implements Clock {
     };
     at(setMs + ms);
     return {
-      rest: (restMs, slackMs = 0) => at(firstFrom(this.monotonicMs() + restMs - slackMs)),
-      rouse: () => {
+      pause: (restMs, slackMs = 0) => at(firstFrom(this.monotonicMs() + restMs - slackMs)),
+      resume: () => {
         const due = firstFrom(this.monotonicMs());
         if (due < dueMs) at(due);
       },

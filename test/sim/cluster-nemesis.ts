@@ -4,7 +4,7 @@ import type { SimNet } from "./cluster-net.ts";
 import type { Schedule } from "./cluster-schedule.ts";
 import type { Prng } from "#shared/lib/prng.ts";
 
-interface NemesisWorld {
+interface FaultInjectorContext {
   readonly schedule: Schedule;
   readonly prng: Prng;
   readonly net: SimNet;
@@ -18,13 +18,13 @@ interface NemesisWorld {
 const HOUR_MS = 3_600_000;
 
 /** Injects host and network faults at times determined by the seed. */
-export class Nemesis {
-  readonly #world: NemesisWorld;
+export class FaultInjector {
+  readonly #sim: FaultInjectorContext;
   readonly #faults: Faults;
-  #over = false;
+  #stopped = false;
 
-  constructor(world: NemesisWorld, faults: Faults) {
-    this.#world = world;
+  constructor(sim: FaultInjectorContext, faults: Faults) {
+    this.#sim = sim;
     this.#faults = faults;
   }
 
@@ -33,32 +33,36 @@ export class Nemesis {
     this.#every(between.crashes, "crashes", () => this.#victim()?.crash(this.powerCut()));
     this.#every(between.partitions, "partitions", () => this.#partition());
     this.#every(between.flaps, "flaps", () => this.#flap());
-    this.#every(between.closings, "closings", () => this.#world.net.closeOne());
+    this.#every(between.closings, "closings", () => this.#sim.net.closeOne());
     this.#every(between.freezes, "freezes", () => this.#freeze());
     this.#every(between.stalls, "stalls", () =>
-      this.#victim()?.disk.stall(this.#world.prng.between(500, 5000)),
+      this.#victim()?.disk.stall(this.#sim.prng.between(500, 5000)),
     );
     this.#every(between.fullDisks, "full disks", () => this.#fill());
     this.#every(between.clockJumps, "clock jumps", () => this.#jump());
     this.#every(between.stops, "stops", () => this.#victim()?.stop());
-    this.#every(between.handOvers, "hand-overs", () => void this.#leader()?.process?.replica.handOver(1000));
-    this.#every(between.removals, "removals", () => this.#world.remove());
+    this.#every(
+      between.handOvers,
+      "hand-overs",
+      () => void this.#leader()?.process?.replica.transferLeadership(1000),
+    );
+    this.#every(between.removals, "removals", () => this.#sim.remove());
   }
 
   /** Stops injecting faults. */
   end(): void {
-    this.#over = true;
+    this.#stopped = true;
   }
 
   powerCut(): boolean {
-    return this.#world.prng.chance(this.#faults.powerCuts);
+    return this.#sim.prng.chance(this.#faults.powerCuts);
   }
 
   #every(meanMs: number, what: string, act: () => void): void {
     if (!Number.isFinite(meanMs)) return;
-    const { schedule, prng, count, note } = this.#world;
+    const { schedule, prng, count, note } = this.#sim;
     schedule.after(prng.between(1, 2 * meanMs), () => {
-      if (this.#over) return;
+      if (this.#stopped) return;
       count(what);
       note(`nemesis: ${what}`);
       act();
@@ -68,19 +72,19 @@ export class Nemesis {
 
   #leader(): SimHost | null {
     const leads = (host: SimHost): boolean => host.process?.replica.status().role === "leader";
-    return this.#world.running().find(leads) ?? null;
+    return this.#sim.running().find(leads) ?? null;
   }
 
   /** Picks a fault's target, biased toward the leader because its failure is the riskiest. */
   #victim(): SimHost | null {
-    const { prng } = this.#world;
-    const running = this.#world.running();
+    const { prng } = this.#sim;
+    const running = this.#sim.running();
     if (running.length === 0) return null;
     return (prng.chance(0.4) ? this.#leader() : null) ?? prng.pick(running);
   }
 
   #freeze(): void {
-    const { schedule, prng } = this.#world;
+    const { schedule, prng } = this.#sim;
     const life = this.#victim()?.life ?? null;
     if (life === null || life.frozen) return;
     life.freeze();
@@ -88,34 +92,35 @@ export class Nemesis {
   }
 
   #fill(): void {
-    const { schedule, prng } = this.#world;
+    const { schedule, prng } = this.#sim;
     const disk = this.#victim()?.disk;
     if (disk === undefined) return;
-    disk.weather = { ...disk.weather, full: true };
+    disk.conditions = { ...disk.conditions, full: true };
     schedule.after(prng.between(300, 4000), () => {
-      disk.weather = { ...disk.weather, full: false };
+      disk.conditions = { ...disk.conditions, full: false };
     });
   }
 
   #jump(): void {
-    const { prng } = this.#world;
+    const { prng } = this.#sim;
     const host = this.#victim();
     if (host !== null) host.time.wallOffsetMs = prng.pick([-HOUR_MS, HOUR_MS, -3000, 3000, 0]);
   }
 
   /** Replaces the network partition with a symmetric, one-way or random one, or heals it. */
   #partition(): void {
-    const { net, prng } = this.#world;
+    const { net, prng } = this.#sim;
     net.heal();
     const kind = prng.below(4);
-    const running = this.#world.running();
+    const running = this.#sim.running();
     const victim = this.#victim();
     if (kind === 0 || victim === null) return;
     const group = new Set([victim, ...prng.shuffle(running).slice(0, prng.below(3))]);
     for (const a of running) {
       for (const b of running) {
-        const apart = group.has(a) !== group.has(b);
-        const blocked = kind === 1 ? apart : kind === 2 ? group.has(a) && apart : a !== b && prng.chance(0.3);
+        const isolated = group.has(a) !== group.has(b);
+        const blocked =
+          kind === 1 ? isolated : kind === 2 ? group.has(a) && isolated : a !== b && prng.chance(0.3);
         if (blocked) net.cut(a.peer, b.peer);
       }
     }
@@ -123,11 +128,11 @@ export class Nemesis {
 
   /** Flaps a random link for a few seconds. */
   #flap(): void {
-    const { net, prng, schedule } = this.#world;
-    const [a, b] = prng.shuffle(this.#world.running());
+    const { net, prng, schedule } = this.#sim;
+    const [a, b] = prng.shuffle(this.#sim.running());
     if (a === undefined || b === undefined) return;
     const flap = (left: number): void => {
-      if (this.#over || left === 0) {
+      if (this.#stopped || left === 0) {
         net.heal(a.peer, b.peer);
         net.heal(b.peer, a.peer);
         return;

@@ -3,9 +3,9 @@ import type { SimTransport } from "./cluster-transport.ts";
 import type { StreamClass, Wire } from "#agent/ports/transport.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { Prng } from "#shared/lib/prng.ts";
-import { ALL_MAX } from "#shared/membership/neighbourhood.ts";
+import { FULL_MESH_MEMBERS_MAX } from "#shared/membership/neighbourhood.ts";
 
-export interface NetWeather {
+export interface NetworkConditions {
   readonly loss: number;
   readonly duplication: number;
   readonly delayMsMax: number;
@@ -17,7 +17,7 @@ export interface NetWeather {
   readonly notice: number;
 }
 
-export const CALM_NET: NetWeather = {
+export const HEALTHY_NETWORK: NetworkConditions = {
   loss: 0,
   duplication: 0,
   delayMsMax: 3,
@@ -27,11 +27,11 @@ export const CALM_NET: NetWeather = {
 };
 
 /** Interval between checks for links to open or close. */
-const LOOK_MS = 50;
+const POLL_INTERVAL_MS = 50;
 /** Probability per poll that a missing link is established. */
-const DIAL = 0.25;
+const CONNECT_PROBABILITY = 0.25;
 /** Probability per poll that a blocked link times out, giving a mean of five seconds. */
-const GIVE_UP = 0.01;
+const TIMEOUT_PROBABILITY = 0.01;
 
 /** One connection between two peers. A reconnection creates a new `Link`. */
 export interface Link {
@@ -40,7 +40,7 @@ export interface Link {
 
 /** Simulated network that can drop, delay, duplicate and reorder messages between processes. */
 export class SimNet {
-  weather: NetWeather = CALM_NET;
+  conditions: NetworkConditions = HEALTHY_NETWORK;
   /** Total number of connections established. */
   connections = 0;
   /** Called for every message that arrives, for the trace. */
@@ -59,8 +59,8 @@ export class SimNet {
   }
 
   start(): void {
-    this.#schedule.after(LOOK_MS, () => {
-      this.#look();
+    this.#schedule.after(POLL_INTERVAL_MS, () => {
+      this.#reconcileLinks();
       this.start();
     });
   }
@@ -94,7 +94,7 @@ export class SimNet {
   }
 
   /** Delivers zero or more copies of a message to the process that has the recipient's id at arrival time. */
-  carry(
+  transmit(
     from: MemberId,
     to: MemberId,
     stream: StreamClass,
@@ -102,7 +102,7 @@ export class SimNet {
     body: Wire,
     deliver: (node: SimTransport, body: Wire) => void,
   ): void {
-    const { loss, duplication } = this.weather;
+    const { loss, duplication } = this.conditions;
     const text = JSON.stringify(body); // Serialize so that sender and receiver share no objects.
     if (!this.passes(from, to) || this.#prng.chance(loss)) return;
     const copies = this.#prng.chance(duplication) ? 2 : 1;
@@ -119,18 +119,18 @@ export class SimNet {
   }
 
   /** Returns the in-order delivery delay of a join message, or null if it is lost. */
-  travel(from: MemberId, to: MemberId): number | null {
-    if (!this.passes(from, to) || this.#prng.chance(this.weather.loss / 4)) return null;
+  sampleLatencyMs(from: MemberId, to: MemberId): number | null {
+    if (!this.passes(from, to) || this.#prng.chance(this.conditions.loss / 4)) return null;
     return this.#delay(from, to, "join", false);
   }
 
   /** Randomly decides whether a peer detects a process exit. */
-  notices(): boolean {
-    return this.#prng.chance(this.weather.notice);
+  detectsExit(): boolean {
+    return this.#prng.chance(this.conditions.notice);
   }
 
-  #delay(from: MemberId, to: MemberId, stream: string, reorders = this.weather.reorders): number {
-    const { delayMsMax, straggle } = this.weather;
+  #delay(from: MemberId, to: MemberId, stream: string, reorders = this.conditions.reorders): number {
+    const { delayMsMax, straggle } = this.conditions;
     const { nowMs } = this.#schedule;
     const late = this.#prng.chance(straggle) ? this.#prng.below(1000) : 0;
     const delay = this.#prng.between(1, delayMsMax) + late;
@@ -141,14 +141,14 @@ export class SimNet {
     return atMs - nowMs;
   }
 
-  #look(): void {
+  #reconcileLinks(): void {
     for (const [key, link] of this.#links) this.#examine(key, link);
     for (const [a, b] of this.#dialling()) {
       const key = keyOf(a.self, b.self);
       if (this.#links.has(key)) continue;
       if (a.outlivedBy(b)) this.#introduce(a, b);
       else if (b.outlivedBy(a)) this.#introduce(b, a);
-      if (!this.#wanted(a, b) || !this.#prng.chance(DIAL)) continue;
+      if (!this.#canConnect(a, b) || !this.#prng.chance(CONNECT_PROBABILITY)) continue;
       if (a.life.frozen || b.life.frozen) continue;
       const link: Link = { ends: [a, b] };
       this.#links.set(key, link);
@@ -162,7 +162,10 @@ export class SimNet {
   *#dialling(): Iterable<readonly [SimTransport, SimTransport]> {
     const nodes = [...this.#nodes.values()].filter(({ life }) => life.alive);
     for (const [i, a] of nodes.entries()) {
-      const others = nodes.length <= ALL_MAX ? nodes.slice(i + 1) : a.lacking().map((id) => this.node(id));
+      const others =
+        nodes.length <= FULL_MESH_MEMBERS_MAX
+          ? nodes.slice(i + 1)
+          : a.missingLinks().map((id) => this.node(id));
       for (const b of others) if (b !== null) yield [a, b];
     }
   }
@@ -170,25 +173,25 @@ export class SimNet {
   /** Simulates a peer with an old cluster incarnation dialing a peer with a newer one. */
   #introduce(behind: SimTransport, ahead: SimTransport): void {
     const passes = this.passes(behind.self, ahead.self) && this.passes(ahead.self, behind.self);
-    if (passes && this.#prng.chance(DIAL)) behind.life.after(1, () => behind.refusedBy(ahead));
+    if (passes && this.#prng.chance(CONNECT_PROBABILITY)) behind.life.after(1, () => behind.refusedBy(ahead));
   }
 
   #examine(key: string, { ends: [a, b] }: Link): void {
     if (!a.life.alive || !b.life.alive) {
       const replaced = this.node(a.self) !== a && this.node(b.self) !== b;
-      const { notice } = this.weather;
-      const seen = replaced || this.#prng.chance(notice / 2) || this.#prng.chance(GIVE_UP);
+      const { notice } = this.conditions;
+      const seen = replaced || this.#prng.chance(notice / 2) || this.#prng.chance(TIMEOUT_PROBABILITY);
       if (seen) this.#close(key, "closed");
     } else if (!a.admits(b.self) || !b.admits(a.self)) {
       this.#close(key, "not_a_member");
-    } else if (!a.wants(b.self) && !b.wants(a.self)) {
+    } else if (!a.needsLink(b.self) && !b.needsLink(a.self)) {
       this.#close(key, "unused");
-    } else if (!this.#wanted(a, b) && this.#prng.chance(GIVE_UP)) {
+    } else if (!this.#canConnect(a, b) && this.#prng.chance(TIMEOUT_PROBABILITY)) {
       this.#close(key, "silent");
     }
   }
 
-  #wanted(a: SimTransport, b: SimTransport): boolean {
+  #canConnect(a: SimTransport, b: SimTransport): boolean {
     return this.passes(a.self, b.self) && this.passes(b.self, a.self) && a.admits(b.self) && b.admits(a.self);
   }
 

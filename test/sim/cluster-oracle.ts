@@ -34,7 +34,7 @@ interface Envelope {
 }
 
 /** The outcome of a write as reported to its client. Stays `unknown` if the agent dies. */
-export type Told = "unknown" | "refused" | { readonly index: number; readonly outcome: Expected };
+export type ReportedOutcome = "unknown" | "refused" | { readonly index: number; readonly outcome: Expected };
 
 interface Deps {
   readonly isUp: (peer: string) => boolean;
@@ -61,8 +61,8 @@ export class ClusterOracle {
     { readonly command: string; readonly effect: Effect; readonly index: number }
   >();
   /** Indexes at which each client operation took effect. */
-  readonly #took = new Map<string, number[]>();
-  readonly #told = new Map<string, Told>();
+  readonly #appliedAt = new Map<string, number[]>();
+  readonly #reported = new Map<string, ReportedOutcome>();
   /** Highest log index acknowledged to any client. */
   acknowledged = 0;
   readonly #deps: Deps;
@@ -90,35 +90,42 @@ export class ClusterOracle {
     const from = tail[0]?.index ?? index + 1;
     const log = [...this.#log.slice(0, from - 1).map(({ entry }) => entry), ...tail];
     const last = log.at(index - 1);
-    demand(log.length >= index && last?.index === index, `nobody holds the copy that ends at ${index}`);
-    demand(last?.term === term, `the copy ends at ${index} in term ${last?.term}, not ${term}`);
+    assertInvariant(
+      log.length >= index && last?.index === index,
+      `nobody holds the copy that ends at ${index}`,
+    );
+    assertInvariant(last?.term === term, `the copy ends at ${index} in term ${last?.term}, not ${term}`);
     const oracle = new ClusterOracle(this.#deps, index + RECOVERY_INDEX_GAP);
     for (const entry of log.slice(0, index)) {
-      if (entry.kind === "command") oracle.#effects.set(entry.index, oracle.#judge(entry.index, entry.data));
+      if (entry.kind === "command")
+        oracle.#effects.set(entry.index, oracle.#evaluate(entry.index, entry.data));
     }
     const refused = oracle.rules.recover(self);
-    demand(!("refused" in refused), `${self.peer} may not recover: ${JSON.stringify(refused)}`);
+    assertInvariant(!("refused" in refused), `${self.peer} may not recover: ${JSON.stringify(refused)}`);
     oracle.#sessions.delete(self.peer);
     oracle.#snapshots.add(oracle.#base);
     let lost = 0;
-    for (const [operation, told] of this.#told) {
-      const gone = typeof told === "object" && !oracle.#took.has(operation);
+    for (const [operation, reported] of this.#reported) {
+      const gone = typeof reported === "object" && !oracle.#appliedAt.has(operation);
       if (gone) lost += 1;
-      oracle.#told.set(operation, gone ? "unknown" : told);
+      oracle.#reported.set(operation, gone ? "unknown" : reported);
     }
     return { oracle, lost };
   }
 
   // ---- Raft log invariants
 
-  begins(who: string, applied: number): void {
-    demand(applied <= this.lastApplied, `${who} begins at ${applied}, which nobody has reached`);
+  recordStart(who: string, applied: number): void {
+    assertInvariant(applied <= this.lastApplied, `${who} begins at ${applied}, which nobody has reached`);
     this.#applied.set(who, applied);
   }
 
-  jumps(who: string, index: number): void {
-    demand(index > this.#at(who), `${who} goes back from ${this.#at(who)} to a snapshot at ${index}`);
-    demand(index <= this.lastApplied, `${who} has a snapshot at ${index}, which nobody has reached`);
+  recordSnapshotJump(who: string, index: number): void {
+    assertInvariant(
+      index > this.#at(who),
+      `${who} goes back from ${this.#at(who)} to a snapshot at ${index}`,
+    );
+    assertInvariant(index <= this.lastApplied, `${who} has a snapshot at ${index}, which nobody has reached`);
     this.#applied.set(who, index);
   }
 
@@ -128,24 +135,27 @@ export class ClusterOracle {
   }
 
   /** Asserts that all agents apply the same entries in the same order. */
-  applies(who: string, entry: Entry): void {
+  recordApply(who: string, entry: Entry): void {
     const { index, term, kind, data } = entry;
-    demand(index === this.#at(who) + 1, `${who} applies ${index} after ${this.#at(who)}`);
+    assertInvariant(index === this.#at(who) + 1, `${who} applies ${index} after ${this.#at(who)}`);
     this.#applied.set(who, index);
     const text = `${term} ${kind} ${data}`;
     const known = this.#log[index - 1 - this.#base]?.text;
     if (known === undefined) {
       this.#log.push({ text, entry: { index, term, kind, data } });
-      const effect = kind === "command" ? this.#judge(index, data) : NOTHING;
+      const effect = kind === "command" ? this.#evaluate(index, data) : NOTHING;
       this.#effects.set(index, effect);
       this.#deps.note(`${who} is the first to apply ${index}: ${JSON.stringify(effect)} of ${text}`);
-    } else demand(known === text, `${who} applies ${text} at ${index}, others ${known}`);
+    } else assertInvariant(known === text, `${who} applies ${text} at ${index}, others ${known}`);
   }
 
   /** Asserts at most one leader per term, counting a restarted agent as a new one. Returns true for a new term. */
   leads(who: string, term: number): boolean {
     const before = this.#leaders.get(term);
-    demand(before === undefined || before === who, `term ${term} has two leaders: ${before} and ${who}`);
+    assertInvariant(
+      before === undefined || before === who,
+      `term ${term} has two leaders: ${before} and ${who}`,
+    );
     this.#leaders.set(term, who);
     return before === undefined;
   }
@@ -153,7 +163,7 @@ export class ClusterOracle {
   /** Asserts that a majority of the leader's new voters has been up recently. */
   changesVoters(who: string, voters: readonly string[]): void {
     const up = voters.filter((peer) => this.#deps.isUp(peer)).length;
-    demand(
+    assertInvariant(
       2 * up > voters.length,
       `${who} chooses ${voters.join()}, of which only ${up} have been up lately`,
     );
@@ -162,51 +172,52 @@ export class ClusterOracle {
   // ---- Client-visible invariants
 
   begun(operation: string): void {
-    this.#told.set(operation, "unknown");
+    this.#reported.set(operation, "unknown");
   }
 
   /** Records and checks a write's reported outcome. `refused` means that no attempt of it was applied. */
-  told(operation: string, told: Told): void {
-    if (typeof told === "object") {
-      const { index, outcome } = told;
-      const [took = 0] = this.#took.get(operation) ?? [];
+  recordOutcome(operation: string, reported: ReportedOutcome): void {
+    if (typeof reported === "object") {
+      const { index, outcome } = reported;
+      const [took = 0] = this.#appliedAt.get(operation) ?? [];
       // An agent that learns of its write from a snapshot can report only the snapshot's index.
       const known = took === index || (took < index && this.#snapshots.has(index));
-      demand(known, `${operation} took effect at ${took}, and its caller was told ${index}`);
+      assertInvariant(known, `${operation} took effect at ${took}, and its caller was told ${index}`);
       const effect = this.#effects.get(took);
       const [actual, expected] = [JSON.stringify(outcome), JSON.stringify(effect?.outcome)];
-      demand(
+      assertInvariant(
         actual === expected,
         `${operation} was told ${actual} at ${index}; by the rules it is ${expected}`,
       );
       this.acknowledged = Math.max(this.acknowledged, index);
     }
-    this.#told.set(operation, told);
+    this.#reported.set(operation, reported);
   }
 
   /** Asserts that a linearizable read sees every write acknowledged before it started. */
   linearizable(who: string, index: number, before: number): void {
-    demand(index >= before, `${who} reads at ${index} what was at ${before} before it asked`);
+    assertInvariant(index >= before, `${who} reads at ${index} what was at ${before} before it asked`);
   }
 
-  reached(who: string, index: number, wanted: number): void {
-    demand(index >= wanted, `${who} answers at ${index} a read that wants ${wanted}`);
+  reached(who: string, index: number, minIndex: number): void {
+    assertInvariant(index >= minIndex, `${who} answers at ${index} a read that wants ${minIndex}`);
   }
 
   /** Asserts that each write was applied at most once: exactly once if acknowledged, never if rejected. */
-  settles(): void {
-    for (const [operation, told] of this.#told) {
-      const took = this.#took.get(operation) ?? [];
-      demand(took.length <= 1, `${operation} took effect at ${took.join(" and ")}`);
-      if (told === "refused")
-        demand(took.length === 0, `${operation} was refused and took effect at ${took[0]}`);
-      if (typeof told === "object") demand(took.length === 1, `${operation} was acknowledged and is lost`);
+  checkWriteOutcomes(): void {
+    for (const [operation, reported] of this.#reported) {
+      const took = this.#appliedAt.get(operation) ?? [];
+      assertInvariant(took.length <= 1, `${operation} took effect at ${took.join(" and ")}`);
+      if (reported === "refused")
+        assertInvariant(took.length === 0, `${operation} was refused and took effect at ${took[0]}`);
+      if (typeof reported === "object")
+        assertInvariant(took.length === 1, `${operation} was acknowledged and is lost`);
     }
   }
 
   counts(): { readonly acknowledged: number; readonly refused: number; readonly unknown: number } {
-    const all = [...this.#told.values()];
-    const count = (told: Told): number => all.filter((one) => one === told).length;
+    const all = [...this.#reported.values()];
+    const count = (reported: ReportedOutcome): number => all.filter((one) => one === reported).length;
     const refused = count("refused");
     const unknown = count("unknown");
     return { refused, unknown, acknowledged: all.length - refused - unknown };
@@ -218,19 +229,19 @@ export class ClusterOracle {
 
   // ---- Reference model for applying log entries
 
-  #judge(index: number, data: string): Effect {
+  #evaluate(index: number, data: string): Effect {
     const envelope = JSON.parse(data) as Envelope;
     const { origin, seq, at } = envelope;
     this.rules.passes(at);
-    const session = this.#renew(envelope);
+    const session = this.#updateSession(envelope);
     if (session === null || seq < session.ack || session.seen.has(seq)) return NOTHING;
-    const effect = this.#once(index, envelope);
+    const effect = this.#applyOnce(index, envelope);
     this.#sessions.set(origin, { ...session, seen: new Map([...session.seen, [seq, effect]]) });
     return effect;
   }
 
   /** Updates and returns the sender's session. Returns null if a newer session has superseded it. */
-  #renew({ origin, session, ack }: Envelope): Session | null {
+  #updateSession({ origin, session, ack }: Envelope): Session | null {
     const known = this.#sessions.get(origin);
     if (known !== undefined && known.session > session) return null;
     const same = known?.session === session ? known : { session, ack: 0, seen: new Map<number, Effect>() };
@@ -239,17 +250,17 @@ export class ClusterOracle {
     return next;
   }
 
-  #once(index: number, { by, key, command }: Envelope): Effect {
+  #applyOnce(index: number, { by, key, command }: Envelope): Effect {
     const scoped = `${by} ${key}`;
     const known = key === undefined ? undefined : this.#keys.get(scoped);
     const text = JSON.stringify(command);
     if (known !== undefined) {
-      demand(known.command === text, `${scoped} is used for two commands`);
+      assertInvariant(known.command === text, `${scoped} is used for two commands`);
       return NOTHING;
     }
     this.rules.by = by;
     const effect = { by, outcome: this.rules.expect(command) };
-    this.#took.set(by, [...(this.#took.get(by) ?? []), index]);
+    this.#appliedAt.set(by, [...(this.#appliedAt.get(by) ?? []), index]);
     if (key !== undefined) this.#keys.set(scoped, { command: text, effect, index });
     return effect;
   }
@@ -257,6 +268,6 @@ export class ClusterOracle {
 
 const NOTHING: Effect = { by: null, outcome: null };
 
-export function demand(holds: boolean, otherwise: string): void {
+export function assertInvariant(holds: boolean, otherwise: string): void {
   if (!holds) throw new Error(`broken: ${otherwise}`);
 }

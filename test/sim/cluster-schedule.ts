@@ -34,19 +34,19 @@ export class Schedule implements Disposable {
 
   /** Advances virtual time by `ms`, or until `done` returns true after a batch of events. */
   async run(ms: number, done: () => boolean = () => false): Promise<void> {
-    await this.#rest();
+    await this.#drain();
     for (const endMs = this.#nowMs + ms; this.#nowMs < endMs;) {
       this.#nowMs += 1;
       const due = this.#due.get(this.#nowMs);
       if (due === undefined) continue;
       this.#due.delete(this.#nowMs);
       for (const run of due) run();
-      await this.#rest();
+      await this.#drain();
       if (done()) return;
     }
   }
 
-  async #rest(): Promise<void> {
+  async #drain(): Promise<void> {
     for (;;) {
       await new Promise<void>((resolve) => realImmediate(resolve));
       if (this.#immediates.length === 0) return;

@@ -1,13 +1,13 @@
-import type { Life } from "./cluster-life.ts";
+import type { ProcessLifetime } from "./cluster-life.ts";
 import type { Link, SimNet } from "./cluster-net.ts";
-import type { Strangers } from "./cluster-strangers.ts";
+import type { SimJoinChannels } from "./cluster-strangers.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type {
   Hello,
   PeerAddresses,
   PeerEvent,
-  StrangerChannel,
-  StrangerTransport,
+  NonMemberChannel,
+  JoinTransport,
   StreamClass,
   Transport,
   Wire,
@@ -18,45 +18,45 @@ import type { MemberId } from "#shared/lib/ids.ts";
 
 /** How long a temporary link stays open, as in the real mesh. */
 const IDLE_MS = 30_000;
-const CALL_MS = 50;
+const DIAL_POLL_MS = 50;
 /** How long a reachability probe waits for a link. */
-const ANSWER_MS = 1000;
+const PROBE_TIMEOUT_MS = 1000;
 
-interface Asked {
+interface PendingRequest {
   readonly to: MemberId;
   readonly resolve: (body: Wire) => void;
   readonly reject: (error: Error) => void;
 }
 
-type Answer = { readonly id: number } & ({ readonly b: Wire } | { readonly e: Refusal });
+type RpcResponse = { readonly id: number } & ({ readonly b: Wire } | { readonly e: Refusal });
 
-type ClusterLife = NonNullable<Parameters<Transport["setCluster"]>[0]>;
+type ClusterIncarnation = NonNullable<Parameters<Transport["setCluster"]>[0]>;
 
 interface Deps {
   readonly net: SimNet;
-  readonly strangers: Strangers;
-  readonly life: Life;
+  readonly strangers: SimJoinChannels;
+  readonly life: ProcessLifetime;
   readonly clock: Clock;
 }
 
 /** One process's simulated transport. Like the mesh, it admits only members of the same cluster and incarnation. */
-export class SimTransport implements Transport, StrangerTransport {
+export class SimTransport implements Transport, JoinTransport {
   readonly self: MemberId;
-  readonly life: Life;
+  readonly life: ProcessLifetime;
   readonly #deps: Deps;
   readonly #address: string;
   readonly #up = new Map<MemberId, Link>();
   readonly #topics = new Map<string, (from: MemberId, body: Wire) => void>();
   readonly #methods = new Map<string, (from: MemberId, body: Wire, signal: AbortSignal) => Promise<Wire>>();
   readonly #listeners = new Set<(event: PeerEvent) => void>();
-  readonly #asked = new Map<number, Asked>();
-  readonly #heardMs = new Map<MemberId, number>();
+  readonly #pending = new Map<number, PendingRequest>();
+  readonly #lastReceivedMs = new Map<MemberId, number>();
   readonly #serving = new Map<AbortController, MemberId>();
   #members: ReadonlySet<MemberId> = new Set();
-  #kept: ReadonlySet<MemberId> | null = null;
+  #persistentPeers: ReadonlySet<MemberId> | null = null;
   /** Expiry times of temporary links to peers without a persistent link. */
   readonly #calledUntilMs = new Map<MemberId, number>();
-  #cluster: ClusterLife | null = null;
+  #cluster: ClusterIncarnation | null = null;
   #requests = 0;
 
   constructor(deps: Deps, options: { readonly self: MemberId; readonly address: string }) {
@@ -69,8 +69,8 @@ export class SimTransport implements Transport, StrangerTransport {
   send(to: MemberId, stream: StreamClass, topic: string, body: Wire): boolean {
     if (this.life.dies("network") || !this.#up.has(to)) return false;
     const { self } = this;
-    this.#deps.net.carry(self, to, stream, topic, body, (node, received) => {
-      node.#heardMs.set(self, node.#deps.clock.monotonicMs());
+    this.#deps.net.transmit(self, to, stream, topic, body, (node, received) => {
+      node.#lastReceivedMs.set(self, node.#deps.clock.monotonicMs());
       node.#topics.get(topic)?.(self, received);
     });
     return true;
@@ -90,27 +90,27 @@ export class SimTransport implements Transport, StrangerTransport {
   ): Promise<Wire> {
     const { signal, timeoutMs } = options;
     signal?.throwIfAborted();
-    if (!this.#keeps(to)) await this.#call(to, timeoutMs);
+    if (!this.#isPersistent(to)) await this.#dial(to, timeoutMs);
     if (!this.#up.has(to)) throw new AppError("peer_unreachable", { peer: to });
     this.#requests += 1;
     const id = this.#requests;
     const { self } = this;
     const { promise, resolve, reject } = Promise.withResolvers<Wire>();
-    this.#asked.set(id, { to, resolve, reject });
+    this.#pending.set(id, { to, resolve, reject });
     const stop = (): void => reject(signal?.reason as Error);
     signal?.addEventListener("abort", stop, { once: true });
     this.life.after(timeoutMs, () => reject(new AppError("peer_timeout", { peer: to })));
     if (!this.life.dies("network")) {
-      this.#deps.net.carry(self, to, stream, method, body, (node, received) => {
-        node.#heardMs.set(self, node.#deps.clock.monotonicMs());
-        void node.#answer(this, stream, method, id, received);
+      this.#deps.net.transmit(self, to, stream, method, body, (node, received) => {
+        node.#lastReceivedMs.set(self, node.#deps.clock.monotonicMs());
+        void node.#respond(this, stream, method, id, received);
       });
     }
     try {
       return await promise;
     } finally {
       signal?.removeEventListener("abort", stop);
-      this.#asked.delete(id);
+      this.#pending.delete(id);
     }
   }
 
@@ -127,21 +127,21 @@ export class SimTransport implements Transport, StrangerTransport {
   }
 
   refusing(): readonly MemberId[] {
-    return this.lacking();
+    return this.missingLinks();
   }
 
-  async answers(peer: MemberId): Promise<boolean> {
-    if (!this.#keeps(peer)) await this.#call(peer, ANSWER_MS);
+  async isResponsive(peer: MemberId): Promise<boolean> {
+    if (!this.#isPersistent(peer)) await this.#dial(peer, PROBE_TIMEOUT_MS);
     return this.#up.has(peer) && this.admits(peer) && this.#deps.net.node(peer)?.admits(this.self) === true;
   }
 
-  doubt(): void {
+  dropIfUnresponsive(): void {
     // No-op: a simulated link has no backoff to wait out after a partition heals.
   }
 
-  heardMsAgo(peer: MemberId): number {
+  lastReceivedMsAgo(peer: MemberId): number {
     if (!this.#up.has(peer)) return Infinity;
-    return this.#deps.clock.monotonicMs() - (this.#heardMs.get(peer) ?? -Infinity);
+    return this.#deps.clock.monotonicMs() - (this.#lastReceivedMs.get(peer) ?? -Infinity);
   }
 
   onPeer(listener: (event: PeerEvent) => void): Disposable {
@@ -154,18 +154,18 @@ export class SimTransport implements Transport, StrangerTransport {
   }
 
   setLinks(peers: ReadonlySet<MemberId> | null): void {
-    this.#kept = peers;
+    this.#persistentPeers = peers;
   }
 
-  setCluster(cluster: ClusterLife | null): void {
+  setCluster(cluster: ClusterIncarnation | null): void {
     this.#cluster = cluster;
   }
 
-  openJoin({ peer }: PeerAddresses, signal: AbortSignal): Promise<StrangerChannel> {
+  openJoin({ peer }: PeerAddresses, signal: AbortSignal): Promise<NonMemberChannel> {
     return this.#deps.strangers.open(this, peer, signal);
   }
 
-  onJoin(handler: (channel: StrangerChannel) => Promise<void>): void {
+  onJoin(handler: (channel: NonMemberChannel) => Promise<void>): void {
     this.#deps.strangers.listen(this, handler);
   }
 
@@ -175,15 +175,18 @@ export class SimTransport implements Transport, StrangerTransport {
 
   // ---- Methods called by the simulated network
 
-  wants(peer: MemberId): boolean {
-    return this.#keeps(peer) || (this.#calledUntilMs.get(peer) ?? 0) > this.#deps.clock.monotonicMs();
+  needsLink(peer: MemberId): boolean {
+    return this.#isPersistent(peer) || (this.#calledUntilMs.get(peer) ?? 0) > this.#deps.clock.monotonicMs();
   }
 
   /** Returns the members to which a link is needed but not established. */
-  lacking(): readonly MemberId[] {
-    const some = this.#kept === null ? this.#members : [...this.#kept, ...this.#calledUntilMs.keys()];
+  missingLinks(): readonly MemberId[] {
+    const some =
+      this.#persistentPeers === null
+        ? this.#members
+        : [...this.#persistentPeers, ...this.#calledUntilMs.keys()];
     return [...some].filter(
-      (peer) => !this.#up.has(peer) && peer !== this.self && this.#members.has(peer) && this.wants(peer),
+      (peer) => !this.#up.has(peer) && peer !== this.self && this.#members.has(peer) && this.needsLink(peer),
     );
   }
 
@@ -209,7 +212,7 @@ export class SimTransport implements Transport, StrangerTransport {
   refusedBy(other: SimTransport): void {
     if (!this.outlivedBy(other)) return;
     const { incarnation } = other.hello();
-    this.#tell({ type: "outlived", peer: other.self, incarnation });
+    this.#emit({ type: "outlived", peer: other.self, incarnation });
   }
 
   hello(): Hello {
@@ -233,68 +236,75 @@ export class SimTransport implements Transport, StrangerTransport {
     const before = this.#up.get(peer);
     if (before !== undefined) this.down(peer, before, "replaced");
     this.#up.set(peer, link);
-    this.#tell({ type: "up", peer, hello: other.hello() });
+    this.#emit({ type: "up", peer, hello: other.hello() });
   }
 
   down(peer: MemberId, link: Link, reason: string): void {
     if (this.#up.get(peer) !== link) return;
     this.#up.delete(peer);
-    for (const { to, reject } of this.#asked.values()) {
+    for (const { to, reject } of this.#pending.values()) {
       if (to === peer) reject(new AppError("peer_timeout", { peer }));
     }
-    for (const [served, asker] of this.#serving) if (asker === peer) served.abort(new Error("gone"));
-    this.#tell({ type: "down", peer, reason });
+    for (const [served, requester] of this.#serving) if (requester === peer) served.abort(new Error("gone"));
+    this.#emit({ type: "down", peer, reason });
   }
 
-  #keeps(peer: MemberId): boolean {
-    return this.#kept?.has(peer) ?? true;
+  #isPersistent(peer: MemberId): boolean {
+    return this.#persistentPeers?.has(peer) ?? true;
   }
 
   /** Requests a temporary link. Resolves when it is up or the timeout expires. */
-  async #call(peer: MemberId, timeoutMs: number): Promise<void> {
+  async #dial(peer: MemberId, timeoutMs: number): Promise<void> {
     const { clock } = this.#deps;
     const fromMs = clock.monotonicMs();
     this.#calledUntilMs.set(peer, fromMs + IDLE_MS);
-    while (!this.#up.has(peer) && clock.monotonicMs() - fromMs < timeoutMs) await clock.sleep(CALL_MS);
+    while (!this.#up.has(peer) && clock.monotonicMs() - fromMs < timeoutMs) await clock.sleep(DIAL_POLL_MS);
   }
 
-  #tell(event: PeerEvent): void {
+  #emit(event: PeerEvent): void {
     for (const listener of this.#listeners) listener(event);
   }
 
-  async #answer(
-    asker: SimTransport,
+  async #respond(
+    requester: SimTransport,
     stream: StreamClass,
     method: string,
     id: number,
     body: Wire,
   ): Promise<void> {
-    const from = asker.self;
+    const from = requester.self;
     const serving = new AbortController();
     this.#serving.set(serving, from);
-    let answer: Answer;
+    let response: RpcResponse;
     try {
       const handler = this.#methods.get(method);
       if (handler === undefined)
         throw new AppError("peer_refused", { peer: this.self, reason: "no such method" });
-      answer = { id, b: await handler(from, body, serving.signal) };
+      response = { id, b: await handler(from, body, serving.signal) };
     } catch (error) {
-      const told =
+      const appError =
         error instanceof AppError ? error : new AppError("internal_error", { incident: "simulated" });
-      answer = { id, e: told.toRefusal() };
+      response = { id, e: appError.toRefusal() };
     } finally {
       this.#serving.delete(serving);
     }
     if (this.life.dies("network")) return;
-    this.#deps.net.carry(this.self, from, stream, `${method} answer`, answer as Wire, (node, received) => {
-      // Drop the response if the requester has restarted, as a closed connection would.
-      if (node === asker) node.#answered(received as unknown as Answer);
-    });
+    this.#deps.net.transmit(
+      this.self,
+      from,
+      stream,
+      `${method} answer`,
+      response as Wire,
+      (node, received) => {
+        // Drop the response if the requester has restarted, as a closed connection would.
+        if (node === requester) node.#onResponse(received as unknown as RpcResponse);
+      },
+    );
   }
 
-  #answered(answer: Answer): void {
-    const asked = this.#asked.get(answer.id);
-    if ("e" in answer) asked?.reject(AppError.of(answer.e));
-    else asked?.resolve(answer.b);
+  #onResponse(response: RpcResponse): void {
+    const pending = this.#pending.get(response.id);
+    if ("e" in response) pending?.reject(AppError.of(response.e));
+    else pending?.resolve(response.b);
   }
 }

@@ -2,7 +2,7 @@ import type { ClusterOracle } from "./cluster-oracle.ts";
 import type { Consensus, CoreStart, CoreStatus, Ready } from "#shared/consensus/ready.ts";
 
 /** Wraps the real Raft core to report committed entries, installed snapshots and leadership to the oracle. */
-export function watchCore(
+export function observeCore(
   core: Consensus,
   start: CoreStart,
   deps: {
@@ -14,11 +14,11 @@ export function watchCore(
   },
 ): Consensus {
   const { oracle, who, alive, count } = deps;
-  oracle.begins(who, start.applied);
+  oracle.recordStart(who, start.applied);
   const watched: Consensus = {
     tick: () => core.tick(),
-    restTicks: () => core.restTicks(),
-    hears: (message) => core.hears(message),
+    idleTicks: () => core.idleTicks(),
+    accepts: (message) => core.accepts(message),
     step: (message) => core.step(message),
     propose: (data) => core.propose(data),
     changeConfig: (target) => {
@@ -54,8 +54,8 @@ export function watchCore(
       // Record committed entries now: clients may get a response before the whole `Ready` batch is processed.
       const ready = core.ready();
       if (!alive()) return ready;
-      if (ready.snapshot !== null) oracle.jumps(who, ready.snapshot.index);
-      for (const entry of ready.committed) oracle.applies(who, entry);
+      if (ready.snapshot !== null) oracle.recordSnapshotJump(who, ready.snapshot.index);
+      for (const entry of ready.committed) oracle.recordApply(who, entry);
       return ready;
     },
     advance: (ready: Ready) => {

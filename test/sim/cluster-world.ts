@@ -1,15 +1,15 @@
 import { Clients } from "./cluster-clients.ts";
-import { drawFaults, type Faults } from "./cluster-faults.ts";
-import type { HostWorld, SimHost } from "./cluster-host.ts";
-import type { Boundary } from "./cluster-life.ts";
-import { CALM_NET, SimNet } from "./cluster-net.ts";
-import { Nemesis } from "./cluster-nemesis.ts";
-import { ClusterOracle, demand } from "./cluster-oracle.ts";
+import { randomFaults, type Faults } from "./cluster-faults.ts";
+import type { HostContext, SimHost } from "./cluster-host.ts";
+import type { CrashPoint } from "./cluster-life.ts";
+import { HEALTHY_NETWORK, SimNet } from "./cluster-net.ts";
+import { FaultInjector } from "./cluster-nemesis.ts";
+import { ClusterOracle, assertInvariant } from "./cluster-oracle.ts";
 import { Operator } from "./cluster-operator.ts";
 import { Schedule } from "./cluster-schedule.ts";
-import { Strangers } from "./cluster-strangers.ts";
+import { SimJoinChannels } from "./cluster-strangers.ts";
 import type { ClusterIdentity, Stores } from "#agent/ports/store.ts";
-import type { ReplicaOptions } from "#agent/registry/options.ts";
+import type { RegistryNodeOptions } from "#agent/registry/options.ts";
 import { RECOVERY_INDEX_GAP } from "#shared/lib/limits.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import { encodeState } from "#shared/registry/snapshot.ts";
@@ -18,20 +18,20 @@ import { encodeState } from "#shared/registry/snapshot.ts";
 const CHAOS_MS = 16_000;
 const RECOVERY_MS = 90_000;
 /** Interval between checks of each agent's default reads. */
-const GLANCE_MS = 250;
+const CHECK_INTERVAL_MS = 250;
 /** How long after a host goes down its peers may still consider it alive. */
-const LATELY_MS = 20_000;
+const RECENTLY_UP_MS = 20_000;
 
 /**
  * Simulates a cluster from its creation in one process, using real agent components on seeded networks, disks and
  * clocks. The same seed reproduces every message.
  */
-export class ClusterWorld implements HostWorld, Disposable {
+export class ClusterSimulation implements HostContext, Disposable {
   readonly schedule = new Schedule();
   readonly prng: Prng;
   readonly net: SimNet;
-  readonly strangers: Strangers;
-  readonly raft: Partial<ReplicaOptions>;
+  readonly strangers: SimJoinChannels;
+  readonly raft: Partial<RegistryNodeOptions>;
   readonly joiningMs = 12_000;
   readonly faults: Faults;
   readonly hosts: SimHost[] = [];
@@ -41,11 +41,11 @@ export class ClusterWorld implements HostWorld, Disposable {
   /** Identity of the newest recovered incarnation in use, or null before any recovery. */
   #newest: ClusterIdentity | null = null;
   readonly #operator: Operator;
-  readonly #nemesis: Nemesis;
+  readonly #faultInjector: FaultInjector;
   readonly #trace: (line: string) => void;
   #clusters = 0;
   #broken: unknown = null;
-  #calm = false;
+  #healed = false;
 
   constructor(
     seed: number,
@@ -54,7 +54,7 @@ export class ClusterWorld implements HostWorld, Disposable {
     this.prng = new Prng(seed);
     this.counts = options.counts ?? new Map();
     this.#trace = options.trace ?? ((): void => undefined);
-    this.faults = drawFaults(this.prng);
+    this.faults = randomFaults(this.prng);
     this.raft = {
       tickMs: 100,
       electionTicks: 18,
@@ -65,14 +65,14 @@ export class ClusterWorld implements HostWorld, Disposable {
       logTailEntries: 4,
     };
     this.net = new SimNet(this);
-    this.net.weather = this.faults.net;
+    this.net.conditions = this.faults.net;
     if (options.trace !== undefined) {
       this.net.onArrival = (from, to, name, text) => this.note(`${from} > ${to} ${name} ${text}`);
     }
-    this.strangers = new Strangers(this);
+    this.strangers = new SimJoinChannels(this);
     this.clients = new Clients(this);
     this.#operator = new Operator(this);
-    this.#nemesis = new Nemesis(this, this.faults);
+    this.#faultInjector = new FaultInjector(this, this.faults);
   }
 
   [Symbol.dispose](): void {
@@ -84,27 +84,29 @@ export class ClusterWorld implements HostWorld, Disposable {
   async run(): Promise<void> {
     this.net.start();
     this.#operator.start();
-    this.#nemesis.start();
-    this.#often(this.faults.between.writes, () => this.clients.write());
-    this.#often(this.faults.between.reads, () => void this.clients.read());
-    this.#often(GLANCE_MS, () => {
-      for (const host of this.hosts) this.clients.glance(host);
+    this.#faultInjector.start();
+    this.#repeat(this.faults.between.writes, () => this.clients.write());
+    this.#repeat(this.faults.between.reads, () => void this.clients.read());
+    this.#repeat(CHECK_INTERVAL_MS, () => {
+      for (const host of this.hosts) this.clients.checkMonotonicRead(host);
     });
-    await this.#pass(CHAOS_MS);
+    await this.#advance(CHAOS_MS);
     this.#heal();
     let problem: string | null = "it was not looked at";
     let nextMs = 0;
-    await this.#pass(RECOVERY_MS, () => {
+    await this.#advance(RECOVERY_MS, () => {
       if (this.schedule.nowMs < nextMs) return false;
-      nextMs = this.schedule.nowMs + GLANCE_MS;
-      problem = this.#operator.whatIsWrong();
+      nextMs = this.schedule.nowMs + CHECK_INTERVAL_MS;
+      problem = this.#operator.findProblem();
       return problem === null;
     });
-    demand(problem === null, `the healed cluster does not come back: ${problem}`);
+    assertInvariant(problem === null, `the healed cluster does not come back: ${problem}`);
     await this.#writesEverywhere();
-    this.oracle.settles();
-    const texts = this.members().map(({ process }) => encodeState(process?.replica.state ?? demandState()));
-    demand(new Set(texts).size === 1, `members hold different registries:\n${texts.join("\n")}`);
+    this.oracle.checkWriteOutcomes();
+    const texts = this.members().map(({ process }) =>
+      encodeState(process?.replica.state ?? throwMissingRegistry()),
+    );
+    assertInvariant(new Set(texts).size === 1, `members hold different registries:\n${texts.join("\n")}`);
   }
 
   // ---- Interface used by hosts, clients and the fault injector
@@ -121,14 +123,14 @@ export class ClusterWorld implements HostWorld, Disposable {
       this.note(`incarnation ${identity.incarnation} lives`);
       this.#newest = identity;
     }
-    return this.#oracleOf(lifeOf(identity));
+    return this.#oracleOf(incarnationKeyOf(identity));
   }
 
-  #oracleOf(life: string): ClusterOracle {
-    const known = this.#oracles.get(life);
+  #oracleOf(key: string): ClusterOracle {
+    const known = this.#oracles.get(key);
     if (known !== undefined) return known;
     const oracle = new ClusterOracle({ isUp: (peer) => this.#upLately(peer), note: this.note });
-    this.#oracles.set(life, oracle);
+    this.#oracles.set(key, oracle);
     return oracle;
   }
 
@@ -142,7 +144,7 @@ export class ClusterWorld implements HostWorld, Disposable {
     const { entries, snapshot } = host.disk.content;
     const own = entries.at(-1) ?? snapshot?.meta;
     const worse = own !== undefined && (own.term > term || (own.term === term && own.index > index));
-    demand(
+    assertInvariant(
       !worse,
       `${host.peer} recovers from ${index} in term ${term}, and holds ${own?.index} in ${own?.term} itself`,
     );
@@ -160,7 +162,7 @@ export class ClusterWorld implements HostWorld, Disposable {
     const { oracle, lost } = this.oracle.recovered({ index, term, tail }, self);
     if (lost > 0) this.count("recoveries that lost acknowledged writes");
     this.note(`${peer} recovers from ${index}; ${lost} acknowledged writes were on lost disks only`);
-    this.#oracles.set(lifeOf(identity), oracle);
+    this.#oracles.set(incarnationKeyOf(identity), oracle);
   }
 
   newClusterId(): string {
@@ -168,10 +170,10 @@ export class ClusterWorld implements HostWorld, Disposable {
     return `cluster-${this.#clusters}`;
   }
 
-  mayDie(host: SimHost, at: Boundary): boolean {
-    if (this.#calm || !this.prng.chance(this.faults.dies[at])) return false;
+  mayDie(host: SimHost, at: CrashPoint): boolean {
+    if (this.#healed || !this.prng.chance(this.faults.dies[at])) return false;
     this.count(`dies at ${at}`);
-    host.crash(this.#nemesis.powerCut());
+    host.crash(this.#faultInjector.powerCut());
     return true;
   }
 
@@ -209,27 +211,27 @@ export class ClusterWorld implements HostWorld, Disposable {
   #upLately(peer: string): boolean {
     const host = this.hosts.find((one) => one.peer === peer);
     if (host === undefined) return false;
-    return host.downSinceMs === null || this.schedule.nowMs - host.downSinceMs < LATELY_MS;
+    return host.downSinceMs === null || this.schedule.nowMs - host.downSinceMs < RECENTLY_UP_MS;
   }
 
-  #often(meanMs: number, act: () => void): void {
+  #repeat(meanMs: number, act: () => void): void {
     this.schedule.after(this.prng.between(1, 2 * meanMs), () => {
-      if (!this.#calm) act();
-      this.#often(meanMs, act);
+      if (!this.#healed) act();
+      this.#repeat(meanMs, act);
     });
   }
 
-  async #pass(ms: number, done: () => boolean = () => false): Promise<void> {
+  async #advance(ms: number, done: () => boolean = () => false): Promise<void> {
     await this.schedule.run(ms, () => this.#broken !== null || done());
     if (this.#broken !== null) throw this.#broken as Error;
   }
 
   #heal(): void {
     this.note("all heals");
-    this.#calm = true;
-    this.#nemesis.end();
+    this.#healed = true;
+    this.#faultInjector.end();
     this.net.heal();
-    this.net.weather = CALM_NET;
+    this.net.conditions = HEALTHY_NETWORK;
     for (const host of this.hosts) {
       host.life?.thaw();
       host.time.wallOffsetMs = 0;
@@ -243,27 +245,27 @@ export class ClusterWorld implements HostWorld, Disposable {
     for (let round = 1; round <= 4 && waiting.length > 0; round += 1) {
       const orders = waiting.map((host, i) => ({
         host,
-        order: this.clients.order(host, { type: "zone.create", name: `healed ${round} ${i}` }),
+        order: this.clients.submit(host, { type: "zone.create", name: `healed ${round} ${i}` }),
       }));
-      await this.#pass(5000, () => orders.every(({ order }) => order.done()));
+      await this.#advance(5000, () => orders.every(({ order }) => order.done()));
       waiting = orders.filter(({ order }) => !order.done()).map(({ host }) => host);
     }
-    demand(
+    assertInvariant(
       waiting.length === 0,
       `no writes through ${waiting.map(({ peer }) => peer).join()} though all is healed`,
     );
     const reached = this.oracle.lastApplied;
     const behind = (): readonly SimHost[] =>
       this.members().filter(({ process }) => (process?.replica.state.index ?? 0) < reached);
-    await this.#pass(10_000, () => behind().length === 0);
-    demand(
+    await this.#advance(10_000, () => behind().length === 0);
+    assertInvariant(
       behind().length === 0,
       `${behind()
         .map(({ peer }) => peer)
         .join()} do not catch up`,
     );
     // Wait until all members reach the same index before comparing their registries.
-    await this.#pass(3000, () => {
+    await this.#advance(3000, () => {
       const indexes = new Set(this.members().map(({ process }) => process?.replica.state.index));
       return indexes.size === 1;
     });
@@ -271,11 +273,11 @@ export class ClusterWorld implements HostWorld, Disposable {
 }
 
 /** Returns a key for the incarnation. The lineage distinguishes independent recoveries with the same number. */
-function lifeOf(identity: ClusterIdentity | null): string {
+function incarnationKeyOf(identity: ClusterIdentity | null): string {
   const { clusterId = "", incarnation = 1, lineage = "" } = identity ?? {};
   return `${clusterId}/${incarnation}/${lineage}`;
 }
 
-function demandState(): never {
+function throwMissingRegistry(): never {
   throw new Error("broken: a member without a registry");
 }

@@ -2,7 +2,7 @@ import { createHash } from "node:crypto";
 
 import { expect, test } from "vitest";
 
-import { ClusterWorld } from "./cluster-world.ts";
+import { ClusterSimulation } from "./cluster-world.ts";
 
 // Goal: a cluster loses no acknowledged write under host, disk, clock and network faults, and recovers on its own.
 // Method: real agent components run on simulated ports, deterministically for each seed. SIM_SEED=k replays one seed,
@@ -18,15 +18,16 @@ import { ClusterWorld } from "./cluster-world.ts";
 //
 // The last test in each file asserts that its faults actually occurred.
 
-const one = process.env["SIM_SEED"];
-const many = Number(process.env["SIM_SEEDS"] ?? 300);
-const seeds = one === undefined ? Array.from({ length: many }, (_, i) => i + 1) : [Number(one)];
+const singleSeed = process.env["SIM_SEED"];
+const seedCount = Number(process.env["SIM_SEEDS"] ?? 300);
+const seeds =
+  singleSeed === undefined ? Array.from({ length: seedCount }, (_, i) => i + 1) : [Number(singleSeed)];
 const counts = new Map<string, number>();
 const print = (line: string): void => void process.stderr.write(`${line}\n`);
 
 async function run(seed: number, trace?: (line: string) => void): Promise<void> {
-  using world = new ClusterWorld(seed, { counts, ...(trace === undefined ? {} : { trace }) });
-  await world.run();
+  using sim = new ClusterSimulation(seed, { counts, ...(trace === undefined ? {} : { trace }) });
+  await sim.run();
 }
 
 test.each(seeds)("the cluster recovers without losing acknowledged writes (SIM_SEED=%i)", async (seed) => {
@@ -66,7 +67,7 @@ test.each([
 test.skipIf(seeds.length < 300)(
   "the seeds cover every fault and outcome (skipped with fewer than 300 seeds)",
   () => {
-    const often: Readonly<Record<string, number>> = {
+    const minimumCounts: Readonly<Record<string, number>> = {
       "dies at disk": 20,
       "dies at network": 5,
       "dies at join": 20,
@@ -117,7 +118,7 @@ test.skipIf(seeds.length < 300)(
       "linearizable reads": 500,
       "reads from an index on": 500,
     };
-    const seldom = Object.entries(often).filter(([what, times]) => (counts.get(what) ?? 0) < times);
+    const seldom = Object.entries(minimumCounts).filter(([what, times]) => (counts.get(what) ?? 0) < times);
     expect(seldom.map(([what, times]) => `${what}: ${counts.get(what) ?? 0}, not ${times}`)).toEqual([]);
   },
 );

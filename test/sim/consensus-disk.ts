@@ -3,7 +3,7 @@ import type { CoreStart, HardState } from "#shared/consensus/ready.ts";
 import type { Prng } from "#shared/lib/prng.ts";
 
 /** State machine state: the last applied index and a hash chain over all applied entries. */
-export interface Machine {
+export interface StateMachine {
   readonly index: number;
   readonly chain: number;
 }
@@ -11,7 +11,7 @@ export interface Machine {
 interface Stored {
   hardState: HardState;
   entries: Entry[];
-  snapshot: { readonly meta: SnapshotMeta; readonly machine: Machine } | null;
+  snapshot: { readonly meta: SnapshotMeta; readonly machine: StateMachine } | null;
 }
 
 /** One atomic write. */
@@ -50,7 +50,7 @@ export class SimDisk {
   }
 
   /** Returns the durable state that a restarted process reads. */
-  load(): CoreStart & { readonly machine: Machine } {
+  load(): CoreStart & { readonly machine: StateMachine } {
     const { hardState, entries, snapshot } = this.#stored;
     const machine = snapshot?.machine ?? { index: 0, chain: 0 };
     return {
@@ -81,7 +81,7 @@ export function appendWrite(batch: {
   };
 }
 
-export function snapshotWrite(meta: SnapshotMeta, machine: Machine): Write {
+export function snapshotWrite(meta: SnapshotMeta, machine: StateMachine): Write {
   return (stored) => {
     if ((stored.snapshot?.meta.index ?? 0) < meta.index) stored.snapshot = { meta, machine };
   };

@@ -30,7 +30,7 @@ export interface Faults {
 const NEVER = Number.POSITIVE_INFINITY;
 
 /** Settings used after all faults are healed. */
-export const CALM: Faults = {
+export const NO_FAULTS: Faults = {
   loss: 0,
   duplication: 0,
   delayMax: 2,
@@ -50,7 +50,7 @@ export const CALM: Faults = {
   pullBytes: 4000,
 };
 
-export function drawFaults(prng: Prng): Faults {
+export function randomFaults(prng: Prng): Faults {
   return {
     loss: prng.pick([0, 0, 0.02, 0.1, 0.3]),
     duplication: prng.pick([0, 0.05, 0.2]),

@@ -4,21 +4,21 @@ import type { Consensus, Ready } from "#shared/consensus/ready.ts";
 import type { Prng } from "#shared/lib/prng.ts";
 
 import {
-  type Machine,
+  type StateMachine,
   type SimDisk,
   appendWrite,
   compactWrite,
   resetWrite,
   snapshotWrite,
 } from "./consensus-disk.ts";
-import { type ConsensusOracle, demand } from "./consensus-oracle.ts";
+import { type ConsensusOracle, assertInvariant } from "./consensus-oracle.ts";
 
 /** Minimum election timeout in ticks. */
 const ELECTION_TICKS = 6;
 const HEARTBEAT_TICKS = 1;
 
 /** The parts of the simulation that a Raft node depends on. */
-export interface NodeWorld {
+export interface NodeContext {
   readonly prng: Prng;
   readonly oracle: ConsensusOracle;
   readonly first: VoterConfig;
@@ -45,7 +45,7 @@ interface ConfigTarget {
   readonly learners: readonly string[];
 }
 
-interface Begun {
+interface PendingReady {
   readonly ready: Ready;
   readonly core: Consensus;
   readonly start: number;
@@ -60,23 +60,23 @@ export class SimNode {
   readonly disk: SimDisk;
   /** Null while the node is down. */
   core: Consensus | null = null;
-  machine: Machine = { index: 0, chain: 0 };
+  machine: StateMachine = { index: 0, chain: 0 };
   /** Number of times the node has started. */
   starts = 0;
-  readonly #world: NodeWorld;
+  readonly #sim: NodeContext;
   #busy = false;
   #frozenUntil = 0;
   #commit = 0;
   #term = 0;
   /** Bodies of fetched snapshots that wait to be installed. */
-  readonly #bodies = new Map<SnapshotMeta, Machine>();
+  readonly #bodies = new Map<SnapshotMeta, StateMachine>();
   readonly #proposed = new Map<number, number>();
   readonly #reads = new Map<string, number>();
 
-  constructor(id: string, disk: SimDisk, world: NodeWorld) {
+  constructor(id: string, disk: SimDisk, sim: NodeContext) {
     this.id = id;
     this.disk = disk;
-    this.#world = world;
+    this.#sim = sim;
   }
 
   start(): void {
@@ -90,8 +90,8 @@ export class SimNode {
       id: this.id,
       electionTicks: ELECTION_TICKS,
       heartbeatTicks: HEARTBEAT_TICKS,
-      random: () => this.#world.timeoutJitter(),
-      appendBytesMax: this.#world.appendBytesMax,
+      random: () => this.#sim.timeoutJitter(),
+      appendBytesMax: this.#sim.appendBytesMax,
     };
     this.core = new RaftCore(options, start);
     this.#tickLater(this.starts);
@@ -105,14 +105,14 @@ export class SimNode {
     this.#bodies.clear();
     this.#proposed.clear();
     this.#reads.clear();
-    this.disk.crash(this.#world.prng);
-    this.#world.count("crashes");
-    this.#world.crashed(this);
+    this.disk.crash(this.#sim.prng);
+    this.#sim.count("crashes");
+    this.#sim.crashed(this);
   }
 
   /** Schedules the next tick with this node's own clock drift. */
   #tickLater(start: number): void {
-    this.#whenAwake(this.#world.tickDelay(), start, () => {
+    this.#whenAwake(this.#sim.tickDelay(), start, () => {
       this.#tick();
       this.wake();
       this.#tickLater(start);
@@ -123,7 +123,7 @@ export class SimNode {
   #tick(): void {
     const { core } = this;
     if (core === null) return;
-    const rests = core.restTicks() > 0 && !core.hasReady();
+    const rests = core.idleTicks() > 0 && !core.hasReady();
     const before = rests ? JSON.stringify(core.status()) : "";
     core.tick();
     if (rests && (core.hasReady() || JSON.stringify(core.status()) !== before)) {
@@ -134,25 +134,25 @@ export class SimNode {
   /** Suspends the node until the given time, like SIGSTOP. The missed ticks are not replayed. */
   freeze(until: number): void {
     this.#frozenUntil = until;
-    this.#world.count("freezes");
+    this.#sim.count("freezes");
   }
 
   /** Runs a callback after `delay`, deferring it while the node is frozen and dropping it after a crash. */
   #whenAwake(delay: number, start: number, run: () => void): void {
-    this.#world.after(delay, () => {
+    this.#sim.after(delay, () => {
       if (this.core === null || this.starts !== start) return;
-      const rest = this.#frozenUntil - this.#world.now();
-      if (rest > 0) this.#whenAwake(rest + this.#world.prng.below(5), start, run);
+      const rest = this.#frozenUntil - this.#sim.now();
+      if (rest > 0) this.#whenAwake(rest + this.#sim.prng.below(5), start, run);
       else run();
     });
   }
 
   /** Delivers an external event to the Raft core once the node is not frozen. Drops it if the node is down. */
-  #arrives(act: (core: Consensus) => void): void {
+  #deliver(act: (core: Consensus) => void): void {
     const { core } = this;
     if (core === null) return;
-    if (this.#frozenUntil > this.#world.now()) {
-      this.#whenAwake(1, this.starts, () => this.#arrives(act));
+    if (this.#frozenUntil > this.#sim.now()) {
+      this.#whenAwake(1, this.starts, () => this.#deliver(act));
       return;
     }
     act(core);
@@ -160,49 +160,49 @@ export class SimNode {
   }
 
   receive(message: Message): void {
-    this.#arrives((core) => core.step(message));
+    this.#deliver((core) => core.step(message));
   }
 
   propose(texts: readonly string[]): void {
-    this.#arrives((core) => {
+    this.#deliver((core) => {
       const result = core.propose(texts);
       if (result.ok) texts.forEach((_, i) => this.#proposed.set(result.index + i, result.term));
     });
   }
 
   read(context: string): void {
-    this.#arrives((core) => {
-      const visible = this.#world.oracle.lastApplied;
+    this.#deliver((core) => {
+      const visible = this.#sim.oracle.lastApplied;
       if (core.readIndex(context)) this.#reads.set(context, visible);
     });
   }
 
   changeConfig(target: (current: VoterConfig) => ConfigTarget): void {
-    this.#arrives((core) => {
-      if (core.changeConfig(target(core.status().config)).ok) this.#world.count("configuration changes");
+    this.#deliver((core) => {
+      if (core.changeConfig(target(core.status().config)).ok) this.#sim.count("configuration changes");
     });
   }
 
   transferTo(member: string): void {
-    this.#arrives((core) => {
-      if (core.transferTo(member)) this.#world.count("transfers");
+    this.#deliver((core) => {
+      if (core.transferTo(member)) this.#sim.count("transfers");
     });
   }
 
   feed(entries: readonly Entry[], commit: number): void {
-    this.#arrives((core) => {
-      if (core.feed(entries, commit) === "taken") this.#world.count("feeds taken");
-      this.#watch(core, true);
+    this.#deliver((core) => {
+      if (core.feed(entries, commit) === "taken") this.#sim.count("feeds taken");
+      this.#checkInvariants(core, true);
     });
   }
 
-  install(meta: SnapshotMeta, machine: Machine): void {
-    this.#arrives((core) => {
+  install(meta: SnapshotMeta, machine: StateMachine): void {
+    this.#deliver((core) => {
       if (core.installSnapshot(meta)) {
         this.#bodies.set(meta, machine);
-        this.#world.count("snapshots installed");
+        this.#sim.count("snapshots installed");
       }
-      this.#watch(core, true);
+      this.#checkInvariants(core, true);
     });
   }
 
@@ -214,38 +214,38 @@ export class SimNode {
     const config = core.appliedConfig();
     const taken = this.disk.durable.snapshot?.meta.index ?? 0;
     if (term === null || machine.index <= taken || config.voters.length === 0) return;
-    this.#world.oracle.snapshot(this.id, machine, term, config, this.#world.first);
+    this.#sim.oracle.snapshot(this.id, machine, term, config, this.#sim.first);
     const meta: SnapshotMeta = { index: machine.index, term, config };
     const upTo = Math.max(0, machine.index - tail);
     this.disk.write(snapshotWrite(meta, machine), true);
     core.compact(meta, upTo);
     this.disk.write(compactWrite(upTo), false);
-    this.#world.count("snapshots taken");
+    this.#sim.count("snapshots taken");
   }
 
   /** Starts processing the next `Ready` batch unless one is already in progress. */
   wake(): void {
     const { core } = this;
     if (core === null) return;
-    this.#watch(core, false);
+    this.#checkInvariants(core, false);
     if (this.#busy || !core.hasReady()) return;
     this.#busy = true;
     const ready = core.ready();
     for (const message of ready.sendNow) this.#send(message);
-    const begun = { ready, core, start: this.starts };
-    if (this.#crashes(() => this.#save(ready))) return;
-    this.#later(begun, this.#world.saveDelay(), () => this.#saved(begun));
+    const pending = { ready, core, start: this.starts };
+    if (this.#maybeCrash(() => this.#save(ready))) return;
+    this.#later(pending, this.#sim.saveDelay(), () => this.#saved(pending));
   }
 
-  #later({ start }: Begun, delay: number, run: () => void): void {
+  #later({ start }: PendingReady, delay: number, run: () => void): void {
     if (delay === 0) run();
     else this.#whenAwake(delay, start, run);
   }
 
   /** Randomly crashes the node and returns whether it did. An in-flight write may or may not reach the disk. */
-  #crashes(underWay: (() => void) | null): boolean {
-    const { prng } = this.#world;
-    if (!prng.chance(this.#world.crashChance())) return false;
+  #maybeCrash(underWay: (() => void) | null): boolean {
+    const { prng } = this.#sim;
+    if (!prng.chance(this.#sim.crashChance())) return false;
     if (underWay !== null && prng.chance(0.5)) underWay();
     this.crash();
     return true;
@@ -255,7 +255,7 @@ export class SimNode {
     const { snapshot, hardState, truncateFrom, entries, mustSync } = ready;
     if (snapshot !== null) {
       const machine = this.#bodies.get(snapshot);
-      demand(
+      assertInvariant(
         machine !== undefined && hardState !== null,
         "a snapshot to install was fetched, with a hard state",
       );
@@ -263,25 +263,25 @@ export class SimNode {
       this.machine = machine;
       this.#bodies.delete(snapshot);
       this.disk.write(snapshotWrite(snapshot, machine), true);
-      if (this.#crashes(null)) return;
+      if (this.#maybeCrash(null)) return;
       this.disk.write(resetWrite(hardState), true);
     }
-    demand(mustSync || (entries.length === 0 && truncateFrom === null), "entries are always synced");
+    assertInvariant(mustSync || (entries.length === 0 && truncateFrom === null), "entries are always synced");
     if (entries.length > 0 || truncateFrom !== null || hardState !== null) {
       this.disk.write(appendWrite(ready), mustSync);
     }
   }
 
-  #saved(begun: Begun): void {
-    const { ready, core } = begun;
+  #saved(pending: PendingReady): void {
+    const { ready, core } = pending;
     this.#save(ready);
     if (this.core === null) return;
     const before = (ready.entries[0]?.index ?? 0) - 1;
-    this.#world.oracle.wrote(this.id, ready.entries, this.#termOnDisk(before));
-    if (this.#crashes(null)) return;
+    this.#sim.oracle.wrote(this.id, ready.entries, this.#termOnDisk(before));
+    if (this.#maybeCrash(null)) return;
     for (const message of ready.sendAfter) this.#send(message);
-    if (this.#crashes(null)) return;
-    this.#later(begun, this.#world.prng.below(3), () => this.#apply(ready, core));
+    if (this.#maybeCrash(null)) return;
+    this.#later(pending, this.#sim.prng.below(3), () => this.#apply(ready, core));
   }
 
   #termOnDisk(index: number): number | null {
@@ -291,23 +291,23 @@ export class SimNode {
   }
 
   #apply(ready: Ready, core: Consensus): void {
-    const { oracle } = this.#world;
+    const { oracle } = this.#sim;
     const { term } = core.status();
     for (const entry of ready.committed) {
       this.machine = oracle.applied(this.id, this.machine, entry, term);
       if (this.#proposed.get(entry.index) === entry.term) {
         oracle.acknowledged(entry);
-        this.#world.count("writes acknowledged");
+        this.#sim.count("writes acknowledged");
       }
       this.#proposed.delete(entry.index);
     }
     for (const { context, index } of ready.reads) {
       const visible = this.#reads.get(context);
-      demand(visible !== undefined, `nobody asked for read ${context}`);
+      assertInvariant(visible !== undefined, `nobody asked for read ${context}`);
       this.#reads.delete(context);
       if (index === null) continue;
       oracle.read(this.id, index, visible ?? 0);
-      this.#world.count("reads answered");
+      this.#sim.count("reads answered");
     }
     core.advance(ready);
     this.#busy = false;
@@ -315,21 +315,24 @@ export class SimNode {
   }
 
   #send(message: Message): void {
-    this.#world.oracle.sends(message, this.disk.durable);
+    this.#sim.oracle.sends(message, this.disk.durable);
     if (message.type === "append" || message.type === "heartbeat" || message.type === "snapshot") {
-      this.#world.oracle.leads(this.id, this.starts, message.term);
+      this.#sim.oracle.leads(this.id, this.starts, message.term);
     }
-    this.#world.count(message.type);
-    this.#world.send(message);
+    this.#sim.count(message.type);
+    this.#sim.send(message);
   }
 
   /** Checks the core's invariants after an event. `adoptedCommit`: the commit index came from another member. */
-  #watch(core: Consensus, told: boolean): void {
-    const { oracle } = this.#world;
+  #checkInvariants(core: Consensus, adoptedCommit: boolean): void {
+    const { oracle } = this.#sim;
     const { role, term, commit, lastIndex, applied, firstIndex, config } = core.status();
-    demand(commit >= this.#commit, `${this.id} lowered its commit index from ${this.#commit} to ${commit}`);
-    demand(term >= this.#term, `${this.id} lowered its term from ${this.#term} to ${term}`);
-    demand(
+    assertInvariant(
+      commit >= this.#commit,
+      `${this.id} lowered its commit index from ${this.#commit} to ${commit}`,
+    );
+    assertInvariant(term >= this.#term, `${this.id} lowered its term from ${this.#term} to ${term}`);
+    assertInvariant(
       applied <= commit && commit <= lastIndex,
       `${this.id} has applied ${applied} of ${commit} of ${lastIndex}`,
     );
@@ -337,15 +340,15 @@ export class SimNode {
     this.#commit = commit;
     this.#term = term;
     if (role !== "leader") return;
-    if (config.outgoing.length > 0) this.#world.count("leader in a joint configuration");
+    if (config.outgoing.length > 0) this.#sim.count("leader in a joint configuration");
     if (oracle.leads(this.id, this.starts, term)) {
-      this.#world.count("leaders");
+      this.#sim.count("leaders");
       oracle.leaderHolds(this.id, term, firstIndex, (index) => core.termAt(index));
       // A sole voter sends no vote request for the oracle to count.
       if (config.voters.length + config.outgoing.length > 1) oracle.elected(this.id, term, config);
-    } else if (committed && !told) {
-      demand(core.termAt(commit) === term, `${this.id} counts copies of an entry of an older term`);
-      oracle.commits(this.id, { index: commit, term }, config, (id) => this.#world.disk(id));
+    } else if (committed && !adoptedCommit) {
+      assertInvariant(core.termAt(commit) === term, `${this.id} counts copies of an entry of an older term`);
+      oracle.commits(this.id, { index: commit, term }, config, (id) => this.#sim.disk(id));
     }
   }
 }

@@ -1,7 +1,7 @@
 import type { Entry, Message, VoterConfig } from "#shared/consensus/messages.ts";
 import type { HardState } from "#shared/consensus/ready.ts";
 
-import type { Machine } from "./consensus-disk.ts";
+import type { StateMachine } from "./consensus-disk.ts";
 
 /** The durable Raft state that votes and acknowledgements depend on. */
 interface Durable {
@@ -30,7 +30,7 @@ export class ConsensusOracle {
   readonly #votes = new Map<string, string>();
   #lastIndex: number;
 
-  constructor(first: Machine) {
+  constructor(first: StateMachine) {
     this.#lastIndex = first.index;
     this.#firstChain = first.chain;
     this.#firstIndex = first.index;
@@ -54,7 +54,10 @@ export class ConsensusOracle {
     const who = `${member}, start ${start}`;
     const before = this.#leaders.get(term);
     this.#leaders.set(term, who);
-    demand(before === undefined || before === who, `term ${term} has two leaders: ${before} and ${who}`);
+    assertInvariant(
+      before === undefined || before === who,
+      `term ${term} has two leaders: ${before} and ${who}`,
+    );
     return before === undefined;
   }
 
@@ -70,13 +73,16 @@ export class ConsensusOracle {
       if ((snapshot?.meta.index ?? 0) >= entry.index) return true;
       return entries[entry.index - (entries[0]?.index ?? 0)]?.term === entry.term;
     };
-    demand(hasMajorities(config, holds), `${leader} commits ${at(entry)}, which no majority has on disk`);
+    assertInvariant(
+      hasMajorities(config, holds),
+      `${leader} commits ${at(entry)}, which no majority has on disk`,
+    );
   }
 
   /** Asserts that a majority of each voter set voted for the leader in its term. */
   elected(leader: string, term: number, config: VoterConfig): void {
     const voted = (voter: string): boolean => this.#votes.get(`${voter}/${term}`) === leader;
-    demand(hasMajorities(config, voted), `${leader} leads term ${term} without a majority of votes`);
+    assertInvariant(hasMajorities(config, voted), `${leader} leads term ${term} without a majority of votes`);
   }
 
   /** Leader completeness: a new leader holds everything committed in earlier terms. */
@@ -89,7 +95,7 @@ export class ConsensusOracle {
     for (const { entry, term: committedIn } of this.#applied) {
       if (committedIn >= term || entry.index < firstIndex) continue;
       const own = termAt(entry.index);
-      demand(
+      assertInvariant(
         own === entry.term,
         `leader ${member} of term ${term} has ${own} at ${at(entry)}, which is committed`,
       );
@@ -104,7 +110,7 @@ export class ConsensusOracle {
         const key = `${entry.index}/${entry.term}`;
         const content = `${before}|${entry.kind}|${entry.data}`;
         const known = this.#written.get(key);
-        demand(
+        assertInvariant(
           known === undefined || known === content,
           `${member} wrote ${content} at ${at(entry)}, not ${known}`,
         );
@@ -115,29 +121,41 @@ export class ConsensusOracle {
   }
 
   /** State machine safety: every member applies the same entries in the same order. Returns the new state. */
-  applied(member: string, machine: Machine, entry: Entry, term: number): Machine {
-    demand(entry.index === machine.index + 1, `${member} applied ${entry.index} after ${machine.index}`);
+  applied(member: string, machine: StateMachine, entry: Entry, term: number): StateMachine {
+    assertInvariant(
+      entry.index === machine.index + 1,
+      `${member} applied ${entry.index} after ${machine.index}`,
+    );
     const chain = chained(machine.chain, entry);
     const known = this.#applied[entry.index - this.#firstIndex - 1];
     if (known === undefined) {
       this.#applied.push({ entry, term, chain });
       this.#lastIndex = entry.index;
     } else {
-      demand(known.chain === chain, `${member} applied ${show(entry)}, others ${show(known.entry)}`);
+      assertInvariant(known.chain === chain, `${member} applied ${show(entry)}, others ${show(known.entry)}`);
     }
     return { index: entry.index, chain };
   }
 
   /** Asserts that a snapshot matches the applied log and the voter configuration at its index. */
-  snapshot(member: string, machine: Machine, term: number, config: VoterConfig, first: VoterConfig): void {
+  snapshot(
+    member: string,
+    machine: StateMachine,
+    term: number,
+    config: VoterConfig,
+    first: VoterConfig,
+  ): void {
     const known = this.#applied[machine.index - this.#firstIndex - 1];
     const chain = machine.index === this.#firstIndex ? this.#firstChain : known?.chain;
-    demand(chain === machine.chain, `${member} has a snapshot at ${machine.index} that differs`);
-    demand(known === undefined || known.entry.term === term, `${member} has a snapshot with a wrong term`);
+    assertInvariant(chain === machine.chain, `${member} has a snapshot at ${machine.index} that differs`);
+    assertInvariant(
+      known === undefined || known.entry.term === term,
+      `${member} has a snapshot with a wrong term`,
+    );
     const upTo = this.#applied.slice(0, machine.index - this.#firstIndex);
     const change = upTo.findLast(({ entry }) => entry.kind === "config");
     const expected = change?.entry.data ?? JSON.stringify(first);
-    demand(
+    assertInvariant(
       JSON.stringify(config) === expected,
       `${member} has a snapshot with configuration ${JSON.stringify(config)}`,
     );
@@ -152,13 +170,16 @@ export class ConsensusOracle {
   acknowledgedAreKept(): void {
     for (const entry of this.#acknowledged.values()) {
       const kept = this.#applied[entry.index - this.#firstIndex - 1]?.entry;
-      demand(kept?.term === entry.term && kept.data === entry.data, `acknowledged ${show(entry)} is lost`);
+      assertInvariant(
+        kept?.term === entry.term && kept.data === entry.data,
+        `acknowledged ${show(entry)} is lost`,
+      );
     }
   }
 
   /** ReadIndex (§6.4): a read sees every entry that any member applied before the read started. */
   read(member: string, index: number, appliedBefore: number): void {
-    demand(
+    assertInvariant(
       index >= appliedBefore,
       `${member} would read at ${index}, but ${appliedBefore} was visible before`,
     );
@@ -167,7 +188,7 @@ export class ConsensusOracle {
   /** Asserts that a voter votes at most once per term, even across restarts (§3.4). */
   #votesFor(voter: string, term: number, candidate: string): void {
     const before = this.#votes.get(`${voter}/${term}`);
-    demand(
+    assertInvariant(
       before === undefined || before === candidate,
       `${voter} votes for ${before} and ${candidate} in term ${term}`,
     );
@@ -184,19 +205,19 @@ export class ConsensusOracle {
     if (message.type === "pre_vote" || message.type === "pre_vote_answer") return;
     if (message.type === "vote") this.#votesFor(from, term, from);
     if (message.type === "vote_answer" && message.granted) this.#votesFor(from, term, to);
-    demand(
+    assertInvariant(
       hardState.term >= term,
       `${from} sent ${message.type} of term ${term} with ${hardState.term} on disk`,
     );
     if (hardState.term > term) return;
     if (message.type === "vote")
-      demand(hardState.vote === from, `${from} campaigns without having saved its vote`);
+      assertInvariant(hardState.vote === from, `${from} campaigns without having saved its vote`);
     if (message.type === "vote_answer" && message.granted) {
-      demand(hardState.vote === to, `${from} votes for ${to} with ${hardState.vote} on disk`);
+      assertInvariant(hardState.vote === to, `${from} votes for ${to} with ${hardState.vote} on disk`);
     }
     if (message.type === "append_answer" && message.ok) {
       const last = Math.max(durable.entries.at(-1)?.index ?? 0, durable.snapshot?.meta.index ?? 0);
-      demand(last >= message.index, `${from} acknowledges ${message.index} with ${last} on disk`);
+      assertInvariant(last >= message.index, `${from} acknowledges ${message.index} with ${last} on disk`);
     }
   }
 }
@@ -222,6 +243,6 @@ function show(entry: Entry): string {
   return `${entry.kind} ${entry.data} at ${at(entry)}`;
 }
 
-export function demand(holds: boolean, otherwise: string): void {
+export function assertInvariant(holds: boolean, otherwise: string): void {
   if (!holds) throw new Error(`broken: ${otherwise}`);
 }

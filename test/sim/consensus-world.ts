@@ -2,16 +2,16 @@ import type { Message, VoterConfig } from "#shared/consensus/messages.ts";
 import { Prng } from "#shared/lib/prng.ts";
 
 import { SimDisk } from "./consensus-disk.ts";
-import { CALM, type Faults, drawFaults } from "./consensus-faults.ts";
-import { type NodeWorld, SimNode } from "./consensus-node.ts";
-import { ConsensusOracle, demand } from "./consensus-oracle.ts";
+import { NO_FAULTS, type Faults, randomFaults } from "./consensus-faults.ts";
+import { type NodeContext, SimNode } from "./consensus-node.ts";
+import { ConsensusOracle, assertInvariant } from "./consensus-oracle.ts";
 
 /** Duration of fault injection in simulation time units. A Raft tick is about five units. */
 const CHAOS_UNITS = 3500;
 const RECOVERY_UNITS = 4000;
 
 /** Simulates a Raft cluster of 3–7 members in one process. The same seed reproduces every message. */
-export class ConsensusWorld implements NodeWorld {
+export class ConsensusSimulation implements NodeContext {
   readonly prng: Prng;
   readonly oracle: ConsensusOracle;
   readonly first: VoterConfig;
@@ -28,7 +28,7 @@ export class ConsensusWorld implements NodeWorld {
   constructor(seed: number, counts: Map<string, number>) {
     this.prng = new Prng(seed);
     this.counts = counts;
-    this.#faults = drawFaults(this.prng);
+    this.#faults = randomFaults(this.prng);
     this.appendBytesMax = this.prng.pick([1, 200, 1_000_000]);
     const ids = Array.from({ length: this.prng.pick([3, 3, 4, 5, 5, 6, 7]) }, (_, i) => `n${i + 1}`);
     const voters = ids.slice(0, this.prng.pick([1, 3, Math.min(5, ids.length)]));
@@ -41,11 +41,13 @@ export class ConsensusWorld implements NodeWorld {
     this.oracle = new ConsensusOracle(machine);
     const snapshot = { meta: { index: 1, term: 1, config: this.first }, machine };
     this.#nodes = ids.map((id) => {
-      const founder = voters.includes(id);
-      const hardState = founder ? { term: 1, vote: null, commit: 1 } : { term: 0, vote: null, commit: 0 };
+      const isInitialVoter = voters.includes(id);
+      const hardState = isInitialVoter
+        ? { term: 1, vote: null, commit: 1 }
+        : { term: 0, vote: null, commit: 0 };
       return new SimNode(
         id,
-        new SimDisk({ hardState, entries: [], snapshot: founder ? snapshot : null }),
+        new SimDisk({ hardState, entries: [], snapshot: isInitialVoter ? snapshot : null }),
         this,
       );
     });
@@ -54,7 +56,7 @@ export class ConsensusWorld implements NodeWorld {
   /** Injects faults, heals them, and asserts that the cluster recovers without data loss. */
   run(): void {
     for (const node of this.#nodes) node.start();
-    this.#nemesis();
+    this.#scheduleFaults();
     this.#clients();
     this.#advance(CHAOS_UNITS, () => false);
     this.#heal();
@@ -104,7 +106,7 @@ export class ConsensusWorld implements NodeWorld {
   }
 
   send(message: Message): void {
-    this.#carry(message.from, message.to, () => {
+    this.#transmit(message.from, message.to, () => {
       const to = this.#node(message.to);
       to.receive(message);
       if (message.type === "snapshot" && (to.core?.status().commit ?? 0) < message.meta.index) {
@@ -115,7 +117,7 @@ export class ConsensusWorld implements NodeWorld {
 
   // ---- Simulated network
 
-  #carry(from: string, to: string, deliver: () => void): void {
+  #transmit(from: string, to: string, deliver: () => void): void {
     const { loss, duplication, delayMax, straggle } = this.#faults;
     if (this.#blocked.has(`${from}>${to}`) || this.prng.chance(loss)) return;
     const copies = this.prng.chance(duplication) ? 2 : 1;
@@ -133,10 +135,10 @@ export class ConsensusWorld implements NodeWorld {
 
   /** Transfers a snapshot's body separately from Raft messages, as the consensus interface specifies. */
   #fetchSnapshot(to: SimNode, from: SimNode): void {
-    this.#carry(to.id, from.id, () => {
+    this.#transmit(to.id, from.id, () => {
       const snapshot = from.core === null ? null : from.disk.durable.snapshot;
       if (snapshot === null) return;
-      this.#carry(from.id, to.id, () => to.install(snapshot.meta, snapshot.machine));
+      this.#transmit(from.id, to.id, () => to.install(snapshot.meta, snapshot.machine));
     });
   }
 
@@ -154,12 +156,12 @@ export class ConsensusWorld implements NodeWorld {
       Math.max(1, known - 2),
       status.lastIndex + 1,
     ]);
-    this.#carry(to.id, from.id, () => {
+    this.#transmit(to.id, from.id, () => {
       if (from.core === null) return;
       const { commit } = from.core.status();
       const entries = from.core.committedFrom(want, this.#faults.pullBytes);
       if (entries === null) this.#fetchSnapshot(to, from);
-      else this.#carry(from.id, to.id, () => to.feed(entries, commit));
+      else this.#transmit(from.id, to.id, () => to.feed(entries, commit));
     });
   }
 
@@ -174,7 +176,7 @@ export class ConsensusWorld implements NodeWorld {
     });
   }
 
-  #nemesis(): void {
+  #scheduleFaults(): void {
     this.#every(
       () => this.#faults.betweenPartitions,
       () => this.#partition(),
@@ -227,8 +229,8 @@ export class ConsensusWorld implements NodeWorld {
     );
     for (const a of this.#nodes) {
       for (const b of this.#nodes) {
-        const apart = cut.has(a) !== cut.has(b);
-        const blocked = kind === 1 ? apart : kind === 2 ? cut.has(a) && apart : this.prng.chance(0.3);
+        const isolated = cut.has(a) !== cut.has(b);
+        const blocked = kind === 1 ? isolated : kind === 2 ? cut.has(a) && isolated : this.prng.chance(0.3);
         if (blocked) this.#blocked.add(`${a.id}>${b.id}`);
       }
     }
@@ -283,7 +285,7 @@ export class ConsensusWorld implements NodeWorld {
   }
 
   #heal(): void {
-    this.#faults = CALM;
+    this.#faults = NO_FAULTS;
     this.#blocked.clear();
     for (const node of this.#nodes) if (node.core === null) node.start();
   }
@@ -304,7 +306,7 @@ export class ConsensusWorld implements NodeWorld {
       const { role, term, commit, lastIndex, config } = core?.status() ?? {};
       return `${id} ${role} term ${term} commit ${commit} last ${lastIndex} ${JSON.stringify(config)}`;
     });
-    demand(caughtUp(), `the healed cluster does not come back:\n${view.join("\n")}`);
+    assertInvariant(caughtUp(), `the healed cluster does not come back:\n${view.join("\n")}`);
   }
 }
 

@@ -1,15 +1,15 @@
-import { SimHost, type HostWorld } from "./cluster-host.ts";
+import { SimHost, type HostContext } from "./cluster-host.ts";
 import { SimNet } from "./cluster-net.ts";
-import { ClusterOracle, demand } from "./cluster-oracle.ts";
+import { ClusterOracle, assertInvariant } from "./cluster-oracle.ts";
 import { Schedule } from "./cluster-schedule.ts";
-import { Strangers } from "./cluster-strangers.ts";
+import { SimJoinChannels } from "./cluster-strangers.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 import { request } from "#test/unit/agent/bootstrap/fake-host.ts";
 
-const FORKS = 20;
+const CONCURRENT_JOINS = 20;
 /** Interval between checks for cluster convergence. */
-const LOOK_MS = 250;
+const POLL_INTERVAL_MS = 250;
 const SETTLE_MS_MAX = 600_000;
 /** After a power outage, all agents start within this time. */
 const BOOT_MS = 2000;
@@ -24,11 +24,11 @@ export interface Cost {
 }
 
 /** Simulates a large cluster without network or disk faults in one process, to measure how costs scale. */
-export class CrowdWorld implements HostWorld, Disposable {
+export class LargeClusterSimulation implements HostContext, Disposable {
   readonly schedule = new Schedule();
   readonly prng: Prng;
   readonly net: SimNet;
-  readonly strangers: Strangers;
+  readonly strangers: SimJoinChannels;
   readonly raft = {};
   readonly joiningMs = 60_000;
   readonly hosts: SimHost[] = [];
@@ -43,7 +43,7 @@ export class CrowdWorld implements HostWorld, Disposable {
     this.net = new SimNet(this);
     this.net.onArrival = (_from, _to, name, { length }) =>
       this.#bytes.set(name, (this.#bytes.get(name) ?? 0) + length);
-    this.strangers = new Strangers(this);
+    this.strangers = new SimJoinChannels(this);
     this.net.start();
   }
 
@@ -55,27 +55,30 @@ export class CrowdWorld implements HostWorld, Disposable {
   /** Forms a cluster of `size` hosts and waits until membership converges. */
   form(size: number): Promise<Cost> {
     return this.#measure(async () => {
-      const first = this.#bring();
+      const first = this.#addHost();
       await this.#until("the first host has a cluster", () => {
-        const isDone = this.#enters(first, () => ["create_cluster", request({ clusterName: "crowd" })]);
+        const isDone = this.#driveBootstrap(first, () => [
+          "create_cluster",
+          request({ clusterName: "crowd" }),
+        ]);
         return isDone ? null : "not yet";
       });
       let joining: SimHost[] = [];
       await this.#until("all have joined", () => {
-        while (joining.length < FORKS && this.hosts.length < size) joining.push(this.#bring());
-        const asked = () => ["join_cluster", request({ nodes: [first.address] })] as const;
-        joining = joining.filter((host) => !this.#enters(host, asked));
+        while (joining.length < CONCURRENT_JOINS && this.hosts.length < size) joining.push(this.#addHost());
+        const bootstrapArgs = () => ["join_cluster", request({ nodes: [first.address] })] as const;
+        joining = joining.filter((host) => !this.#driveBootstrap(host, bootstrapArgs));
         return joining.length === 0 && this.hosts.length === size ? null : `${joining.length} are joining`;
       });
-      await this.#until("all know all", () => this.#whatIsWrong());
+      await this.#until("all know all", () => this.#findProblem());
     });
   }
 
   idle(ms: number): Promise<Cost> {
     return this.#measure(async () => {
-      await this.#pass(ms);
-      const wrong = this.#whatIsWrong();
-      demand(wrong === null, `an idle cluster is not well: ${wrong}`);
+      await this.#advance(ms);
+      const wrong = this.#findProblem();
+      assertInvariant(wrong === null, `an idle cluster is not well: ${wrong}`);
     });
   }
 
@@ -84,7 +87,7 @@ export class CrowdWorld implements HostWorld, Disposable {
     return this.#measure(async () => {
       for (const host of this.hosts) host.crash(true);
       for (const host of this.hosts) this.schedule.after(this.prng.between(1, BOOT_MS), () => host.boot());
-      await this.#until("all are back", () => this.#whatIsWrong());
+      await this.#until("all are back", () => this.#findProblem());
     });
   }
 
@@ -108,7 +111,7 @@ export class CrowdWorld implements HostWorld, Disposable {
   }
 
   recovers(host: SimHost): void {
-    demand(false, `${host.peer} recovers a cluster that is not lost`);
+    assertInvariant(false, `${host.peer} recovers a cluster that is not lost`);
   }
 
   newClusterId(): string {
@@ -129,7 +132,7 @@ export class CrowdWorld implements HostWorld, Disposable {
     this.#broken ??= error;
   };
 
-  #bring(): SimHost {
+  #addHost(): SimHost {
     const host = new SimHost(this, this.hosts.length + 1, 0);
     host.version = SOFTWARE_VERSION;
     this.hosts.push(host);
@@ -138,19 +141,19 @@ export class CrowdWorld implements HostWorld, Disposable {
   }
 
   /** Starts or retries the host's bootstrap and returns whether it has completed. */
-  #enters(
+  #driveBootstrap(
     { process }: SimHost,
-    asked: () => Readonly<Parameters<NonNullable<SimHost["process"]>["bootstrap"]["start"]>>,
+    bootstrapArgs: () => Readonly<Parameters<NonNullable<SimHost["process"]>["bootstrap"]["start"]>>,
   ): boolean {
     if (process === null) return false;
     const { state } = process.bootstrap;
     if (state.name === "error") this.failures.push(state.failure.code);
     if (state.name === "idle" || state.name === "error")
-      process.bootstrap.start(...asked()).catch(this.defect);
+      process.bootstrap.start(...bootstrapArgs()).catch(this.defect);
     return state.name === "completed";
   }
 
-  #whatIsWrong(): string | null {
+  #findProblem(): string | null {
     const { lastApplied } = this.#oracle;
     for (const { peer, process } of this.hosts) {
       if (process === null) return `${peer} is down`;
@@ -171,15 +174,15 @@ export class CrowdWorld implements HostWorld, Disposable {
     return null;
   }
 
-  async #until(what: string, wrong: () => string | null, everyMs = LOOK_MS): Promise<void> {
-    const lateMs = this.schedule.nowMs + SETTLE_MS_MAX;
+  async #until(what: string, wrong: () => string | null, everyMs = POLL_INTERVAL_MS): Promise<void> {
+    const deadlineMs = this.schedule.nowMs + SETTLE_MS_MAX;
     for (let problem = wrong(); problem !== null; problem = wrong()) {
-      demand(this.schedule.nowMs < lateMs, `not in time: ${what}: ${problem}`);
-      await this.#pass(everyMs);
+      assertInvariant(this.schedule.nowMs < deadlineMs, `not in time: ${what}: ${problem}`);
+      await this.#advance(everyMs);
     }
   }
 
-  async #pass(ms: number): Promise<void> {
+  async #advance(ms: number): Promise<void> {
     await this.schedule.run(ms, () => this.#broken !== null);
     if (this.#broken !== null) throw this.#broken as Error;
   }

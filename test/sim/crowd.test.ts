@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import { CrowdWorld } from "./crowd-world.ts";
+import { LargeClusterSimulation } from "./crowd-world.ts";
 
 // Simulates a cluster too large for a full mesh. `npm run sim:crowd` runs the scenario at any size.
 
@@ -9,12 +9,12 @@ const SIZE = 40;
 test.each([1, 2])(
   "a large cluster forms and recovers from a power outage without a full mesh (seed %i)",
   async (seed) => {
-    using world = new CrowdWorld(seed);
-    await world.form(SIZE);
-    await world.write("before");
-    const { connections } = await world.losePower();
-    await world.write("after");
+    using sim = new LargeClusterSimulation(seed);
+    await sim.form(SIZE);
+    await sim.write("before");
+    const { connections } = await sim.losePower();
+    await sim.write("after");
     expect(connections).toBeLessThan((SIZE * (SIZE - 1)) / 2 / 1.5);
-    expect(world.failures).toEqual([]);
+    expect(sim.failures).toEqual([]);
   },
 );

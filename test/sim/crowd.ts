@@ -1,6 +1,6 @@
 import { parseArgs } from "node:util";
 
-import { CrowdWorld, type Cost } from "./crowd-world.ts";
+import { LargeClusterSimulation, type Cost } from "./crowd-world.ts";
 
 // `npm run sim:crowd -- --hosts 1000` measures cluster formation, idling and recovery from a power outage for that many
 // hosts, in virtual time and in one process.
@@ -11,7 +11,7 @@ const { values } = parseArgs({
 const size = Number(values.hosts);
 const IDLE_MS = 20_000;
 
-async function tell(what: string, part: () => Promise<Cost>): Promise<void> {
+async function reportPhase(what: string, part: () => Promise<Cost>): Promise<void> {
   const before = process.cpuUsage();
   const { seconds, connections, bytes } = await part();
   const { user, system } = process.cpuUsage(before);
@@ -24,11 +24,11 @@ async function tell(what: string, part: () => Promise<Cost>): Promise<void> {
   );
 }
 
-using world = new CrowdWorld(Number(values.seed));
-await tell(`${size} form a cluster`, () => world.form(size));
-await tell("the news of that dies down", () => world.idle(IDLE_MS));
-await tell("idle", () => world.idle(IDLE_MS));
-await tell("a write reaches all", () => world.write("before"));
-await tell("back after a power cut", () => world.losePower());
-await tell("a write reaches all", () => world.write("after"));
-process.stdout.write(`joins that failed: ${world.failures.length}\n`);
+using sim = new LargeClusterSimulation(Number(values.seed));
+await reportPhase(`${size} form a cluster`, () => sim.form(size));
+await reportPhase("the news of that dies down", () => sim.idle(IDLE_MS));
+await reportPhase("idle", () => sim.idle(IDLE_MS));
+await reportPhase("a write reaches all", () => sim.write("before"));
+await reportPhase("back after a power cut", () => sim.losePower());
+await reportPhase("a write reaches all", () => sim.write("after"));
+process.stdout.write(`joins that failed: ${sim.failures.length}\n`);

@@ -1,20 +1,20 @@
 import { expect, test } from "vitest";
 
-import { ElasticClusters } from "#agent/duties/elastic-clusters.ts";
-import { InstanceHosts } from "#agent/duties/instances.ts";
-import { Jobs } from "#agent/duties/jobs.ts";
+import { ElasticClusterController } from "#agent/duties/elastic-clusters.ts";
+import { InstanceFailoverController } from "#agent/duties/instances.ts";
+import { JobController } from "#agent/duties/jobs.ts";
 import { Planner } from "#agent/duties/planner.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import { jobCommand } from "#shared/jobs/wish.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
-import { clusterSubject, orderWish, type ElasticOrder } from "#shared/elastic/orders.ts";
+import { clusterSubject, orderJobSpec, type ElasticOrder } from "#shared/elastic/orders.ts";
 import { commands } from "#shared/elastic/plans/action.ts";
 import type { Command } from "#shared/registry/commands.ts";
 import { nodesOfCluster } from "#shared/registry/queries/elastic.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
-import { offers } from "#test/support/instances.ts";
+import { makeHostView } from "#test/support/instances.ts";
 import { LocalRegistry } from "#test/support/local-registry.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
@@ -23,9 +23,10 @@ import { makeCluster, makeMember } from "#test/support/registry-log.ts";
 // Method: runs the production planner, controllers and reducers with slow hosts, one host failure and leader changes.
 // SIM_SEEDS=n runs n seeds, and SIM_SEED=k replays one.
 
-const one = process.env["SIM_SEED"];
-const many = Number(process.env["SIM_SEEDS"] ?? 20);
-const seeds = one === undefined ? Array.from({ length: many }, (_, i) => i + 1) : [Number(one)];
+const singleSeed = process.env["SIM_SEED"];
+const seedCount = Number(process.env["SIM_SEEDS"] ?? 20);
+const seeds =
+  singleSeed === undefined ? Array.from({ length: seedCount }, (_, i) => i + 1) : [Number(singleSeed)];
 
 const PEERS = ["peer-1", "peer-2", "peer-3", "peer-4"];
 const STEP_MS = 500;
@@ -65,7 +66,7 @@ test.each(seeds)(
     let diedMs = Infinity;
     /** Time at which each instance finishes starting on its assigned host. */
     const runsFromMs = new Map<string, number>();
-    const isHeard = (peer: string): boolean => peer !== dead || nowMs < diedMs + 3000;
+    const appearsAlive = (peer: string): boolean => peer !== dead || nowMs < diedMs + 3000;
     const view = (peer: string) => {
       const instances = [...state.instances.values()].flatMap(({ uuid, host, memory, vcpus }) => {
         if (host !== peer) return [];
@@ -76,7 +77,7 @@ test.each(seeds)(
           { uuid, state: runs ? ("up" as const) : ("starting" as const), why: "", memory: memory.max, vcpus },
         ];
       });
-      return isHeard(peer) ? offers({ instances }) : { liveness: "dead", report: null };
+      return appearsAlive(peer) ? makeHostView({ instances }) : { liveness: "dead", report: null };
     };
     const health = { score: 0, loopDelayMs: 0 };
     const membership = { view, self: () => health, onChange: () => ({ [Symbol.dispose]: () => undefined }) };
@@ -86,38 +87,43 @@ test.each(seeds)(
       clock: new FakeClock(),
       log: new RecordingLog(),
     };
-    const duties = [new Jobs(deps), new ElasticClusters(deps), new InstanceHosts(deps), new Planner(deps)];
+    const controllers = [
+      new JobController(deps),
+      new ElasticClusterController(deps),
+      new InstanceFailoverController(deps),
+      new Planner(deps),
+    ];
 
-    const pass = async (): Promise<void> => {
+    const tick = async (): Promise<void> => {
       nowMs += STEP_MS;
       for (const { uuid, host, term, deleting } of state.instances.values())
         if (deleting && host !== dead)
           await registry.submit({ type: "instance.deleted", uuid, term }, { by: "a" });
-      if (prng.chance(0.02)) for (const duty of duties) duty.reset();
-      const alive = new Set(PEERS.filter(isHeard));
-      const askedMs = (peer: string): number => (peer === dead ? diedMs : nowMs);
-      for (const duty of duties) {
-        duty.run({ state, alive, nowMs, term: 1, askedMs, runAgain: () => undefined });
+      if (prng.chance(0.02)) for (const controller of controllers) controller.reset();
+      const alive = new Set(PEERS.filter(appearsAlive));
+      const lastBarrierMs = (peer: string): number => (peer === dead ? diedMs : nowMs);
+      for (const controller of controllers) {
+        controller.run({ state, alive, nowMs, term: 1, lastBarrierMs, runAgain: () => undefined });
         await new Promise((resolve) => setImmediate(resolve));
       }
     };
-    const order = async (action: string, wish: ElasticOrder, ...before: Command[]): Promise<void> => {
-      const wanted = { action, cause: "RPC Request", inputs: {} } as const;
+    const order = async (action: string, spec: ElasticOrder, ...before: Command[]): Promise<void> => {
+      const desired = { action, cause: "RPC Request", inputs: {} } as const;
       const subject = clusterSubject({ id: "c", name: "c", timeoutS: 600 });
       const first = before.length === 0 ? [] : [commands(...before)];
-      await submit(jobCommand(orderWish(wanted, subject, wish, first), { name: "a" }));
+      await submit(jobCommand(orderJobSpec(desired, subject, spec, first), { name: "a" }));
     };
 
     const sizes = { min_size: 1, max_size: 12, desired_capacity: 2 + prng.below(3) };
     const own = { id: "c", name: "c", profile: "p", timeout_s: 600, metadata: {}, config: {}, by: "a" };
     await order("a-1", { what: "fill" }, { type: "elasticcluster.create", ...own, ...sizes });
     const cluster = () => state.elasticClusters.get("c");
-    while (liveJobs(state).length > 0) await pass();
+    while (liveJobs(state).length > 0) await tick();
 
     const count = 2 + prng.below(5);
     await order("a-2", { what: "scale", event: "CLUSTER_SCALE_OUT", count });
     const dies = nowMs + prng.below(10_000);
-    const wanted = sizes.desired_capacity + count;
+    const desired = sizes.desired_capacity + count;
     const isDone = (): boolean => {
       const hosts = nodesOfCluster(state, "c").map(
         ({ instance }) => state.instances.get(instance)?.host ?? null,
@@ -128,12 +134,12 @@ test.each(seeds)(
     };
     for (let step = 0; step < STEPS_MAX && !isDone(); step += 1) {
       if (dead === null && nowMs >= dies) [dead, diedMs] = [prng.pick(PEERS), nowMs];
-      await pass();
+      await tick();
     }
     const nodes = nodesOfCluster(state, "c");
-    expect(nodes.map(({ status }) => status)).toEqual(Array.from({ length: wanted }, () => "active"));
-    expect(cluster()).toMatchObject({ desired: wanted, status: "active", action: null });
-    expect(state.instances.size).toBe(wanted);
+    expect(nodes.map(({ status }) => status)).toEqual(Array.from({ length: desired }, () => "active"));
+    expect(cluster()).toMatchObject({ desired, status: "active", action: null });
+    expect(state.instances.size).toBe(desired);
     expect([...state.jobs.values()].map(({ status, ops }) => ops[0]?.error ?? status)).toEqual([
       "success",
       "success",

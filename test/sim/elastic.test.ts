@@ -6,24 +6,24 @@ import { epochMs } from "#shared/lib/time.ts";
 import {
   clusterSubject,
   type ElasticOrder,
-  lineOf,
+  queueLockOf,
   nodeSubject,
-  orderWish,
-  type Subject,
+  orderJobSpec,
+  type ActionSubject,
 } from "#shared/elastic/orders.ts";
 import { commands } from "#shared/elastic/plans/action.ts";
-import { plansFor, submitted, type Plans } from "#shared/orders/planner.ts";
+import { plansFor, prepareJob, type Plans } from "#shared/orders/planner.ts";
 import { ADJUSTMENTS } from "#shared/elastic/sizes.ts";
-import { lookAtNodes } from "#shared/elastic/watching.ts";
+import { evaluateNodes } from "#shared/elastic/watching.ts";
 import type { Command } from "#shared/registry/commands.ts";
 import { emptyState } from "#shared/registry/empty-state.ts";
-import { breaches } from "#shared/registry/invariants.ts";
+import { invariantViolations } from "#shared/registry/invariants.ts";
 import { nodesOfCluster } from "#shared/registry/queries/elastic.ts";
 import { awaitedStep, liveJobs } from "#shared/registry/queries/jobs.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import { applyEntry } from "#shared/registry/reduce.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
-import { offers, sceneOf, withHosts } from "#test/support/instances.ts";
+import { makeHostView, clusterViewOf, withHosts } from "#test/support/instances.ts";
 
 // Goal: under concurrent requests and stale plans, each elastic cluster stays within its limits, no node is lost or has
 // two owners, each message is processed once, and all agents agree regardless of snapshot timing.
@@ -31,8 +31,8 @@ import { offers, sceneOf, withHosts } from "#test/support/instances.ts";
 // n seeds, and SIM_SEED=k replays one.
 
 const one = process.env["SIM_SEED"];
-const many = Number(process.env["SIM_SEEDS"] ?? 60);
-const seeds = one === undefined ? Array.from({ length: many }, (_, i) => i + 1) : [Number(one)];
+const seedCount = Number(process.env["SIM_SEEDS"] ?? 60);
+const seeds = one === undefined ? Array.from({ length: seedCount }, (_, i) => i + 1) : [Number(one)];
 
 const PROFILE = { type: "muster.instance", version: "1.0", properties: { system: "web", memory: 16 } };
 const HOOK = {
@@ -59,7 +59,7 @@ test.each(seeds)("concurrent requests preserve size limits and node ownership (S
     by: "a",
   });
 
-  const scene = () => {
+  const clusterView = () => {
     const reports = (peer: string) =>
       [...state.instances.values()]
         .filter(({ host }) => host === peer)
@@ -68,14 +68,14 @@ test.each(seeds)("concurrent requests preserve size limits and node ownership (S
           const sizes = { memory: one.memory.max, vcpus: one.vcpus };
           return { uuid: one.uuid, state: runs ? ("up" as const) : ("failed" as const), why: "", ...sizes };
         });
-    const hosts = [1, 2, 3].map((n) => offers({ instances: reports(`peer-${n}`) }));
-    return sceneOf(log, hosts);
+    const hosts = [1, 2, 3].map((n) => makeHostView({ instances: reports(`peer-${n}`) }));
+    return clusterViewOf(log, hosts);
   };
   const broken = new Set<string>();
   const seen = new Map<string, { readonly what: string; readonly sinceMs: number }>();
   let nowMs = 0;
 
-  const planning = () => ({ scene: scene(), random: prng, at: epochMs(nowMs) });
+  const planning = () => ({ clusterView: clusterView(), random: prng, at: epochMs(nowMs) });
 
   const apply = (command: Command): ReturnType<typeof log.apply> => {
     const nodes = [...state.elasticNodes.values()];
@@ -95,24 +95,24 @@ test.each(seeds)("concurrent requests preserve size limits and node ownership (S
     return applied;
   };
 
-  const order = (subject: Subject, what: ElasticOrder, ...before: Command[]): void => {
-    const wanted = { action: uuid(), cause: "RPC Request", inputs: {} } as const;
-    const wish = orderWish(wanted, subject, what, before.length === 0 ? [] : [commands(...before)]);
+  const order = (subject: ActionSubject, what: ElasticOrder, ...before: Command[]): void => {
+    const desired = { action: uuid(), cause: "RPC Request", inputs: {} } as const;
+    const spec = orderJobSpec(desired, subject, what, before.length === 0 ? [] : [commands(...before)]);
     const isMessage = what.what === "check" || (what.what === "scale" && prng.chance(0.5));
-    const line = isMessage ? { locks: [lineOf({ id: subject.cluster ?? "" })] } : {};
-    apply(jobCommand(submitted(planning(), { ...wish, ...line }), { name: "a" }));
+    const line = isMessage ? { locks: [queueLockOf({ id: subject.cluster ?? "" })] } : {};
+    apply(jobCommand(prepareJob(planning(), { ...spec, ...line }), { name: "a" }));
   };
 
   /** Plans that were computed but have not reached the log yet. */
-  const made: Plans[] = [];
+  const pendingPlans: Plans[] = [];
   /** Plans the pending job steps. Sometimes a second leader plans the same steps and submits them late. */
   const plan = (): void => {
     for (let leaders = 1 + prng.below(2); leaders > 0; leaders -= 1) {
       const found = plansFor(planning());
-      if (found !== null) made.push(found);
+      if (found !== null) pendingPlans.push(found);
     }
-    while (made.length > 0 && prng.chance(0.8)) {
-      const next = made.splice(prng.below(made.length), 1)[0] as Plans;
+    while (pendingPlans.length > 0 && prng.chance(0.8)) {
+      const next = pendingPlans.splice(prng.below(pendingPlans.length), 1)[0] as Plans;
       const waiting = new Map(liveJobs(state).map(({ id, turn }) => [id, turn]));
       const { result, changes } = apply({ type: "job.plans", ...next });
       const isDone = next.plans.every(({ id, turn }) => waiting.get(id) !== turn);
@@ -121,7 +121,7 @@ test.each(seeds)("concurrent requests preserve size limits and node ownership (S
   };
 
   /** Randomly completes node deletion hooks and expires waiting job steps. */
-  const let_go = (): void => {
+  const releaseNodes = (): void => {
     for (const { id: only, cluster: id, action, waits } of state.departures.values())
       if (waits && prng.chance(0.3)) log.must({ type: "elasticcluster.let_go", id, action, only });
     for (const job of liveJobs(state)) {
@@ -132,14 +132,14 @@ test.each(seeds)("concurrent requests preserve size limits and node ownership (S
   };
 
   /** Advances time and runs the periodic work of the hosts and the leader. */
-  const live = (): void => {
+  const tick = (): void => {
     nowMs += 1000 + prng.below(4000);
     plan();
-    let_go();
+    releaseNodes();
     for (const { uuid, deleting, term } of state.instances.values())
       if (deleting && prng.chance(0.8)) log.apply({ type: "instance.deleted", uuid, term });
     const actions = new Set(liveJobs(state).map(({ ops }) => String(ops[0]?.params["id"])));
-    const { finished, found } = lookAtNodes(scene(), seen, { nowMs, live: actions });
+    const { finished, found } = evaluateNodes(clusterView(), seen, { nowMs, live: actions });
     log.must({ type: "elasticnode.finished", nodes: finished });
     log.must({ type: "elasticnode.found", nodes: found });
     for (const { id, action } of state.elasticClusters.values())
@@ -156,7 +156,7 @@ test.each(seeds)("concurrent requests preserve size limits and node ownership (S
       .map(({ id }) => id);
     const number = prng.below(200) - 60;
     const adjustment = { type: prng.pick(ADJUSTMENTS), number: Math.abs(number) % 9, minStep: prng.below(3) };
-    const wish = {
+    const spec = {
       adjustment,
       minSize: null,
       maxSize: prng.chance(0.3) ? 9 : null,
@@ -167,13 +167,13 @@ test.each(seeds)("concurrent requests preserve size limits and node ownership (S
     return prng.pick<ElasticOrder>([
       { what: "scale", event, count: 1 + prng.below(3) },
       { what: "scale", event, count: null },
-      { what: "resize", wish },
+      { what: "resize", wish: spec },
       { what: "check" },
       { what: "add_nodes", nodes: free.length > 0 ? prng.shuffle(free).slice(0, 2) : ["none"] },
       { what: "del_nodes", nodes: own.length > 0 ? [prng.pick(own)] : ["none"], destroys: prng.chance(0.5) },
       { what: "recover", operation: "RECREATE", check: true, capacity: true },
       { what: "create_member", ...member },
-      prng.chance(0.2) ? { what: "delete", isForced: false } : { what: "resize", wish },
+      prng.chance(0.2) ? { what: "delete", isForced: false } : { what: "resize", wish: spec },
     ]);
   };
 
@@ -208,13 +208,13 @@ test.each(seeds)("concurrent requests preserve size limits and node ownership (S
       order(nodeSubject(node), { what: "delete_node", node: node.id, isForced: false });
     }
     if (nodes.length > 0 && prng.chance(0.1)) broken.add(prng.pick(nodes).instance);
-    if (prng.chance(0.7)) live();
-    expect(breaches(state)).toEqual([]);
+    if (prng.chance(0.7)) tick();
+    expect(invariantViolations(state)).toEqual([]);
   }
   broken.clear();
-  for (let i = 0; i < 60 || (i < 600 && liveJobs(state).length > 0); i += 1) live();
+  for (let i = 0; i < 60 || (i < 600 && liveJobs(state).length > 0); i += 1) tick();
 
-  expect(breaches(state)).toEqual([]);
+  expect(invariantViolations(state)).toEqual([]);
   expect(liveJobs(state).map(({ ops }) => ops[0]?.name)).toEqual([]);
   expect([...state.jobs.values()].every(({ status }) => ENDED.has(status))).toBe(true);
   const owned = [...state.elasticNodes.values()].filter(({ status }) => status === "active");

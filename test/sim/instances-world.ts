@@ -2,12 +2,12 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
-import { InstanceHosts } from "#agent/duties/instances.ts";
+import { InstanceFailoverController } from "#agent/duties/instances.ts";
 import { FakeDriver, type FakeRuns } from "#agent/instances/drivers/fake.ts";
-import { InstanceKeeper } from "#agent/instances/keeper.ts";
+import { InstanceReconciler } from "#agent/instances/keeper.ts";
 import { InstanceLeases } from "#agent/instances/leases.ts";
 import type { RegistryStatus, Submitted } from "#agent/ports/registry.ts";
-import { LeaseOffice } from "#agent/supervision/lease.ts";
+import { LeaseManager } from "#agent/supervision/lease.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import type { Command } from "#shared/registry/commands.ts";
@@ -16,12 +16,12 @@ import { applyEntry, type LogEntry } from "#shared/registry/reduce.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
-import { forAllKinds, offers, wantInstance, withHosts } from "#test/support/instances.ts";
+import { forAllKinds, makeHostView, makeInstanceSpec, withHosts } from "#test/support/instances.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
-import { WITHOUT_DISKS } from "#test/support/without-disks.ts";
+import { DISKLESS_STUBS } from "#test/support/without-disks.ts";
 
 export const TICK_MS = 100;
-const DUTY_EVERY_MS = 200;
+const CONTROLLER_EVERY_MS = 200;
 const HOSTS = 4;
 const UUID = "i-1";
 
@@ -34,12 +34,12 @@ class StubbornDriver extends FakeDriver {
     this.#prng = prng;
   }
 
-  override async ask(uuid: string): Promise<void> {
-    if (this.#prng.chance(0.5)) await super.ask(uuid);
+  override async requestStop(uuid: string): Promise<void> {
+    if (this.#prng.chance(0.5)) await super.requestStop(uuid);
   }
 
   override kill(uuid: string): Promise<void> {
-    return super.ask(uuid);
+    return super.requestStop(uuid);
   }
 }
 
@@ -52,44 +52,44 @@ class Host {
   readonly runs: FakeRuns = new Map();
   state: RegistryState;
   isUp = true;
-  heldUntilMs = 0;
+  frozenUntilMs = 0;
   /** Incremented when the agent exits, so that responses to an earlier process are dropped. */
-  life = 0;
+  generation = 0;
   led = { term: 0, sinceMs: 0, askedMs: new Map<string, number>() };
-  duty: InstanceHosts;
-  readonly #world: InstancesWorld;
-  readonly #folder: string;
+  controller: InstanceFailoverController;
+  readonly #sim: InstancesSimulation;
+  readonly #directory: string;
   readonly #rate: number;
   #clock = new FakeClock();
   #clockFromMs = 0;
   #leases: InstanceLeases | null = null;
-  #keeper: InstanceKeeper | null = null;
+  #reconciler: InstanceReconciler | null = null;
 
-  constructor(world: InstancesWorld, n: number, state: RegistryState) {
-    this.#world = world;
+  constructor(sim: InstancesSimulation, n: number, state: RegistryState) {
+    this.#sim = sim;
     this.peer = `peer-${n}`;
     this.state = state;
-    this.#rate = 1 + (world.prng.next() - 0.5) / 100;
-    this.#folder = join(world.root, this.peer);
-    mkdirSync(this.#folder);
-    this.duty = this.#newDuty();
+    this.#rate = 1 + (sim.prng.next() - 0.5) / 100;
+    this.#directory = join(sim.root, this.peer);
+    mkdirSync(this.#directory);
+    this.controller = this.#newController();
     this.#begin();
   }
 
   /** Returns the host's local time, which drifts slightly from that of other hosts. */
   nowMs(): number {
-    return this.#world.nowMs * this.#rate;
+    return this.#sim.nowMs * this.#rate;
   }
 
-  acts(): boolean {
-    return this.isUp && this.#world.nowMs >= this.heldUntilMs;
+  isActive(): boolean {
+    return this.isUp && this.#sim.nowMs >= this.frozenUntilMs;
   }
 
   askedMs(peer: string): number {
     return peer === this.peer ? this.nowMs() : Math.max(this.led.sinceMs, this.led.askedMs.get(peer) ?? 0);
   }
 
-  runsIt(): boolean {
+  runsInstance(): boolean {
     return this.isUp && this.runs.get(UUID)?.state === "up";
   }
 
@@ -116,11 +116,11 @@ class Host {
   }
 
   /** Wakes or starts the instance reconciler after a possible registry change. */
-  look(): void {
-    if (!this.acts()) return;
+  reconcile(): void {
+    if (!this.isActive()) return;
     const { host, former } = this.state.instances.get(UUID) ?? {};
-    if (this.#keeper !== null) this.#keeper.wake();
-    else if (host === this.peer || former === this.peer || this.runs.size > 0) this.#keep();
+    if (this.#reconciler !== null) this.#reconciler.wake();
+    else if (host === this.peer || former === this.peer || this.runs.size > 0) this.#startReconciler();
   }
 
   async pass(): Promise<void> {
@@ -128,7 +128,8 @@ class Host {
     // Occasionally step the wall clock an hour forward or back.
     if (Math.floor(this.nowMs()) % 97 === 0)
       this.#clock.jumpWall(this.nowMs() % 2 < 1 ? 3_600_000 : -3_600_000);
-    if (this.acts()) await this.#clock.advance(this.nowMs() - this.#clockFromMs - this.#clock.monotonicMs());
+    if (this.isActive())
+      await this.#clock.advance(this.nowMs() - this.#clockFromMs - this.#clock.monotonicMs());
   }
 
   /** Kills instances whose lease has expired, as fence.sh does. */
@@ -136,7 +137,7 @@ class Host {
     if (!this.isUp) return;
     let text = "";
     try {
-      text = readFileSync(join(this.#folder, "leases"), "utf8");
+      text = readFileSync(join(this.#directory, "leases"), "utf8");
     } catch {
       return;
     }
@@ -145,17 +146,17 @@ class Host {
       const seen = this.runs.get(uuid);
       if (seen?.state !== "up" || Number(until) > this.nowMs()) continue;
       this.runs.set(uuid, { state: "ended", run: seen.run, well: false, why: "fenced" });
-      this.#world.count("fenced");
+      this.#sim.count("fenced");
     }
   }
 
   #end(): void {
-    this.life += 1;
+    this.generation += 1;
     // The killed agent's components need no disposal, because their fake clock never advances again.
-    this.#keeper = null;
+    this.#reconciler = null;
     this.#leases = null;
-    this.duty.reset();
-    this.duty = this.#newDuty();
+    this.controller.reset();
+    this.controller = this.#newController();
   }
 
   #begin(): void {
@@ -165,62 +166,62 @@ class Host {
     this.#leases = new InstanceLeases(
       {
         ...deps,
-        office: new LeaseOffice(deps),
+        leaseManager: new LeaseManager(deps),
         supervisor: { run: () => undefined, end: async () => undefined, pidOf: () => 1 },
-        onFading: (uuid) => void this.#driver().ask(uuid),
+        onExpiring: (uuid) => void this.#driver().requestStop(uuid),
       },
-      { self: this.peer, folder: this.#folder },
+      { self: this.peer, directory: this.#directory },
     );
     this.#leases.start();
-    this.look();
+    this.reconcile();
   }
 
-  #keep(): void {
-    const keeper: InstanceKeeper = new InstanceKeeper(
+  #startReconciler(): void {
+    const reconciler: InstanceReconciler = new InstanceReconciler(
       {
         ...this.#deps(),
         self: this.peer,
         drivers: forAllKinds(this.#driver()),
         leases: this.#leases as InstanceLeases,
-        ...WITHOUT_DISKS,
+        ...DISKLESS_STUBS,
         onChange: () => undefined,
         onGone: () => {
-          if (this.#keeper === keeper) this.#keeper = null;
-          void keeper[Symbol.asyncDispose]();
+          if (this.#reconciler === reconciler) this.#reconciler = null;
+          void reconciler[Symbol.asyncDispose]();
         },
       },
       UUID,
     );
-    this.#keeper = keeper;
-    keeper.start();
+    this.#reconciler = reconciler;
+    reconciler.start();
   }
 
   #deps() {
-    const { life } = this;
+    const { generation } = this;
     const registry = {
       state: this.state,
       status: () => ({ quorum: true, quarantined: false }) as RegistryStatus,
-      submit: <C extends Command>(command: C) => this.#world.submit(this, life, command),
-      readBarrier: () => this.#world.barrier(this, life),
+      submit: <C extends Command>(command: C) => this.#sim.submit(this, generation, command),
+      readBarrier: () => this.#sim.barrier(this, generation),
     };
     return { registry, clock: this.#clock, log: new RecordingLog() };
   }
 
   #driver(): FakeDriver {
-    return new StubbornDriver(this.runs, this.#world.prng);
+    return new StubbornDriver(this.runs, this.#sim.prng);
   }
 
-  #newDuty(): InstanceHosts {
+  #newController(): InstanceFailoverController {
     const { registry, log } = this.#deps();
     const view = (peer: string) => ({
-      ...offers({ systems: [{ name: "none", kind: "fake" }] }),
-      ...this.#world.seen(peer),
+      ...makeHostView({ systems: [{ name: "none", kind: "fake" }] }),
+      ...this.#sim.seen(peer),
     });
     const membership = {
       self: () => ({ score: 0, loopDelayMs: 0 }),
       view: (peer: string) => view(peer) as never,
     };
-    return new InstanceHosts({ registry, membership, log });
+    return new InstanceFailoverController({ registry, membership, log });
   }
 }
 
@@ -228,16 +229,16 @@ class Host {
  * Simulates four hosts, one instance and a replicated log on a network that sometimes partitions. Consensus is assumed
  * correct: only a leader with a quorum commits entries.
  */
-export class InstancesWorld implements Disposable {
+export class InstancesSimulation implements Disposable {
   readonly prng: Prng;
   readonly root = mkdtempSync(join(tmpdir(), "muster-sim-"));
   readonly hosts: readonly Host[];
   readonly counts = new Map<string, number>();
-  readonly faults: string[] = [];
-  readonly story: string[] = [];
+  readonly violations: string[] = [];
+  readonly trace: string[] = [];
   nowMs = 1000;
   leader: Host;
-  readonly #truth: RegistryState;
+  readonly #committed: RegistryState;
   readonly #log: LogEntry[] = [];
   readonly #first: number;
   #term = 1;
@@ -249,9 +250,9 @@ export class InstancesWorld implements Disposable {
   constructor(seed: number) {
     this.prng = new Prng(seed);
     const log = withHosts(HOSTS);
-    const wish = wantInstance(1, { kind: "fake", system: "none" });
-    log.must({ type: "instance.create", ...wish, nics: [], host: "peer-1" });
-    this.#truth = log.state;
+    const spec = makeInstanceSpec(1, { kind: "fake", system: "none" });
+    log.must({ type: "instance.create", ...spec, nics: [], host: "peer-1" });
+    this.#committed = log.state;
     this.#first = log.state.index + 1;
     const copy = encodeState(log.state);
     this.hosts = Array.from({ length: HOSTS }, (_, i) => new Host(this, i + 1, decodeState(copy)));
@@ -260,7 +261,7 @@ export class InstancesWorld implements Disposable {
   }
 
   get instance(): Instance {
-    return this.#truth.instances.get(UUID) as Instance;
+    return this.#committed.instances.get(UUID) as Instance;
   }
 
   count(what: string): void {
@@ -278,10 +279,10 @@ export class InstancesWorld implements Disposable {
     for (const { run } of due) run();
     this.#elect();
     for (const host of this.hosts) if (this.#follows(host)) this.#catchUp(host);
-    if (this.nowMs % DUTY_EVERY_MS === 0) this.#lead();
+    if (this.nowMs % CONTROLLER_EVERY_MS === 0) this.#lead();
     for (const host of this.hosts) await host.pass();
-    const running = this.hosts.filter((host) => host.runsIt()).map(({ peer }) => peer);
-    if (running.length > 1) this.faults.push(`${this.nowMs}: it runs on ${running.join(" and ")}`);
+    const running = this.hosts.filter((host) => host.runsInstance()).map(({ peer }) => peer);
+    if (running.length > 1) this.violations.push(`${this.nowMs}: it runs on ${running.join(" and ")}`);
   }
 
   cut(): void {
@@ -291,7 +292,7 @@ export class InstancesWorld implements Disposable {
   heal(): void {
     this.#side.clear();
     for (const host of this.hosts) {
-      host.heldUntilMs = 0;
+      host.frozenUntilMs = 0;
       host.start();
     }
   }
@@ -307,17 +308,17 @@ export class InstancesWorld implements Disposable {
     return { liveness: this.nowMs >= (this.#deadFromMs.get(host) ?? Infinity) ? "dead" : "alive" };
   }
 
-  submit<C extends Command>(from: Host, life: number, command: C): Promise<Submitted<C>> {
+  submit<C extends Command>(from: Host, generation: number, command: C): Promise<Submitted<C>> {
     const onWayMs = this.prng.chance(0.05) ? this.prng.below(8000) : this.prng.below(200);
     return new Promise((resolve, reject) => {
       this.later(onWayMs, () => {
-        if (!this.#hasMajority(this.leader) || !this.#hear(from, this.leader))
-          return this.#tell(from, life, 2000, () =>
+        if (!this.#hasMajority(this.leader) || !this.#canReach(from, this.leader))
+          return this.#deliver(from, generation, 2000, () =>
             reject(new AppError("quorum_lost", { leader: null, missing: [] })),
           );
         const { result } = this.#append(command);
-        const { index } = this.#truth;
-        this.#tell(from, life, this.prng.below(300), () => {
+        const { index } = this.#committed;
+        this.#deliver(from, generation, this.prng.below(300), () => {
           this.#catchUp(from);
           resolve({ index, result } as Submitted<C>);
         });
@@ -325,20 +326,25 @@ export class InstancesWorld implements Disposable {
     });
   }
 
-  barrier(from: Host, life: number): Promise<number> {
+  barrier(from: Host, generation: number): Promise<number> {
     return new Promise((resolve, reject) => {
       this.later(this.prng.below(150), () => {
-        if (!this.#hasMajority(this.leader) || !this.#hear(from, this.leader))
-          return this.#tell(from, life, 2500, () =>
+        if (!this.#hasMajority(this.leader) || !this.#canReach(from, this.leader))
+          return this.#deliver(from, generation, 2500, () =>
             reject(new AppError("quorum_lost", { leader: null, missing: [] })),
           );
         this.leader.led.askedMs.set(from.peer, this.leader.nowMs());
-        const { index } = this.#truth;
-        const look = (): void => {
+        const { index } = this.#committed;
+        const poll = (): void => {
           if (from.state.index >= index) resolve(index);
-          else this.#tell(from, life, TICK_MS, look);
+          else this.#deliver(from, generation, TICK_MS, poll);
         };
-        this.#tell(from, life, this.prng.chance(0.05) ? this.prng.below(6000) : this.prng.below(150), look);
+        this.#deliver(
+          from,
+          generation,
+          this.prng.chance(0.05) ? this.prng.below(6000) : this.prng.below(150),
+          poll,
+        );
       });
     });
   }
@@ -348,16 +354,16 @@ export class InstancesWorld implements Disposable {
   }
 
   /** Runs a callback on an agent after `ms`. Defers it while the agent is frozen and drops it after a crash. */
-  #tell(host: Host, life: number, ms: number, run: () => void): void {
+  #deliver(host: Host, generation: number, ms: number, run: () => void): void {
     this.later(ms, () => {
-      if (host.life !== life) return;
-      if (host.acts()) run();
-      else this.#tell(host, life, TICK_MS, run);
+      if (host.generation !== generation) return;
+      if (host.isActive()) run();
+      else this.#deliver(host, generation, TICK_MS, run);
     });
   }
 
   #append(command: Command): ReturnType<typeof applyEntry> {
-    const index = this.#truth.index + 1;
+    const index = this.#committed.index + 1;
     const envelope = {
       v: 1,
       origin: `command-${index}`,
@@ -373,22 +379,25 @@ export class InstancesWorld implements Disposable {
       kind: "command",
       data: JSON.stringify({ ...envelope, command }),
     };
-    const applied = applyEntry(this.#truth, entry);
+    const applied = applyEntry(this.#committed, entry);
     this.#log.push(entry);
     const { result } = applied;
-    this.story.push(
+    this.trace.push(
       `${this.nowMs}: ${JSON.stringify(command)} ${result?.ok === true ? "done" : result?.refusal.kind}`,
     );
     if (result?.ok === true) this.count(command.type);
     return applied;
   }
 
-  #hear(a: Host, b: Host): boolean {
+  #canReach(a: Host, b: Host): boolean {
     return a.isUp && b.isUp && (this.#side.get(a) ?? 0) === (this.#side.get(b) ?? 0);
   }
 
   #hasMajority(host: Host): boolean {
-    return host.acts() && this.hosts.filter((one) => one.acts() && this.#hear(host, one)).length > HOSTS / 2;
+    return (
+      host.isActive() &&
+      this.hosts.filter((one) => one.isActive() && this.#canReach(host, one)).length > HOSTS / 2
+    );
   }
 
   /** Replaces a leader that has lost its quorum. The deposed leader keeps acting as leader for a while. */
@@ -406,43 +415,43 @@ export class InstancesWorld implements Disposable {
   }
 
   #follows(host: Host): boolean {
-    if (host === this.leader) return host.acts();
-    return host.acts() && this.#hear(host, this.leader) && this.prng.chance(0.5);
+    if (host === this.leader) return host.isActive();
+    return host.isActive() && this.#canReach(host, this.leader) && this.prng.chance(0.5);
   }
 
   #catchUp(host: Host): void {
     const before = host.state.index;
-    while (host.state.index < this.#truth.index) {
+    while (host.state.index < this.#committed.index) {
       const entry = this.#log[host.state.index + 1 - this.#first] as LogEntry;
-      if (entry.term > host.led.term && this.#deposed.delete(host)) host.duty.reset();
+      if (entry.term > host.led.term && this.#deposed.delete(host)) host.controller.reset();
       applyEntry(host.state, entry);
     }
-    if (host.state.index > before) host.look();
+    if (host.state.index > before) host.reconcile();
   }
 
   #lead(): void {
     for (const host of this.hosts) {
-      const isSilent = !host.acts() || !this.#hear(this.leader, host);
+      const isSilent = !host.isActive() || !this.#canReach(this.leader, host);
       if (!isSilent) this.#deadFromMs.delete(host);
       else if (!this.#deadFromMs.has(host))
         this.#deadFromMs.set(host, this.nowMs + 2000 + this.prng.below(3000));
     }
     for (const [host, untilMs] of this.#deposed) {
       if (host.isUp && this.nowMs < untilMs) continue;
-      host.duty.reset();
+      host.controller.reset();
       this.#deposed.delete(host);
     }
     const alive = new Set(
       this.hosts.map(({ peer }) => peer).filter((peer) => this.seen(peer).liveness === "alive"),
     );
     for (const host of [this.leader, ...this.#deposed.keys()]) {
-      if (!host.acts()) continue;
-      host.duty.run({
+      if (!host.isActive()) continue;
+      host.controller.run({
         state: host.state,
         nowMs: host.nowMs(),
         alive,
         term: host.led.term,
-        askedMs: (peer) => host.askedMs(peer),
+        lastBarrierMs: (peer) => host.askedMs(peer),
         runAgain: () => undefined,
       });
     }

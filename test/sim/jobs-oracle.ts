@@ -2,12 +2,12 @@ import type { Command, CommandOf } from "#shared/registry/commands.ts";
 import type { Job } from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-const ENDS = ["success", "error", "canceled"];
-const AT_WORK = ["running", "canceling"];
+const FINAL_STATUSES = ["success", "error", "canceled"];
+const ACTIVE_STATUSES = ["running", "canceling"];
 /** Maximum number of concurrently running jobs that wait on hosts or conditions. */
 const SLOTS = 64;
 
-const isOver = ({ status }: Job): boolean => ENDS.includes(status);
+const isOver = ({ status }: Job): boolean => FINAL_STATUSES.includes(status);
 
 /** Returns the name of the zone that a job operation creates. */
 export const zoneOf = (id: number, op: number): string => `job ${id} operation ${op}`;
@@ -19,13 +19,13 @@ export const zoneOf = (id: number, op: number): string => `job ${id} operation $
 export class JobsOracle {
   #before = new Map<number, Job>();
   /** The submit command of each job, by job id. */
-  readonly #asked = new Map<number, CommandOf<"job.submit">>();
+  readonly #submissions = new Map<number, CommandOf<"job.submit">>();
 
   submitted(id: number, command: CommandOf<"job.submit">): void {
-    this.#asked.set(id, command);
+    this.#submissions.set(id, command);
   }
 
-  breaches(state: Readonly<RegistryState>): readonly string[] {
+  violations(state: Readonly<RegistryState>): readonly string[] {
     const jobs = [...state.jobs.values()].toSorted((a, b) => a.id - b.id);
     const out: string[] = [];
     for (const job of jobs) {
@@ -34,25 +34,25 @@ export class JobsOracle {
         out.push(`${job.id} has changed after its end`);
       if (before !== undefined && before.logged > job.logged) out.push(`${job.id} has lost lines of its log`);
       const hadBegun = before !== undefined && !["queued", "waiting"].includes(before.status);
-      if (!hadBegun && (AT_WORK.includes(job.status) || job.status === "success"))
-        out.push(...this.#begun(job, state));
+      if (!hadBegun && (ACTIVE_STATUSES.includes(job.status) || job.status === "success"))
+        out.push(...this.#dependencyViolations(job, state));
       if (isOver(job) !== (job.endedAt !== null)) out.push(`${job.id} is over without an end`);
-      if (!isOver(job) && !AT_WORK.includes(job.status) && !this.#mustWait(job, jobs))
+      if (!isOver(job) && !ACTIVE_STATUSES.includes(job.status) && !this.#mustWait(job, jobs))
         out.push(`${job.id} waits for nothing`);
       out.push(...this.#effects(job, state), ...gapsIn(job, state));
     }
-    const atWork = jobs.filter(({ status }) => AT_WORK.includes(status));
+    const atWork = jobs.filter(({ status }) => ACTIVE_STATUSES.includes(status));
     for (const [i, one] of atWork.entries())
       for (const other of atWork.slice(i + 1))
-        if (clash(one, other)) out.push(`${one.id} and ${other.id} have one lock`);
+        if (locksConflict(one, other)) out.push(`${one.id} and ${other.id} have one lock`);
     this.#before = new Map(jobs.map((job) => [job.id, job]));
     return out;
   }
 
-  #begun(job: Job, { jobs }: Readonly<RegistryState>): string[] {
+  #dependencyViolations(job: Job, { jobs }: Readonly<RegistryState>): string[] {
     const early = job.depends.filter(({ job: id, statuses }) => {
       const other = jobs.get(id);
-      const ends: readonly string[] = statuses.length === 0 ? ENDS : statuses;
+      const ends: readonly string[] = statuses.length === 0 ? FINAL_STATUSES : statuses;
       return other === undefined || !ends.includes(other.status);
     });
     return early.map((one) => `${job.id} has not waited for ${one.job}`);
@@ -62,27 +62,29 @@ export class JobsOracle {
     const open = (one: Job): boolean =>
       one.depends.some(({ job: id }) => jobs.some((other) => other.id === id && !isOver(other)));
     if (open(job)) return true;
-    if (jobs.filter(({ status }) => AT_WORK.includes(status)).length >= SLOTS) return true;
+    if (jobs.filter(({ status }) => ACTIVE_STATUSES.includes(status)).length >= SLOTS) return true;
     const earlier = jobs.filter((other) => {
       if (other === job || isOver(other)) return false;
-      if (AT_WORK.includes(other.status)) return true;
+      if (ACTIVE_STATUSES.includes(other.status)) return true;
       const isBefore = other.priority === job.priority ? other.id < job.id : other.priority < job.priority;
       return isBefore && !open(other);
     });
-    return earlier.some((other) => clash(job, other));
+    return earlier.some((other) => locksConflict(job, other));
   }
 
   /** Checks that a successful operation created its zone exactly once and that no unexpected zone exists. */
   #effects(job: Job, { zones }: Readonly<RegistryState>): string[] {
-    const asked = this.#asked.get(job.id);
-    if (asked === undefined) return [];
+    const submission = this.#submissions.get(job.id);
+    if (submission === undefined) return [];
     const names = [...zones.values()].map(({ name }) => name);
     return job.ops.flatMap(({ status }, op) => {
-      const makes = JSON.stringify(asked.ops[op]).includes(zoneOf(job.id, op)) && !job.dryRun;
+      const makes = JSON.stringify(submission.ops[op]).includes(zoneOf(job.id, op)) && !job.dryRun;
       const made = names.filter((name) => name === zoneOf(job.id, op)).length;
       if (status === "success")
         return made === Number(makes) ? [] : [`${job.id}/${op} was done ${made} times`];
-      return made === 0 || AT_WORK.includes(status) || makes ? [] : [`${job.id}/${op} was done all the same`];
+      return made === 0 || ACTIVE_STATUSES.includes(status) || makes
+        ? []
+        : [`${job.id}/${op} was done all the same`];
     });
   }
 }
@@ -100,17 +102,17 @@ function gapsIn({ id, times, receivedAt, endedAt }: Job, { level }: Readonly<Reg
   return endedAt === null || at === endedAt - receivedAt ? out : [...out, `${id} took longer than its steps`];
 }
 
-function clash(one: Job, other: Job): boolean {
+function locksConflict(one: Job, other: Job): boolean {
   return one.locks.some(({ object, shared }) =>
     other.locks.some((held) => held.object === object && !(shared === true && held.shared === true)),
   );
 }
 
 /** Returns the commands that hosts and the leader would send to end each running job's current step. */
-export function endings({ jobs }: Readonly<RegistryState>): readonly Command[] {
+export function completionCommands({ jobs }: Readonly<RegistryState>): readonly Command[] {
   return [...jobs.values()].flatMap((job): Command[] => {
-    const step = AT_WORK.includes(job.status)
-      ? job.ops.find((op) => !ENDS.includes(op.status))?.steps[0]
+    const step = ACTIVE_STATUSES.includes(job.status)
+      ? job.ops.find((op) => !FINAL_STATUSES.includes(op.status))?.steps[0]
       : undefined;
     const { id, turn } = job;
     if (step?.do === "until") return [{ type: "job.expire", id, turn }];

@@ -3,24 +3,25 @@ import { expect, test } from "vitest";
 import { Prng } from "#shared/lib/prng.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 import type { Command, CommandOf } from "#shared/registry/commands.ts";
-import { breaches } from "#shared/registry/invariants.ts";
+import { invariantViolations } from "#shared/registry/invariants.ts";
 import type { JobEnd } from "#shared/registry/records/job.ts";
-import { LEVEL_KNOWN } from "#shared/registry/level.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/level.ts";
 import { applyEntry } from "#shared/registry/reduce.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
 import { makeCluster, makeMember, RegistryLog } from "#test/support/registry-log.ts";
 
-import { endings, JobsOracle, zoneOf } from "./jobs-oracle.ts";
+import { completionCommands, JobsOracle, zoneOf } from "./jobs-oracle.ts";
 
 // Goal: under any sequence of submissions, cancellations, reports and host losses, each job ends once, waits only when
 // necessary, and has the effects that its record shows.
 // Method: runs the production reducers on random commands, checked by an oracle that reads only job records and by a
 // second agent that restarts from snapshots. SIM_SEEDS=n runs n seeds, and SIM_SEED=k replays one.
 
-const one = process.env["SIM_SEED"];
-const many = Number(process.env["SIM_SEEDS"] ?? 300);
-const seeds = one === undefined ? Array.from({ length: many }, (_, i) => i + 1) : [Number(one)];
+const singleSeed = process.env["SIM_SEED"];
+const seedCount = Number(process.env["SIM_SEEDS"] ?? 300);
+const seeds =
+  singleSeed === undefined ? Array.from({ length: seedCount }, (_, i) => i + 1) : [Number(singleSeed)];
 
 type Submit = CommandOf<"job.submit">;
 type Step = Submit["ops"][number]["steps"][number];
@@ -63,7 +64,7 @@ function randomSubmit(prng: Prng, id: number): Submit {
 
 function randomCommand(prng: Prng, state: Readonly<RegistryState>): Command {
   const id = 1 + prng.below(Math.max(1, state.nextJobId - 1));
-  const ends = endings(state);
+  const ends = completionCommands(state);
   return prng.pick<() => Command>([
     () => randomSubmit(prng, state.nextJobId),
     () => randomSubmit(prng, state.nextJobId),
@@ -93,7 +94,7 @@ test.each(seeds)("each job ends once and respects locks and dependencies (SIM_SE
   const program = { software_version: SOFTWARE_VERSION };
   log.must(makeCluster(makeMember(1, program)));
   for (const n of [2, 3]) log.must({ type: "member.add", member: makeMember(n, program) });
-  for (let to = 2; to <= LEVEL_KNOWN; to += 1) log.must({ type: "level.raise", to });
+  for (let to = 2; to <= SUPPORTED_LEVEL; to += 1) log.must({ type: "level.raise", to });
   let other = decodeState(encodeState(log.state));
 
   const apply = (command: Command): void => {
@@ -107,13 +108,13 @@ test.each(seeds)("each job ends once and respects locks and dependencies (SIM_SE
       expect(applied.result).toEqual({ ok: true, value: { id: next } });
       oracle.submitted(next, command);
     }
-    expect(oracle.breaches(log.state), JSON.stringify(command)).toEqual([]);
-    expect(breaches(log.state)).toEqual([]);
+    expect(oracle.violations(log.state), JSON.stringify(command)).toEqual([]);
+    expect(invariantViolations(log.state)).toEqual([]);
   };
 
   for (let step = 0; step < 150; step += 1) apply(randomCommand(prng, log.state));
   for (let round = 0; round < 1000; round += 1) {
-    const [next] = endings(log.state);
+    const [next] = completionCommands(log.state);
     if (next === undefined) break;
     apply(next);
   }

@@ -3,15 +3,15 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import type { EngineStatus } from "#shared/model/engines.ts";
 import type { Command } from "#shared/registry/commands.ts";
-import type { Master } from "#shared/registry/records/master.ts";
+import type { Primary } from "#shared/registry/records/master.ts";
 import { applyEntry, type LogEntry } from "#shared/registry/reduce.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { SET, withReplicaSet } from "#test/support/replica-set.ts";
-import { covers, MastersHost, type FakeDatabase, type Vclock } from "./masters-host.ts";
+import { covers, FailoverHost, type FakeDatabase, type Vclock } from "./masters-host.ts";
 
 export const TICK_MS = 50;
-const DUTY_EVERY_MS = 200;
+const CONTROLLER_EVERY_MS = 200;
 const NODES = ["a", "b", "c"];
 const HOSTS = 5;
 
@@ -19,31 +19,31 @@ const HOSTS = 5;
  * Simulates a replicated log, five hosts (three with a database), occasional partitions, and clients that write to any
  * writable database. Consensus is assumed correct: only a leader with a quorum commits entries.
  */
-export class MastersWorld {
+export class FailoverSimulation {
   readonly prng: Prng;
   readonly hasBackups: boolean;
-  readonly hosts: readonly MastersHost[];
+  readonly hosts: readonly FailoverHost[];
   readonly counts = new Map<string, number>();
-  readonly faults: string[] = [];
+  readonly violations: string[] = [];
   /** Committed commands and the resulting primary records, for debugging failures. */
-  readonly story: string[] = [];
+  readonly trace: string[] = [];
   /** Acknowledged writes that must survive. Reset when a primary is lost, since they may not have replicated. */
   acknowledged: Vclock = new Map();
   isLagging = false;
   nowMs = 0;
-  leader: MastersHost;
-  #truth: RegistryState;
+  leader: FailoverHost;
+  #committed: RegistryState;
   readonly #log: LogEntry[] = [];
   readonly #first: number;
   #term = 1;
   /** Time of the next run requested by the controllers. */
-  #againMs = Infinity;
+  #nextRunMs = Infinity;
   #events: { readonly atMs: number; readonly run: () => void }[] = [];
   /** Deposed leaders that still act as leader, and until when. */
-  #deposed = new Map<MastersHost, number>();
-  #side = new Map<MastersHost, number>();
-  #dead = new Map<MastersHost, number>();
-  #suspected = new Map<MastersHost, number>();
+  #deposed = new Map<FailoverHost, number>();
+  #side = new Map<FailoverHost, number>();
+  #dead = new Map<FailoverHost, number>();
+  #suspected = new Map<FailoverHost, number>();
 
   /** The latest backup: one database's data at an earlier time. */
   backup: Vclock = new Map();
@@ -53,19 +53,19 @@ export class MastersWorld {
   constructor(seed: number, level = 2) {
     this.prng = new Prng(seed);
     this.hasBackups = level > 2;
-    this.#truth = withReplicaSet(NODES, { hosts: HOSTS, level }).state;
-    this.#first = this.#truth.index + 1;
-    const copy = encodeState(this.#truth);
+    this.#committed = withReplicaSet(NODES, { hosts: HOSTS, level }).state;
+    this.#first = this.#committed.index + 1;
+    const copy = encodeState(this.#committed);
     this.hosts = Array.from(
       { length: HOSTS },
-      (_, i) => new MastersHost(this, `peer-${i + 1}`, NODES[i] ?? null, decodeState(copy)),
+      (_, i) => new FailoverHost(this, `peer-${i + 1}`, NODES[i] ?? null, decodeState(copy)),
     );
-    this.leader = this.hosts[this.prng.below(HOSTS)] as MastersHost;
+    this.leader = this.hosts[this.prng.below(HOSTS)] as FailoverHost;
     this.leader.led.term = this.#term;
   }
 
-  get master(): Master | undefined {
-    return this.#truth.masters.get(SET);
+  get master(): Primary | undefined {
+    return this.#committed.masters.get(SET);
   }
 
   count(what: string): void {
@@ -83,9 +83,9 @@ export class MastersWorld {
     for (const { run } of due) run();
     this.#elect();
     for (const host of this.hosts) this.#follow(host);
-    if (this.nowMs % DUTY_EVERY_MS === 0 || this.nowMs >= this.#againMs) this.#lead();
+    if (this.nowMs % CONTROLLER_EVERY_MS === 0 || this.nowMs >= this.#nextRunMs) this.#lead();
     if (!this.isLagging) this.#replicate();
-    for (const host of this.hosts) if (this.prng.chance(0.5)) host.turn();
+    for (const host of this.hosts) if (this.prng.chance(0.5)) host.reconcile();
     // Drain pending promise callbacks before time advances.
     for (let i = 0; i < 10; i += 1) await Promise.resolve();
     this.#write();
@@ -104,8 +104,8 @@ export class MastersWorld {
   }
 
   /** Freezes the agent and makes the leader consider its host dead at once. The database keeps running on its lease. */
-  hold(host: MastersHost, ms: number): void {
-    host.heldUntilMs = this.nowMs + ms;
+  freezeAgent(host: FailoverHost, ms: number): void {
+    host.frozenUntilMs = this.nowMs + ms;
     this.#suspected.set(host, this.nowMs + ms);
   }
 
@@ -125,18 +125,18 @@ export class MastersWorld {
     }
   }
 
-  masterFor(host: MastersHost, node: string): FakeDatabase | null {
-    const master = this.hostOf(node);
-    const database = master?.database ?? null;
-    if (master === undefined || database === null || !this.#hear(host, master)) return null;
-    return database.takesWrites(master.nowMs()) ? database : null;
+  primaryFor(host: FailoverHost, node: string): FakeDatabase | null {
+    const primary = this.hostOf(node);
+    const database = primary?.database ?? null;
+    if (primary === undefined || database === null || !this.#canReach(host, primary)) return null;
+    return database.takesWrites(primary.nowMs()) ? database : null;
   }
 
   #isCurrent({ generation }: FakeDatabase): boolean {
     return generation >= (this.master?.restore?.index ?? 0);
   }
 
-  hostOf(node: string | null | undefined): MastersHost | undefined {
+  hostOf(node: string | null | undefined): FailoverHost | undefined {
     return this.hosts.find(({ database }) => database?.node === node);
   }
 
@@ -144,7 +144,7 @@ export class MastersWorld {
     this.#side.clear();
     this.isLagging = false;
     for (const host of this.hosts) {
-      host.heldUntilMs = 0;
+      host.frozenUntilMs = 0;
       if (!host.isUp) host.start();
     }
   }
@@ -154,37 +154,38 @@ export class MastersWorld {
     return this.#hasMajority(this.leader) && this.#append(command, {}).result?.ok === true;
   }
 
-  submit<C extends Command>(from: MastersHost, command: C, options: SubmitOptions): Promise<Submitted<C>> {
+  submit<C extends Command>(from: FailoverHost, command: C, options: SubmitOptions): Promise<Submitted<C>> {
     // Occasionally delay a command beyond its sender's timeout.
     const onWayMs = this.prng.chance(0.05) ? this.prng.below(6000) : this.prng.below(100);
     return new Promise((resolve, reject) => {
       const lost = (): void => reject(new AppError("quorum_lost", { leader: null, missing: [] }));
       this.later(onWayMs, () => {
-        if (!this.#hasMajority(this.leader) || !this.#hear(from, this.leader)) return this.later(2000, lost);
+        if (!this.#hasMajority(this.leader) || !this.#canReach(from, this.leader))
+          return this.later(2000, lost);
         const { result } = this.#append(command, options);
         this.later(this.prng.below(300), () => resolve({ index: 0, result } as Submitted<C>));
       });
     });
   }
 
-  barrier(from: MastersHost, done: () => void): void {
+  barrier(from: FailoverHost, done: () => void): void {
     this.later(this.prng.below(150), () => {
-      if (!this.#hasMajority(this.leader) || !this.#hear(from, this.leader)) return;
+      if (!this.#hasMajority(this.leader) || !this.#canReach(from, this.leader)) return;
       this.leader.led.askedMs.set(from.peer, this.leader.nowMs());
-      const { index } = this.#truth;
-      const look = (): void => {
-        if (from.acts() && from.state.index >= index) done();
-        else this.later(TICK_MS, look);
+      const { index } = this.#committed;
+      const poll = (): void => {
+        if (from.isActive() && from.state.index >= index) done();
+        else this.later(TICK_MS, poll);
       };
-      this.later(this.prng.chance(0.05) ? this.prng.below(4000) : this.prng.below(150), look);
+      this.later(this.prng.chance(0.05) ? this.prng.below(4000) : this.prng.below(150), poll);
     });
   }
 
-  ask(from: MastersHost, peer: string): Promise<readonly EngineStatus[]> {
-    const to = this.hosts.find((host) => host.peer === peer) as MastersHost;
+  ask(from: FailoverHost, peer: string): Promise<readonly EngineStatus[]> {
+    const to = this.hosts.find((host) => host.peer === peer) as FailoverHost;
     return new Promise((resolve, reject) => {
       this.later(this.prng.below(200), () => {
-        if (!this.#hear(from, to) || !to.acts())
+        if (!this.#canReach(from, to) || !to.isActive())
           return this.later(4000, () => reject(new AppError("peer_timeout", { peer })));
         const engines = to.engines();
         this.later(this.prng.below(200), () => resolve(engines));
@@ -192,27 +193,27 @@ export class MastersWorld {
     });
   }
 
-  promoted(host: MastersHost, { former, position, restore }: Master): void {
+  promoted(host: FailoverHost, { former, position, restore }: Primary): void {
     const { database } = host;
     if (database === null) return;
     this.count("promoted");
-    this.story.push(`${this.nowMs}: ${database.node} begins with ${database.position()}`);
+    this.trace.push(`${this.nowMs}: ${database.node} begins with ${database.position()}`);
     if (former !== null && former !== database.node && position !== null) this.count("switched");
     if (database.generation < (restore?.index ?? 0))
-      this.faults.push(`${this.nowMs}: ${database.node} begins with former data`);
+      this.violations.push(`${this.nowMs}: ${database.node} begins with former data`);
     // The host may not have applied a newer restore yet.
     if (!this.#isCurrent(database)) return;
     if (covers(database.data, this.acknowledged)) return;
-    this.faults.push(`${this.nowMs}: ${database.node} begins without acknowledged writes`);
+    this.violations.push(`${this.nowMs}: ${database.node} begins without acknowledged writes`);
   }
 
   /** Clears the acknowledged writes, since a lost primary may hold writes that never replicated. */
-  lose(): void {
+  allowWriteLoss(): void {
     this.acknowledged = new Map();
   }
 
   #append(command: Command, { expect }: Pick<SubmitOptions, "expect">): ReturnType<typeof applyEntry> {
-    const index = this.#truth.index + 1;
+    const index = this.#committed.index + 1;
     const envelope = {
       v: expect === undefined ? 1 : 2,
       origin: `command-${index}`,
@@ -223,25 +224,26 @@ export class MastersWorld {
     const data = JSON.stringify({ ...envelope, by: "agent", at: this.nowMs, expect, command });
     const entry: LogEntry = { index, term: this.#term, kind: "command", data };
     const isReleased = this.master?.released === true;
-    const applied = applyEntry(this.#truth, entry);
+    const applied = applyEntry(this.#committed, entry);
     this.#log.push(entry);
     const outcome = applied.result?.ok === true ? this.master : applied.result?.refusal.kind;
-    this.story.push(`${this.nowMs}: ${JSON.stringify(command)} ${JSON.stringify(outcome)}`);
+    this.trace.push(`${this.nowMs}: ${JSON.stringify(command)} ${JSON.stringify(outcome)}`);
     if (applied.result?.ok === true && command.type.startsWith("master.")) this.count(command.type);
     if (applied.result?.ok === true && command.type === "master.grant" && !isReleased) {
       this.count("after a lease");
-      this.lose();
+      this.allowWriteLoss();
     }
     return applied;
   }
 
-  #hear(a: MastersHost, b: MastersHost): boolean {
+  #canReach(a: FailoverHost, b: FailoverHost): boolean {
     return a.isUp && b.isUp && (this.#side.get(a) ?? 0) === (this.#side.get(b) ?? 0);
   }
 
-  #hasMajority(host: MastersHost): boolean {
+  #hasMajority(host: FailoverHost): boolean {
     return (
-      host.acts() && this.hosts.filter((other) => other.acts() && this.#hear(host, other)).length > HOSTS / 2
+      host.isActive() &&
+      this.hosts.filter((other) => other.isActive() && this.#canReach(host, other)).length > HOSTS / 2
     );
   }
 
@@ -259,64 +261,64 @@ export class MastersWorld {
     this.count("elected");
   }
 
-  #follow(host: MastersHost): void {
-    const hears =
+  #follow(host: FailoverHost): void {
+    const receivesLog =
       host === this.leader
         ? host.isUp
-        : host.acts() && this.#hear(host, this.leader) && this.prng.chance(0.5);
-    if (!hears) return;
+        : host.isActive() && this.#canReach(host, this.leader) && this.prng.chance(0.5);
+    if (!receivesLog) return;
     this.#catchUp(host);
     // Heartbeats from the new leader make a deposed leader step down, even without new entries.
-    if (host !== this.leader && this.#deposed.delete(host)) host.duty.reset();
+    if (host !== this.leader && this.#deposed.delete(host)) host.controller.reset();
   }
 
-  #catchUp(host: MastersHost): void {
-    while (host.state.index < this.#truth.index) {
+  #catchUp(host: FailoverHost): void {
+    while (host.state.index < this.#committed.index) {
       const entry = this.#log[host.state.index + 1 - this.#first] as LogEntry;
       applyEntry(host.state, entry);
     }
   }
 
   #lead(): void {
-    this.#againMs = Infinity;
+    this.#nextRunMs = Infinity;
     for (const [host, untilMs] of this.#deposed) {
       if (host.isUp && this.nowMs < untilMs) continue;
-      host.duty.reset();
+      host.controller.reset();
       this.#deposed.delete(host);
     }
     for (const host of [this.leader, ...this.#deposed.keys()]) {
-      if (!host.acts()) continue;
-      host.duty.run({
+      if (!host.isActive()) continue;
+      host.controller.run({
         state: host.state,
         nowMs: host.nowMs(),
         alive: this.#aliveFor(host),
         term: host.led.term,
-        askedMs: (peer) => host.askedMs(peer),
+        lastBarrierMs: (peer) => host.askedMs(peer),
         runAgain: (inMs) => {
-          this.#againMs = Math.min(this.#againMs, this.nowMs + inMs);
+          this.#nextRunMs = Math.min(this.#nextRunMs, this.nowMs + inMs);
         },
       });
     }
   }
 
   /** Returns the hosts that SWIM would report alive, with failures usually detected a few seconds late. */
-  #aliveFor(leader: MastersHost): Set<string> {
+  #aliveFor(leader: FailoverHost): Set<string> {
     for (const host of this.hosts) {
-      const answers = host === leader || (this.#hear(leader, host) && host.acts());
-      if (answers) this.#dead.delete(host);
+      const isResponsive = host === leader || (this.#canReach(leader, host) && host.isActive());
+      if (isResponsive) this.#dead.delete(host);
       else if (!this.#dead.has(host)) this.#dead.set(host, this.nowMs + 2000 + this.prng.below(3000));
     }
-    const isDead = (host: MastersHost) =>
+    const isDead = (host: FailoverHost) =>
       host !== leader &&
       (this.nowMs >= (this.#dead.get(host) ?? Infinity) || this.nowMs < (this.#suspected.get(host) ?? 0));
     return new Set(this.hosts.filter((host) => !isDead(host)).map(({ peer }) => peer));
   }
 
   /** Returns the databases that the host's database currently replicates from. */
-  sourcesOf(to: MastersHost): readonly FakeDatabase[] {
+  sourcesOf(to: FailoverHost): readonly FakeDatabase[] {
     return this.hosts.flatMap((from) => {
       const [own, other] = [to.database, from.database];
-      const isLinked = own?.isRunning === true && other?.isRunning === true && this.#hear(to, from);
+      const isLinked = own?.isRunning === true && other?.isRunning === true && this.#canReach(to, from);
       return isLinked && own.generation === other.generation ? [other] : [];
     });
   }
@@ -336,7 +338,7 @@ export class MastersWorld {
   #write(): void {
     const open = this.hosts.filter((host) => host.isUp && host.database?.takesWrites(host.nowMs()));
     if (open.length > 1) {
-      this.faults.push(
+      this.violations.push(
         `${this.nowMs}: ${open.map(({ database }) => database?.node).join(" and ")} take writes`,
       );
     }

@@ -1,6 +1,6 @@
 import type { SwimMessage } from "#shared/membership/messages.ts";
 
-import { World, type Faults, type Host } from "./membership-world.ts";
+import { MembershipSimulation, type Faults, type Host } from "./membership-world.ts";
 
 /** Maximum message delay, modeling a multi-rack LAN plus the receiver's event loop. */
 const DELAY_MS_MAX = 10;
@@ -57,63 +57,63 @@ export function measure(options: {
   readonly size: number;
   readonly lossRatio: number;
 }): Measured {
-  const world = new World(options.seed, options.size, lossy(options.lossRatio), { idOf });
-  world.acquaint();
+  const sim = new MembershipSimulation(options.seed, options.size, lossy(options.lossRatio), { idOf });
+  sim.converge();
   let [bytes, messages] = [0, 0];
-  world.onSent = (message) => {
+  sim.onSent = (message) => {
     bytes += frameBytes(message);
     messages += 1;
   };
-  const wrongs = watchWrongs(world);
-  world.runUntil(IDLE_MS);
+  const falsePositives = trackFalsePositives(sim);
+  sim.runUntil(IDLE_MS);
   const agentSeconds = (options.size * IDLE_MS) / 1000;
   const [idleBytes, idleMessages] = [bytes / agentSeconds, messages / agentSeconds];
-  const [first, second] = world.hosts as [Host, Host];
-  const silent = watchCrash(world, first, wrongs);
-  world.faults = { ...lossy(options.lossRatio), noticeRatio: 1 };
-  const closed = watchCrash(world, second, wrongs);
-  return { idleBytes, idleMessages, silent, closed, ...wrongs.counts };
+  const [first, second] = sim.hosts as [Host, Host];
+  const silent = watchCrash(sim, first, falsePositives);
+  sim.faults = { ...lossy(options.lossRatio), noticeRatio: 1 };
+  const closed = watchCrash(sim, second, falsePositives);
+  return { idleBytes, idleMessages, silent, closed, ...falsePositives.counts };
 }
 
-interface Wrongs {
+interface FalsePositives {
   readonly counts: { falseDeaths: number; falseSuspicions: number };
-  look(host: Host, about: Host): void;
+  check(host: Host, about: Host): void;
 }
 
-function watchWrongs(world: World): Wrongs {
+function trackFalsePositives(sim: MembershipSimulation): FalsePositives {
   const suspected = new Set<string>();
-  const wrongs: Wrongs = {
+  const falsePositives: FalsePositives = {
     counts: { falseDeaths: 0, falseSuspicions: 0 },
-    look: (host, about) => {
+    check: (host, about) => {
       const view = host.swim.view(about.id);
       if (view === null || about.truth !== "up") return;
-      if (view.status === "dead") wrongs.counts.falseDeaths += 1;
+      if (view.status === "dead") falsePositives.counts.falseDeaths += 1;
       if (view.status !== "suspect") return;
       suspected.add(`${about.id} ${view.incarnation}`);
-      wrongs.counts.falseSuspicions = suspected.size;
+      falsePositives.counts.falseSuspicions = suspected.size;
     },
   };
-  world.onChanged = (host, about) => wrongs.look(host, about);
-  return wrongs;
+  sim.onChanged = (host, about) => falsePositives.check(host, about);
+  return falsePositives;
 }
 
 /** Crashes the host and advances time until all other hosts have marked it dead. */
-function watchCrash(world: World, victim: Host, wrongs: Wrongs): Crash {
-  const startMs = world.nowMs + world.prng.below(1000); // Crash at a random time between two probes.
-  const others = world.hosts.filter(({ truth }) => truth === "up").length - 1;
+function watchCrash(sim: MembershipSimulation, victim: Host, falsePositives: FalsePositives): Crash {
+  const startMs = sim.nowMs + sim.prng.below(1000); // Crash at a random time between two probes.
+  const others = sim.hosts.filter(({ truth }) => truth === "up").length - 1;
   const knownMs: number[] = [];
   let suspectedMs = Number.NaN;
-  world.onChanged = (host, about) => {
-    wrongs.look(host, about);
+  sim.onChanged = (host, about) => {
+    falsePositives.check(host, about);
     if (about !== victim) return;
-    const status = world.statusAt(host, victim);
-    const sinceMs = world.nowMs - startMs;
+    const status = sim.statusAt(host, victim);
+    const sinceMs = sim.nowMs - startMs;
     if (status === "suspect" && Number.isNaN(suspectedMs)) suspectedMs = sinceMs;
     if (status === "dead") knownMs.push(sinceMs);
   };
-  world.runUntil(startMs);
-  world.crash(victim);
-  while (knownMs.length < others && world.nowMs < startMs + CRASH_MS_MAX) world.runUntil(world.nowMs + 100);
+  sim.runUntil(startMs);
+  sim.crash(victim);
+  while (knownMs.length < others && sim.nowMs < startMs + CRASH_MS_MAX) sim.runUntil(sim.nowMs + 100);
   if (knownMs.length < others) throw new Error(`only ${knownMs.length} of ${others} know of the crash`);
   const at = (part: number): number => knownMs[Math.ceil(others * part) - 1] ?? Number.NaN;
   return {
@@ -127,11 +127,11 @@ function watchCrash(world: World, victim: Host, wrongs: Wrongs): Crash {
 
 /** Returns a message's wire size before encryption, including the mesh envelope and frame header. */
 function frameBytes(message: SwimMessage): number {
-  const riding =
+  const piggybacked =
     message.type === "ping"
       ? { facts: 4_000_000_000 }
       : message.type === "ack"
         ? { clock: [1_800_000_000_000, 1_800_000_000_000] }
         : {};
-  return 4 + JSON.stringify({ t: "swim", b: { message, ...riding } }).length;
+  return 4 + JSON.stringify({ t: "swim", b: { message, ...piggybacked } }).length;
 }

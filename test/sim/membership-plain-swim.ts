@@ -1,16 +1,16 @@
 import { outranks } from "#shared/membership/merge.ts";
-import type { Rumour, SwimBody, SwimMessage } from "#shared/membership/messages.ts";
-import { Rumours } from "#shared/membership/rumours.ts";
+import type { GossipUpdate, SwimBody, SwimMessage } from "#shared/membership/messages.ts";
+import { GossipQueue } from "#shared/membership/rumours.ts";
 import type { MemberView, SwimEffect, SwimEvent } from "#shared/membership/swim.ts";
 import { isLive, MemberTable } from "#shared/membership/table.ts";
 
-import type { Machine } from "./membership-world.ts";
+import type { MembershipProtocol } from "./membership-world.ts";
 
 const PERIOD_MS = 1000;
 const DIRECT_MS = 500;
 const HELPERS = 3;
 const GOSSIP_MS = 200;
-const RUMOURS = 16;
+const UPDATES_PER_MESSAGE = 16;
 /** Source: memberlist before Lifeguard, `SuspicionMult` on a LAN. */
 const SUSPICION_FACTOR = 4;
 
@@ -18,15 +18,15 @@ const SUSPICION_FACTOR = 4;
  * The original SWIM protocol (2002), as a baseline for Lifeguard. Probes fail at the end of their period, suspects die
  * after a fixed timeout, and an agent never accounts for its own slowness.
  */
-export class PlainSwim implements Machine {
+export class PlainSwim implements MembershipProtocol {
   readonly #self: string;
   readonly #members: MemberTable;
-  readonly #rumours = new Rumours();
+  readonly #updates = new GossipQueue();
   readonly #probes = new Map<number, { readonly target: string; readonly startMs: number; asked: boolean }>();
-  readonly #errands = new Map<number, { readonly origin: string; readonly seq: number }>();
+  readonly #relayedProbes = new Map<number, { readonly origin: string; readonly seq: number }>();
   readonly #suspectedMs = new Map<string, number>();
   readonly health = 0;
-  readonly restMs = 0;
+  readonly idleMs = 0;
   incarnation: number;
   #seq = 0;
   #nowMs = 0;
@@ -63,7 +63,7 @@ export class PlainSwim implements Machine {
       const ageMs = this.#nowMs - probe.startMs;
       if (ageMs >= PERIOD_MS) {
         this.#probes.delete(seq);
-        this.#accuse(probe.target);
+        this.#suspect(probe.target);
       } else if (ageMs >= DIRECT_MS && !probe.asked) {
         probe.asked = true;
         const { target } = probe;
@@ -83,7 +83,7 @@ export class PlainSwim implements Machine {
       const [target] = this.#members.pick(1, null);
       if (target !== undefined) this.#probe(target);
     }
-    if (this.#nowMs >= this.#nextGossipMs && this.#rumours.waiting) {
+    if (this.#nowMs >= this.#nextGossipMs && this.#updates.waiting) {
       this.#nextGossipMs = this.#nowMs + GOSSIP_MS;
       for (const peer of this.#members.pick(HELPERS, null)) this.#send(peer, { type: "gossip" });
     }
@@ -100,47 +100,47 @@ export class PlainSwim implements Machine {
     if (sender === undefined) return;
     if (message.incarnation > sender.incarnation)
       this.#apply({ peer: from, status: "alive", incarnation: message.incarnation });
-    for (const rumour of message.rumours ?? []) this.#apply(rumour);
+    for (const update of message.rumours ?? []) this.#apply(update);
     if (message.type === "ping") this.#send(from, { type: "ack", seq: message.seq });
     else if (message.type === "ping_req") {
       this.#seq += 1;
-      this.#errands.set(this.#seq, { origin: from, seq: message.seq });
+      this.#relayedProbes.set(this.#seq, { origin: from, seq: message.seq });
       this.#send(message.target, { type: "ping", seq: this.#seq, table: 0 });
     } else if (message.type === "ack") {
-      const errand = this.#errands.get(message.seq);
-      if (errand !== undefined) this.#send(errand.origin, { type: "ack", seq: errand.seq });
-      this.#errands.delete(message.seq);
+      const relayed = this.#relayedProbes.get(message.seq);
+      if (relayed !== undefined) this.#send(relayed.origin, { type: "ack", seq: relayed.seq });
+      this.#relayedProbes.delete(message.seq);
       this.#probes.delete(message.seq);
     }
   }
 
-  #accuse(peer: string): void {
+  #suspect(peer: string): void {
     const held = this.#members.get(peer);
     if (held?.status !== "alive") return;
     this.#apply({ peer, status: "suspect", incarnation: held.incarnation, by: this.#self });
   }
 
-  #apply(rumour: Rumour): void {
-    const { peer, status, incarnation } = rumour;
+  #apply(update: GossipUpdate): void {
+    const { peer, status, incarnation } = update;
     if (peer === this.#self) {
       if (status === "alive" || incarnation < this.incarnation) return;
       this.incarnation = incarnation + 1;
-      this.#rumours.add({ peer, status: "alive", incarnation: this.incarnation });
+      this.#updates.add({ peer, status: "alive", incarnation: this.incarnation });
       return;
     }
     const held = this.#members.get(peer);
-    if (held === undefined || !outranks(rumour, held)) return;
-    this.#members.put(rumour, this.#nowMs);
+    if (held === undefined || !outranks(update, held)) return;
+    this.#members.put(update, this.#nowMs);
     if (status === "suspect") this.#suspectedMs.set(peer, this.#nowMs);
     else this.#suspectedMs.delete(peer);
     if (!isLive(status))
       for (const [seq, { target }] of this.#probes) if (target === peer) this.#probes.delete(seq);
-    this.#rumours.add(rumour);
+    this.#updates.add(update);
     this.#effects.push({ type: "changed", peer });
   }
 
   #send(to: string, body: SwimBody): void {
-    const rumours = [...this.#rumours.take(RUMOURS, this.#members.liveCount())];
+    const rumours = [...this.#updates.take(UPDATES_PER_MESSAGE, this.#members.liveCount())];
     this.#effects.push({ type: "send", to, message: { ...body, incarnation: this.incarnation, rumours } });
   }
 }

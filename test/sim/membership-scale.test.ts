@@ -2,7 +2,7 @@ import { describe, expect, test } from "vitest";
 
 import { measure, lossy, type Crash } from "./membership-measure.ts";
 import { PlainSwim } from "./membership-plain-swim.ts";
-import { World, type Machine } from "./membership-world.ts";
+import { MembershipSimulation, type MembershipProtocol } from "./membership-world.ts";
 
 // Checks bounds on failure detection time and false positives in virtual time, for clusters too large to run as
 // processes. `node test/sim/membership-scale.ts` reports fuller measurements.
@@ -39,20 +39,20 @@ test("an idle agent sends only probes and acks, regardless of cluster size", () 
 test.each([1, 2, 3])(
   "none of 20 agents is marked dead in ten minutes of stalls up to 1.5 s (SIM_SEED=%i)",
   (seed) => {
-    const world = new World(seed, 20, { ...lossy(0), delayMsMax: 200 });
-    world.acquaint();
+    const sim = new MembershipSimulation(seed, 20, { ...lossy(0), delayMsMax: 200 });
+    sim.converge();
     let [deaths, stalls] = [0, 0];
-    world.onChanged = (host, about) => {
-      if (world.statusAt(host, about) === "dead") deaths += 1;
+    sim.onChanged = (host, about) => {
+      if (sim.statusAt(host, about) === "dead") deaths += 1;
     };
-    const nextMs = new Map(world.hosts.map((host) => [host, world.prng.below(2000)]));
-    while (world.nowMs < 600_000) {
-      world.runUntil(world.nowMs + 50);
+    const nextMs = new Map(sim.hosts.map((host) => [host, sim.prng.below(2000)]));
+    while (sim.nowMs < 600_000) {
+      sim.runUntil(sim.nowMs + 50);
       for (const [host, atMs] of nextMs) {
-        if (world.nowMs < atMs) continue;
+        if (sim.nowMs < atMs) continue;
         stalls += 1;
-        host.stalledUntilMs = world.nowMs + world.prng.between(50, 1500);
-        nextMs.set(host, host.stalledUntilMs + world.prng.between(50, 1500));
+        host.stalledUntilMs = sim.nowMs + sim.prng.between(50, 1500);
+        nextMs.set(host, host.stalledUntilMs + sim.prng.between(50, 1500));
       }
     }
     expect(stalls).toBeGreaterThan(5000);
@@ -65,21 +65,25 @@ describe("slow members (Lifeguard, section V)", () => {
   const RUN_MS = 50_000;
 
   /** Counts how often a healthy host marks another healthy host dead while `slow` of 100 hosts are mostly blocked. */
-  function falseDeaths(seed: number, slow: number, create?: (options: Options) => Machine): number {
-    const world = new World(seed, SIZE, lossy(0), create === undefined ? {} : { create });
-    if (create === undefined) world.acquaint();
-    const sick = new Set(world.hosts.slice(0, slow));
+  function falseDeaths(
+    seed: number,
+    slow: number,
+    create?: (options: Options) => MembershipProtocol,
+  ): number {
+    const sim = new MembershipSimulation(seed, SIZE, lossy(0), create === undefined ? {} : { create });
+    if (create === undefined) sim.converge();
+    const sick = new Set(sim.hosts.slice(0, slow));
     let count = 0;
-    world.onChanged = (host, about) => {
-      if (!sick.has(host) && !sick.has(about) && world.statusAt(host, about) === "dead") count += 1;
+    sim.onChanged = (host, about) => {
+      if (!sick.has(host) && !sick.has(about) && sim.statusAt(host, about) === "dead") count += 1;
     };
-    const nextMs = new Map([...sick].map((host) => [host, world.prng.between(5000, 15_000)]));
-    while (world.nowMs < RUN_MS) {
-      world.runUntil(world.nowMs + 100);
+    const nextMs = new Map([...sick].map((host) => [host, sim.prng.between(5000, 15_000)]));
+    while (sim.nowMs < RUN_MS) {
+      sim.runUntil(sim.nowMs + 100);
       for (const [host, atMs] of nextMs) {
-        if (world.nowMs < atMs) continue;
-        host.blockedUntilMs = world.nowMs + world.prng.between(4000, 24_000);
-        nextMs.set(host, host.blockedUntilMs + world.prng.between(100, 1000));
+        if (sim.nowMs < atMs) continue;
+        host.blockedUntilMs = sim.nowMs + sim.prng.between(4000, 24_000);
+        nextMs.set(host, host.blockedUntilMs + sim.prng.between(100, 1000));
       }
     }
     return count;

@@ -4,7 +4,7 @@ import type { SwimBody, SwimMessage } from "#shared/membership/messages.ts";
 import { Swim, TICK_MS, type SwimEffect } from "#shared/membership/swim.ts";
 
 /** Range of incarnation numbers reserved for each process start, as in the real driver. */
-const PER_START = 2 ** 20;
+const INCARNATIONS_PER_START = 2 ** 20;
 const EPOCH_MS = 1_800_000_000_000;
 /** Keeps the clock difference between hosts below the 250 ms alarm threshold. */
 const SKEW_MS_MAX = 100;
@@ -29,7 +29,7 @@ export interface Faults {
 export interface Host {
   readonly id: string;
   starts: number;
-  swim: Machine;
+  swim: MembershipProtocol;
   /** The host's actual state, regardless of what its peers report. */
   truth: "up" | "down";
   /** Whether the host announced that it is leaving during its current or last run. */
@@ -46,23 +46,23 @@ export interface Host {
 }
 
 /** One host's instance of a membership protocol. */
-export type Machine = Pick<Swim, "step" | "view" | "incarnation" | "health" | "restMs"> &
+export type MembershipProtocol = Pick<Swim, "step" | "view" | "incarnation" | "health" | "idleMs"> &
   Partial<Pick<Swim, "neighbourhood">>;
 
-interface MachineOptions {
+interface ProtocolOptions {
   readonly self: string;
   readonly incarnation: number;
   readonly random: () => number;
 }
 
-interface Due {
+interface ScheduledEvent {
   readonly atMs: number;
   readonly order: number;
   readonly run: () => void;
 }
 
 /** Simulates hosts running SWIM in virtual time over a network with seeded faults. */
-export class World {
+export class MembershipSimulation {
   readonly prng: Prng;
   readonly hosts: Host[] = [];
   nowMs = 0;
@@ -71,14 +71,14 @@ export class World {
   onChanged: (host: Host, about: Host) => void = () => undefined;
   /** Called for every message sent, even if it is lost. */
   onSent: (message: SwimMessage) => void = () => undefined;
-  readonly #create: (options: MachineOptions) => Machine;
+  readonly #create: (options: ProtocolOptions) => MembershipProtocol;
   readonly #byId = new Map<string, Host>();
   #ids: readonly string[] | null = null;
   #faults: Faults;
   #order = 0;
   /** Blocked one-way paths between hosts, as `from>to`. */
   readonly #cut = new Set<string>();
-  #heap: Due[] = [];
+  #heap: ScheduledEvent[] = [];
 
   /** `create` overrides the membership protocol that hosts run. `idOf` maps a host's index to its id. */
   constructor(
@@ -86,7 +86,7 @@ export class World {
     size: number,
     faults: Faults,
     options: {
-      readonly create?: (options: MachineOptions) => Machine;
+      readonly create?: (options: ProtocolOptions) => MembershipProtocol;
       readonly idOf?: (i: number) => string;
     } = {},
   ) {
@@ -98,7 +98,7 @@ export class World {
       const host: Host = {
         id,
         starts: 1,
-        swim: this.#born(id, 1),
+        swim: this.#createProtocol(id, 1),
         truth: "up",
         leaving: false,
         skewMs: this.prng.between(-SKEW_MS_MAX, SKEW_MS_MAX),
@@ -138,7 +138,7 @@ export class World {
 
   restart(host: Host): void {
     host.starts += 1;
-    host.swim = this.#born(host.id, host.starts);
+    host.swim = this.#createProtocol(host.id, host.starts);
     host.truth = "up";
     host.leaving = false;
     host.stalledUntilMs = 0;
@@ -189,27 +189,31 @@ export class World {
   }
 
   /** Gives every host the full member list and drains pending gossip, without advancing virtual time. */
-  acquaint(): void {
-    const everybody = this.hosts.map(({ id, swim }) => ({
+  converge(): void {
+    const allMembers = this.hosts.map(({ id, swim }) => ({
       peer: id,
       status: "alive" as const,
       incarnation: swim.incarnation,
     }));
     for (const host of this.hosts) {
-      const teller = this.hosts.find((other) => other !== host);
-      if (teller === undefined) return;
-      const hear = (body: SwimBody): readonly SwimEffect[] => {
-        const message: SwimMessage = { ...body, incarnation: teller.swim.incarnation };
-        return host.swim.step({ type: "received", from: teller.id, message, nowMs: this.nowMs });
+      const sender = this.hosts.find((other) => other !== host);
+      if (sender === undefined) return;
+      const deliver = (body: SwimBody): readonly SwimEffect[] => {
+        const message: SwimMessage = { ...body, incarnation: sender.swim.incarnation };
+        return host.swim.step({ type: "received", from: sender.id, message, nowMs: this.nowMs });
       };
-      hear({ type: "sync", buckets: [], members: everybody });
+      deliver({ type: "sync", buckets: [], members: allMembers });
       const ping = { type: "ping", seq: 0, table: 0 } as const;
-      while (hear(ping).some((effect) => effect.type === "send" && effect.message.rumours !== undefined));
+      while (deliver(ping).some((effect) => effect.type === "send" && effect.message.rumours !== undefined));
     }
   }
 
-  #born(id: string, starts: number): Machine {
-    return this.#create({ self: id, incarnation: starts * PER_START, random: () => this.prng.next() });
+  #createProtocol(id: string, starts: number): MembershipProtocol {
+    return this.#create({
+      self: id,
+      incarnation: starts * INCARNATIONS_PER_START,
+      random: () => this.prng.next(),
+    });
   }
 
   #begin(host: Host): void {
@@ -268,7 +272,7 @@ export class World {
   }
 
   #perform(host: Host, effects: readonly SwimEffect[]): void {
-    host.restUntilMs = this.nowMs + host.swim.restMs;
+    host.restUntilMs = this.nowMs + host.swim.idleMs;
     for (const effect of effects) {
       if (effect.type === "send") this.#post(host, effect.to, effect.message);
       else this.onChanged(host, this.#byId.get(effect.peer) as Host);
@@ -302,13 +306,13 @@ export class World {
 
   #at(inMs: number, run: () => void): void {
     this.#order += 1;
-    const due: Due = { atMs: this.nowMs + inMs, order: this.#order, run };
+    const due: ScheduledEvent = { atMs: this.nowMs + inMs, order: this.#order, run };
     const heap = this.#heap;
     let at = heap.push(due) - 1;
     while (at > 0) {
       const parent = (at - 1) >> 1;
-      if (!before(due, heap[parent] as Due)) break;
-      heap[at] = heap[parent] as Due;
+      if (!before(due, heap[parent] as ScheduledEvent)) break;
+      heap[at] = heap[parent] as ScheduledEvent;
       at = parent;
     }
     heap[at] = due;
@@ -316,21 +320,22 @@ export class World {
 
   #popDue(): void {
     const heap = this.#heap;
-    const last = heap.pop() as Due;
+    const last = heap.pop() as ScheduledEvent;
     if (heap.length === 0) return;
     let at = 0;
     for (;;) {
       let child = 2 * at + 1;
       if (child >= heap.length) break;
-      if (child + 1 < heap.length && before(heap[child + 1] as Due, heap[child] as Due)) child += 1;
-      if (!before(heap[child] as Due, last)) break;
-      heap[at] = heap[child] as Due;
+      if (child + 1 < heap.length && before(heap[child + 1] as ScheduledEvent, heap[child] as ScheduledEvent))
+        child += 1;
+      if (!before(heap[child] as ScheduledEvent, last)) break;
+      heap[at] = heap[child] as ScheduledEvent;
       at = child;
     }
     heap[at] = last;
   }
 }
 
-function before(a: Due, b: Due): boolean {
+function before(a: ScheduledEvent, b: ScheduledEvent): boolean {
   return a.atMs < b.atMs || (a.atMs === b.atMs && a.order < b.order);
 }

@@ -1,9 +1,9 @@
 import { describe, expect, test } from "vitest";
 
 import { Prng } from "#shared/lib/prng.ts";
-import { ALL_MAX } from "#shared/membership/neighbourhood.ts";
+import { FULL_MESH_MEMBERS_MAX } from "#shared/membership/neighbourhood.ts";
 import { lossy } from "./membership-measure.ts";
-import { World, type Faults, type Host } from "./membership-world.ts";
+import { MembershipSimulation, type Faults, type Host } from "./membership-world.ts";
 
 // Goal: under any network or host fault, no member fabricates membership state, and all views converge once faults end.
 // Method: runs the production state machine on a simulated network in virtual time. SIM_SEED replays a failure. The
@@ -30,17 +30,17 @@ class Oracle {
   readonly #own = new Map<string, number>();
   readonly #held = new Map<string, { life: number; incarnation: number; weight: number }>();
   readonly #suspectedMs = new Map<string, number>();
-  readonly #world: World;
+  readonly #sim: MembershipSimulation;
 
-  constructor(world: World) {
-    this.#world = world;
+  constructor(sim: MembershipSimulation) {
+    this.#sim = sim;
   }
 
-  look(host: Host): void {
+  check(host: Host): void {
     const own = this.#own.get(host.id) ?? 0;
     if (host.swim.incarnation < own) throw new Error(`${host.id} went back behind itself`);
     this.#own.set(host.id, host.swim.incarnation);
-    for (const { id } of this.#world.hosts) {
+    for (const { id } of this.#sim.hosts) {
       const view = host.swim.view(id);
       if (id === host.id || view === null) continue;
       const { incarnation, status } = view;
@@ -57,27 +57,27 @@ class Oracle {
         if (!forward) throw new Error(`${host.id} went back on ${id} to ${status}`);
       }
       this.#held.set(key, { life: host.life, incarnation, weight });
-      this.#judge(`${id} ${incarnation}`, status);
+      this.#checkSuspicionTime(`${id} ${incarnation}`, status);
     }
   }
 
-  #judge(life: string, status: keyof typeof WEIGHT): void {
-    const { nowMs } = this.#world;
-    if (status === "suspect" && !this.#suspectedMs.has(life)) this.#suspectedMs.set(life, nowMs);
+  #checkSuspicionTime(key: string, status: keyof typeof WEIGHT): void {
+    const { nowMs } = this.#sim;
+    if (status === "suspect" && !this.#suspectedMs.has(key)) this.#suspectedMs.set(key, nowMs);
     if (status !== "dead") return;
-    const suspectedMs = this.#suspectedMs.get(life);
-    if (suspectedMs === undefined) throw new Error(`${life} is dead and was never suspected`);
+    const suspectedMs = this.#suspectedMs.get(key);
+    if (suspectedMs === undefined) throw new Error(`${key} is dead and was never suspected`);
     if (nowMs - suspectedMs < SUSPICION_MS_MIN)
-      throw new Error(`${life} died after ${nowMs - suspectedMs} ms`);
+      throw new Error(`${key} died after ${nowMs - suspectedMs} ms`);
   }
 }
 
-function watch(world: World): void {
-  const oracle = new Oracle(world);
-  world.onStep = (host) => oracle.look(host);
+function attachOracle(sim: MembershipSimulation): void {
+  const oracle = new Oracle(sim);
+  sim.onStep = (host) => oracle.check(host);
 }
 
-function drawFaults(prng: Prng): Faults {
+function randomFaults(prng: Prng): Faults {
   return {
     lossRatio: prng.pick([0, 0.05, 0.2, 0.4]),
     delayMsMax: prng.pick([5, 100, 600]),
@@ -91,93 +91,94 @@ function drawFaults(prng: Prng): Faults {
   };
 }
 
-function doHarm(world: World, prng: Prng, faults: Faults): void {
-  const host = prng.pick(world.hosts);
-  const up = world.hosts.filter(({ truth }) => truth === "up").length;
+function injectFault(sim: MembershipSimulation, prng: Prng, faults: Faults): void {
+  const host = prng.pick(sim.hosts);
+  const up = sim.hosts.filter(({ truth }) => truth === "up").length;
   switch (prng.below(6)) {
     case 0:
-      if (faults.crashes && host.truth === "up" && up > 1) world.crash(host);
+      if (faults.crashes && host.truth === "up" && up > 1) sim.crash(host);
       break;
     case 1:
-      if (faults.restarts && host.truth === "down") world.restart(host);
+      if (faults.restarts && host.truth === "down") sim.restart(host);
       break;
     case 2:
-      if (faults.stalls) host.stalledUntilMs = world.nowMs + prng.between(100, 12_000);
+      if (faults.stalls) host.stalledUntilMs = sim.nowMs + prng.between(100, 12_000);
       break;
     case 3:
       if (faults.partitions) {
-        const group = new Set(world.hosts.filter(() => prng.chance(0.4)));
-        world.partition(group, prng.chance(0.4));
+        const group = new Set(sim.hosts.filter(() => prng.chance(0.4)));
+        sim.partition(group, prng.chance(0.4));
       }
       break;
     case 4:
-      world.heal();
+      sim.heal();
       break;
     case 5:
-      if (faults.leaves && host.truth === "up" && up > 2 && prng.chance(0.3)) world.leave(host);
+      if (faults.leaves && host.truth === "up" && up > 2 && prng.chance(0.3)) sim.leave(host);
       break;
   }
 }
 
 test.each(seeds)("views stay valid under faults and converge to the real state (SIM_SEED=%i)", (seed) => {
   const prng = new Prng(seed ^ 0x5bd1e995);
-  const faults = drawFaults(prng);
+  const faults = randomFaults(prng);
   // Every tenth cluster is too large for a full mesh, so members link only to neighbours.
-  const size = seed % 10 === 0 ? prng.between(ALL_MAX + 1, ALL_MAX + 8) : prng.between(2, 7);
-  const world = new World(seed, size, faults);
-  watch(world);
+  const size =
+    seed % 10 === 0 ? prng.between(FULL_MESH_MEMBERS_MAX + 1, FULL_MESH_MEMBERS_MAX + 8) : prng.between(2, 7);
+  const sim = new MembershipSimulation(seed, size, faults);
+  attachOracle(sim);
   for (let atMs = 0; atMs < FAULTS_MS; atMs += prng.between(200, 4000)) {
-    world.runUntil(atMs);
-    doHarm(world, prng, faults);
+    sim.runUntil(atMs);
+    injectFault(sim, prng, faults);
   }
-  world.runUntil(FAULTS_MS);
-  world.faults = { ...NO_FAULTS };
-  world.heal();
-  world.runUntil(FAULTS_MS + QUIET_MS);
+  sim.runUntil(FAULTS_MS);
+  sim.faults = { ...NO_FAULTS };
+  sim.heal();
+  sim.runUntil(FAULTS_MS + QUIET_MS);
 
-  const upright = world.hosts.filter(({ truth }) => truth === "up");
-  for (const of of world.hosts) {
-    const beliefs = upright.map((host) => host.swim.view(of.id));
+  const liveHosts = sim.hosts.filter(({ truth }) => truth === "up");
+  for (const of of sim.hosts) {
+    const beliefs = liveHosts.map((host) => host.swim.view(of.id));
     // A leave announcement may be lost entirely, but if it reaches one member, it must reach all.
-    const heard = of.leaving && beliefs.some((view) => view?.status === "left");
-    const status = of.truth === "up" && !of.leaving ? "alive" : heard ? "left" : "dead";
+    const leaveReceived = of.leaving && beliefs.some((view) => view?.status === "left");
+    const status = of.truth === "up" && !of.leaving ? "alive" : leaveReceived ? "left" : "dead";
     expect(
       beliefs.map((view) => view?.status),
       `${of.id} as others see it`,
-    ).toEqual(upright.map(() => status));
+    ).toEqual(liveHosts.map(() => status));
     if (of.truth !== "up") continue;
     const incarnations = beliefs.map((view) => view?.incarnation);
-    expect(incarnations, `incarnation of ${of.id}`).toEqual(upright.map(() => of.swim.incarnation));
+    expect(incarnations, `incarnation of ${of.id}`).toEqual(liveHosts.map(() => of.swim.incarnation));
   }
 });
 
 describe("a healthy network", () => {
   test.each([2, 3, 8, 30])("none of %i hosts is ever suspected", (size) => {
-    const world = new World(size, size, { ...NO_FAULTS, delayMsMax: 150 });
+    const sim = new MembershipSimulation(size, size, { ...NO_FAULTS, delayMsMax: 150 });
     let suspicions = 0;
-    world.onStep = (host) => {
-      for (const other of world.hosts) if (world.statusAt(host, other) !== "alive") suspicions += 1;
+    sim.onStep = (host) => {
+      for (const other of sim.hosts) if (sim.statusAt(host, other) !== "alive") suspicions += 1;
     };
-    world.runUntil(60_000);
+    sim.runUntil(60_000);
     expect(suspicions).toBe(0);
-    expect(world.hosts.map(({ swim }) => swim.health)).toEqual(world.hosts.map(() => 0));
+    expect(sim.hosts.map(({ swim }) => swim.health)).toEqual(sim.hosts.map(() => 0));
   });
 
   // Try many stall times: a false suspicion is possible only while a probe is in flight.
   test.each(Array.from({ length: 30 }, (_, i) => i + 1))(
     "a host that stalled for 10 s suspects no other host (%i)",
     (seed) => {
-      const world = new World(seed, seed % 2 === 0 ? 3 : 8, { ...NO_FAULTS, delayMsMax: 150 });
-      const [stalled] = world.hosts as [Host];
-      world.runUntil(5000 + seed * 137);
-      stalled.stalledUntilMs = world.nowMs + 10_000;
+      const sim = new MembershipSimulation(seed, seed % 2 === 0 ? 3 : 8, { ...NO_FAULTS, delayMsMax: 150 });
+      const [stalled] = sim.hosts as [Host];
+      sim.runUntil(5000 + seed * 137);
+      stalled.stalledUntilMs = sim.nowMs + 10_000;
       const accused = new Set<string>();
-      world.onStep = (host) => {
-        for (const other of world.hosts) if (world.statusAt(host, other) !== "alive") accused.add(other.id);
+      sim.onStep = (host) => {
+        for (const other of sim.hosts) if (sim.statusAt(host, other) !== "alive") accused.add(other.id);
       };
-      world.runUntil(60_000);
+      sim.runUntil(60_000);
       expect([...accused]).toEqual([stalled.id]);
-      for (const host of world.hosts) expect(world.statusAt(host, stalled)).toBe("alive");
+      for (const host of sim.hosts) expect(sim.statusAt(host, stalled)).toBe("alive");
     },
   );
 
@@ -190,12 +191,12 @@ describe("a healthy network", () => {
   ])(
     "all hosts detect a crash in time (size $size, disconnect detection ratio $noticeRatio)",
     ({ size, noticeRatio, boundMs }) => {
-      const world = new World(7, size, { ...NO_FAULTS, noticeRatio });
-      world.runUntil(20_000);
-      const [victim, ...others] = world.hosts as [Host, ...Host[]];
-      world.crash(victim);
-      world.runUntil(world.nowMs + boundMs);
-      expect(others.map((host) => world.statusAt(host, victim))).toEqual(others.map(() => "dead"));
+      const sim = new MembershipSimulation(7, size, { ...NO_FAULTS, noticeRatio });
+      sim.runUntil(20_000);
+      const [victim, ...others] = sim.hosts as [Host, ...Host[]];
+      sim.crash(victim);
+      sim.runUntil(sim.nowMs + boundMs);
+      expect(others.map((host) => sim.statusAt(host, victim))).toEqual(others.map(() => "dead"));
     },
   );
 });

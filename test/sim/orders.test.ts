@@ -1,26 +1,27 @@
 import { expect, test } from "vitest";
 
-import { ordered } from "#shared/instances/orders.ts";
+import { planOnLeader } from "#shared/instances/orders.ts";
 import { jobCommand } from "#shared/jobs/wish.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import { epochMs } from "#shared/lib/time.ts";
-import { plansFor, submitted } from "#shared/orders/planner.ts";
+import { plansFor, prepareJob } from "#shared/orders/planner.ts";
 import { awaitedStep, liveJobs } from "#shared/registry/queries/jobs.ts";
-import { offers, sceneOf, wantInstance, withHosts } from "#test/support/instances.ts";
+import { makeHostView, clusterViewOf, makeInstanceSpec, withHosts } from "#test/support/instances.ts";
 
 // Goal: concurrent instance creations succeed whenever capacity exists, regardless of which agent receives them.
 // Method: two agents with the same state accept creations, and a leader plans them while other commands consume
 // capacity. Capacity slightly exceeds the requests. SIM_SEEDS=n runs n seeds, and SIM_SEED=k replays one.
 
-const one = process.env["SIM_SEED"];
-const many = Number(process.env["SIM_SEEDS"] ?? 60);
-const seeds = one === undefined ? Array.from({ length: many }, (_, i) => i + 1) : [Number(one)];
+const singleSeed = process.env["SIM_SEED"];
+const seedCount = Number(process.env["SIM_SEEDS"] ?? 60);
+const seeds =
+  singleSeed === undefined ? Array.from({ length: seedCount }, (_, i) => i + 1) : [Number(singleSeed)];
 
-const WANTED = 20;
-const PLACES = 25;
+const REQUESTED = 20;
+const SLOTS = 25;
 const HOSTS = 6;
 /** Maximum instances per host, limited by its CPU count. */
-const PLACES_MAX = 8;
+const SLOTS_MAX = 8;
 const HOST_NUMBERS = Array.from({ length: HOSTS }, (_, i) => i + 1);
 const MIB = 128;
 
@@ -30,38 +31,55 @@ test.each(seeds)(
     const prng = new Prng(seed);
     const log = withHosts(HOSTS, { level: 3 });
     const { state } = log;
-    const places = Array.from({ length: HOSTS }, () => 0);
-    for (let left = PLACES; left > 0; left -= 1) {
-      const host = prng.pick(HOST_NUMBERS.filter((n) => (places[n - 1] ?? 0) < PLACES_MAX)) - 1;
-      places[host] = (places[host] ?? 0) + 1;
+    const slots = Array.from({ length: HOSTS }, () => 0);
+    for (let left = SLOTS; left > 0; left -= 1) {
+      const host = prng.pick(HOST_NUMBERS.filter((n) => (slots[n - 1] ?? 0) < SLOTS_MAX)) - 1;
+      slots[host] = (slots[host] ?? 0) + 1;
     }
-    const hosts = places.map((count) => offers({}, { memory: count * MIB }));
-    const planning = () => ({ scene: sceneOf(log, hosts), random: prng, at: epochMs(log.state.at) });
+    const hosts = slots.map((count) => makeHostView({}, { memory: count * MIB }));
+    const planning = () => ({
+      clusterView: clusterViewOf(log, hosts),
+      random: prng,
+      at: epochMs(log.state.at),
+    });
 
     const countOn = (n: number): number =>
       [...state.instances.values()].filter(({ host }) => host === `peer-${n}`).length;
     let others = 0;
 
     // Both agents have read the registry before either has written.
-    const asked = Array.from({ length: WANTED }, (_, n) => {
-      const work = ordered({ what: "create_instance", wish: wantInstance(n + 1), where: {}, tells: "name" });
-      const wish = submitted(planning(), { ops: [{ name: "TEST", params: {}, ...work }], locks: work.locks });
-      return jobCommand(wish, { name: "a" });
+    const submissions = Array.from({ length: REQUESTED }, (_, n) => {
+      const work = planOnLeader({
+        what: "create_instance",
+        wish: makeInstanceSpec(n + 1),
+        where: {},
+        tells: "name",
+      });
+      const spec = prepareJob(planning(), {
+        ops: [{ name: "TEST", params: {}, ...work }],
+        locks: work.locks,
+      });
+      return jobCommand(spec, { name: "a" });
     });
-    const work = prng.shuffle(asked);
+    const work = prng.shuffle(submissions);
 
     for (let step = 0; step < 500 && (work.length > 0 || liveJobs(state).length > 0); step += 1) {
       const next = prng.chance(0.6) ? work.pop() : undefined;
       if (next !== undefined) log.must(next);
       const found = plansFor(planning());
       // Commit competing instances before the plans, consuming some of the capacity that the plans assumed.
-      const room = HOST_NUMBERS.filter((n) => countOn(n) < (places[n - 1] ?? 0));
-      if (others < PLACES - WANTED && room.length > 0 && prng.chance(0.3)) {
+      const hostsWithCapacity = HOST_NUMBERS.filter((n) => countOn(n) < (slots[n - 1] ?? 0));
+      if (others < SLOTS - REQUESTED && hostsWithCapacity.length > 0 && prng.chance(0.3)) {
         others += 1;
-        const { nics: _nics, ...wish } = wantInstance(WANTED + others);
-        log.must({ type: "instance.create", ...wish, nics: [], host: `peer-${prng.pick(room)}` });
+        const { nics: _nics, ...spec } = makeInstanceSpec(REQUESTED + others);
+        log.must({
+          type: "instance.create",
+          ...spec,
+          nics: [],
+          host: `peer-${prng.pick(hostsWithCapacity)}`,
+        });
       }
-      if (work.length > 0 && prng.chance(0.3)) log.must(work.pop() as (typeof asked)[number]);
+      if (work.length > 0 && prng.chance(0.3)) log.must(work.pop() as (typeof submissions)[number]);
       if (found !== null) log.apply({ type: "job.plans", ...found });
       for (const job of liveJobs(state)) {
         const outcome = { ok: true, result: null } as const;
@@ -71,12 +89,12 @@ test.each(seeds)(
     }
 
     expect([...state.jobs.values()].map(({ ops }) => ops[0]?.error ?? ops[0]?.status)).toEqual(
-      Array.from({ length: WANTED }, () => "success"),
+      Array.from({ length: REQUESTED }, () => "success"),
     );
     const taken = HOST_NUMBERS.map(countOn);
     expect(
-      taken.every((count, i) => count <= (places[i] ?? 0)),
-      `${taken.join()} of ${places.join()}`,
+      taken.every((count, i) => count <= (slots[i] ?? 0)),
+      `${taken.join()} of ${slots.join()}`,
     ).toBe(true);
   },
 );

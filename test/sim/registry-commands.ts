@@ -6,7 +6,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { versionOf } from "#shared/registry/versions.ts";
 import { makeCluster, makeMember, VERIFIER } from "#test/support/registry-log.ts";
 
-import { unsealed } from "./registry-oracle.ts";
+import { plaintextLogin } from "./registry-oracle.ts";
 
 /** Generates a random registry command. Small value pools cause collisions, so about half are rejected. */
 export function randomCommand(prng: Prng, state?: Readonly<RegistryState>): Command {
@@ -67,7 +67,7 @@ export function randomCommand(prng: Prng, state?: Readonly<RegistryState>): Comm
     () => ({ type: "user.create", name: account, role, verifier: VERIFIER }),
     () => ({ type: "user.update", name: prng.chance(0.6) ? "admin@example.com" : account, role }),
     () => ({ type: "user.update", name: account, display_name: `${n()}`, verifier: VERIFIER }),
-    () => randomRights(prng),
+    () => randomAccessCommand(prng),
     () => ({ type: "user.delete", name: prng.chance(0.3) ? "admin@example.com" : account }),
     () => randomSettings(prng),
     () => ({ type: "member.activate", peer }),
@@ -105,7 +105,7 @@ export function randomCommand(prng: Prng, state?: Readonly<RegistryState>): Comm
     () => ({ type: "node.update", uuid, ...randomLogin(prng) }),
     () => ({ type: "node.update", uuid, uri: `u:${n()}`, ...(prng.chance(0.5) && { zone_id: zone() }) }),
     () => ({ type: "node.unregister", uuid }),
-    () => randomConfiguring(prng),
+    () => randomConfigCommand(prng),
     () => randomServices(prng),
     () => randomServices(prng),
     () => randomInstance(prng, peer, state),
@@ -120,7 +120,7 @@ export function randomCommand(prng: Prng, state?: Readonly<RegistryState>): Comm
 }
 
 /** Generates a command that grants or revokes user access. */
-export function randomRights(prng: Prng): Command {
+export function randomAccessCommand(prng: Prng): Command {
   const name = prng.pick(["admin@example.com", "user 0", "user 1", "user 2"]);
   const id = `token ${prng.below(4)}`;
   return prng.pick<() => Command>([
@@ -152,14 +152,14 @@ const IN_JOBS =
 
 /** Generates a job that applies a few commands atomically. */
 function randomJob(prng: Prng): Command {
-  const drawn = Array.from({ length: 12 }, () => randomCommand(prng));
-  const commands = drawn.filter(({ type }) => IN_JOBS.test(type)).slice(0, 1 + prng.below(3));
+  const candidates = Array.from({ length: 12 }, () => randomCommand(prng));
+  const commands = candidates.filter(({ type }) => IN_JOBS.test(type)).slice(0, 1 + prng.below(3));
   const steps = commands.length === 0 ? [] : [{ do: "commands" as const, commands }];
   return { type: "job.submit", by: "a", uid: null, ops: [{ name: "TEST", params: {}, steps }] };
 }
 
 /** Returns the commands that create a cluster with five registered database nodes. */
-export function established(): readonly Command[] {
+export function clusterSetupCommands(): readonly Command[] {
   const hosts = [1, 2, 3, 4, 5];
   return [
     makeCluster(),
@@ -179,7 +179,7 @@ export function established(): readonly Command[] {
 }
 
 /** Generates a command for replica sets, routers or configuration versions. */
-export function randomConfiguring(prng: Prng): Command {
+export function randomConfigCommand(prng: Prng): Command {
   const node = `uuid-${1 + prng.below(5)}`;
   const n = 1 + prng.below(5);
   const key = (): string => `key${prng.below(2)}`;
@@ -236,7 +236,7 @@ export function randomConfiguring(prng: Prng): Command {
 }
 
 /** Generates a command about a replica set's primary, usually with an applied set, its current term and its nodes. */
-export function randomMastering(prng: Prng, state: Readonly<RegistryState>): Command {
+export function randomPrimaryCommand(prng: Prng, state: Readonly<RegistryState>): Command {
   const sets = appliedConfiguration(state)?.replicaSets ?? [];
   const set = sets.length > 0 && prng.chance(0.9) ? prng.pick(sets) : null;
   const replicaset = set?.uuid ?? `set-${prng.below(3)}`;
@@ -254,7 +254,7 @@ export function randomMastering(prng: Prng, state: Readonly<RegistryState>): Com
   const released = (): Command => ({ type: "master.released", ...of, position });
   const grant = (): Command => ({ type: "master.grant", ...of, node, position, version });
   if (prng.chance(0.05)) return { type: "master.restore", replicaset, node, job: prng.below(9) };
-  const fitting =
+  const applicable =
     known === undefined ? [grant] : known.node === null ? [released, grant] : [release, released];
   if (prng.chance(0.1)) return { type: "master.writes", ...of };
   if (prng.chance(0.3)) {
@@ -262,8 +262,8 @@ export function randomMastering(prng: Prng, state: Readonly<RegistryState>): Com
     const among = prng.chance(0.2) ? [...nodes, ...nodes] : nodes;
     return { type: "master.synced", ...of, nodes: nodes.slice(prng.below(2)), among };
   }
-  const said = prng.pick(prng.chance(0.8) ? fitting : [release, released, grant])();
-  if (said.type !== "master.released" || version % 2 === 0) return said;
+  const command = prng.pick(prng.chance(0.8) ? applicable : [release, released, grant])();
+  if (command.type !== "master.released" || version % 2 === 0) return command;
   return { type: "master.serve", ...of, lease_ms: version === 1 ? null : version };
 }
 
@@ -293,7 +293,7 @@ function randomServices(prng: Prng): Command {
 }
 
 /** Generates an instance, network or member activation command. */
-export function randomHosting(prng: Prng, state: Readonly<RegistryState>): Command {
+export function randomHostingCommand(prng: Prng, state: Readonly<RegistryState>): Command {
   const peer = `peer-${1 + prng.below(5)}`;
   return prng.pick<() => Command>([
     () => randomInstance(prng, peer, state),
@@ -391,22 +391,22 @@ function randomNetwork(prng: Prng, group: string): Command {
 }
 
 /** Generates the leader's command to re-encrypt stored logins, usually based on each node's latest version. */
-export function randomSealing(prng: Prng, state: Readonly<RegistryState>): Command {
+export function randomLoginEncryption(prng: Prng, state: Readonly<RegistryState>): Command {
   const version = prng.chance(0.5) ? undefined : prng.pick([0, ...state.configVersions.keys()]);
   const nodes = version === undefined ? [...state.nodes.values()] : state.configVersions.get(version)?.nodes;
-  const sealed = (nodes ?? [])
+  const encrypted = (nodes ?? [])
     .filter(() => prng.chance(0.5))
     .map(({ uuid, user = "none" }) => ({
       uuid,
       ...(version === undefined && { as_of: versionOf(state, "nodes", uuid) }),
-      user: { sealed: `1.key${prng.below(2)}.${unsealed(user)}` },
+      user: { sealed: `1.key${prng.below(2)}.${plaintextLogin(user)}` },
     }));
   const outdated = { uuid: "uuid-1", as_of: 1, user: { sealed: "1.key0.outdated" } };
   const isOutdated = version === undefined && versionOf(state, "nodes", "uuid-1") !== 1 && prng.chance(0.2);
   return {
     type: "logins.seal",
     ...(version !== undefined && { version }),
-    nodes: isOutdated ? [outdated] : sealed,
+    nodes: isOutdated ? [outdated] : encrypted,
   };
 }
 

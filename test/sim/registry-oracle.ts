@@ -2,7 +2,7 @@ import { RECOVERY_ID_GAP } from "#shared/lib/limits.ts";
 import type { Command, CommandOf } from "#shared/registry/commands.ts";
 import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
 import type { NewMember } from "#shared/registry/records/member.ts";
-import type { RegisteredNode, SealedLogin } from "#shared/registry/records/node.ts";
+import type { RegisteredNode, EncryptedLogin } from "#shared/registry/records/node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
@@ -20,7 +20,7 @@ interface Host {
   readonly settled: boolean;
   readonly rack: string | null;
   readonly ipv6: boolean;
-  readonly folder: string | null;
+  readonly directory: string | null;
   readonly memory: number | null;
   readonly flash: number;
   readonly listeners: number | null;
@@ -35,17 +35,17 @@ interface Host {
   readonly candidacy: string | null;
   readonly tags: readonly string[];
   readonly spindles: number | null;
-  readonly trail: Trail;
+  readonly trail: GrantChain;
 }
 
 /** The fields that a host reports about itself. The cluster assigns the rest. */
-type Comes = Omit<
+type ReportedHost = Omit<
   Host,
   "uid" | "status" | "settled" | "group" | "engines" | "out" | "candidacy" | "tags" | "spindles" | "trail"
 >;
 
 /** The fields that the oracle needs from a joining host. */
-type Comer = Pick<NewMember, "peer" | "uuid" | "name"> & Partial<NewMember>;
+type JoiningMember = Pick<NewMember, "peer" | "uuid" | "name"> & Partial<NewMember>;
 
 interface Account {
   readonly uid: number;
@@ -56,13 +56,13 @@ interface Account {
   readonly born: number;
   /** Whether the account is locked, with no usable password. */
   readonly shut: boolean;
-  readonly trail: Trail;
+  readonly trail: GrantChain;
 }
 
 /** Chain of access grants: who granted access and when, then who granted that user's access, and so on. */
-type Trail = readonly (readonly [by: string, at: number])[];
+type GrantChain = readonly (readonly [by: string, at: number])[];
 
-interface Permit {
+interface JoinToken {
   readonly id: string;
   readonly until: number;
   readonly maker: string;
@@ -71,7 +71,7 @@ interface Permit {
 }
 
 /** Defaults for administrator-set host fields. A replacement host inherits all but `engines` and `out`. */
-const NOTHING_SAID = {
+const HOST_DEFAULTS = {
   engines: [],
   out: null,
   group: null,
@@ -91,7 +91,7 @@ interface ReplicaGroup {
 }
 
 /** A replica set's current primary, or its former and next primary during a change. */
-interface Chair {
+interface PrimaryRecord {
   readonly set: string;
   /** The last restore: its log index, node and job, and whether that node still awaits promotion. */
   readonly brought: {
@@ -113,7 +113,7 @@ interface Chair {
   readonly used: boolean;
   readonly away: number | null;
   /** In-sync replicas that can be promoted immediately, or null if not reported. */
-  readonly heirs: readonly string[] | null;
+  readonly synced: readonly string[] | null;
   readonly around: readonly string[] | null;
   /** Configuration version in effect when the last primary stepped down, or null while there is a primary. */
   readonly over: number | null;
@@ -122,7 +122,7 @@ interface Chair {
 }
 
 /** A cluster of redundant services. */
-interface Team {
+interface ServiceClusterModel {
   readonly id: number;
   readonly name: string;
   readonly binary: string;
@@ -131,7 +131,7 @@ interface Team {
   readonly extras: string;
 }
 
-interface Guest {
+interface InstanceModel {
   readonly uuid: string;
   readonly name: string;
   readonly wanted: string;
@@ -161,9 +161,12 @@ interface Net {
 }
 
 /** The state captured in a configuration version. */
-type Frozen = Pick<RegistryOracle, "zones" | "distances" | "rows" | "nodes" | "sets" | "routers" | "buckets">;
+type ConfigSnapshot = Pick<
+  RegistryOracle,
+  "zones" | "distances" | "rows" | "nodes" | "sets" | "routers" | "buckets"
+>;
 
-type GuestCommand = Exclude<
+type InstanceCommand = Exclude<
   Extract<Command, { readonly type: `instance.${string}` }>,
   { readonly type: "instance.create" }
 >;
@@ -172,10 +175,10 @@ const HOUR_MS = 3_600_000;
 const VERSIONS_KEPT = 16;
 
 /** Default replication settings of a service cluster. */
-const FRESH = '["not-capable",false,null]';
+const DEFAULT_REPLICATION = '["not-capable",false,null]';
 
-const say = (value: object = {}): Expected => ({ value });
-const no = (refused: string): Expected => ({ refused });
+const accept = (value: object = {}): Expected => ({ value });
+const reject = (refused: string): Expected => ({ refused });
 
 /**
  * Reference model of the Orchestrator API and membership rules, built on plain lists and sharing no code with the
@@ -221,17 +224,17 @@ export class RegistryOracle {
   filled: number | null = null;
   /** Former bucket count whose data was deleted to allow a new count. */
   emptied: number | null = null;
-  applied: readonly { readonly version: number; readonly frozen: Frozen }[] = [];
-  chairs: readonly Chair[] = [];
-  teams: readonly Team[] = [];
-  guests: readonly Guest[] = [];
+  applied: readonly { readonly version: number; readonly frozen: ConfigSnapshot }[] = [];
+  chairs: readonly PrimaryRecord[] = [];
+  teams: readonly ServiceClusterModel[] = [];
+  guests: readonly InstanceModel[] = [];
   nets: readonly Net[] = [];
   /** Job filters. None of the generated filters matches any job. */
   rules: readonly { readonly uuid: string; readonly action: string }[] = [];
   /** Submitted jobs, each with its rejection kind if it failed. */
   jobs: readonly { readonly id: number; readonly error: string | null }[] = [];
   accounts: Account[] = [];
-  permits: Permit[] = [];
+  permits: JoinToken[] = [];
   /** Login tokens. */
   tickets: {
     /** For a token issued for scripts, the uid of its account. */
@@ -254,7 +257,7 @@ export class RegistryOracle {
   index = 0;
   by = "a";
   /** Time at which each failed member was marked as failed. */
-  readonly #since = new Map<string, number>();
+  readonly #failedSince = new Map<string, number>();
 
   /** Advances the log's time, which never goes backwards. */
   passes(at: number): void {
@@ -263,85 +266,90 @@ export class RegistryOracle {
 
   // oxlint-disable-next-line complexity -- one case per command, side by side
   expect(command: Command): Expected {
-    if (this.level < 2 && LATER.test(command.type)) return no("bad_request");
-    if (this.level < 3 && LATEST.test(command.type)) return no("bad_request");
-    if (this.level < 3 && "role" in command && command.role === "operator") return no("bad_request");
+    if (this.level < 2 && LEVEL_2_COMMANDS.test(command.type)) return reject("bad_request");
+    if (this.level < 3 && LEVEL_3_COMMANDS.test(command.type)) return reject("bad_request");
+    if (this.level < 3 && "role" in command && command.role === "operator") return reject("bad_request");
     if (isElastic(command)) throw new Error(`${command.type} is drawn in elastic.test.ts`);
     switch (command.type) {
       case "cluster.create": {
-        if (this.created || this.hosts.length > 0) return no("cluster_exists");
-        if (command.rack_aware && command.member.rack_id === null) return no("rack_id_required");
+        if (this.created || this.hosts.length > 0) return reject("cluster_exists");
+        if (command.rack_aware && command.member.rack_id === null) return reject("rack_id_required");
         this.created = true;
         this.pool = 10;
         this.racks = command.rack_aware;
         this.uids += 1;
         this.accountIds += 1;
-        const founder = { ...hostOf(command.member), ...NOTHING_SAID };
-        this.hosts.push({ ...founder, uid: this.uids, status: "active", settled: true });
+        const firstHost = { ...hostOf(command.member), ...HOST_DEFAULTS };
+        this.hosts.push({ ...firstHost, uid: this.uids, status: "active", settled: true });
         const others = this.accounts.filter(({ name }) => name !== command.admin.name);
         const first = { uid: this.accountIds, name: command.admin.name, admin: true, looks: false };
         this.accounts = [...others, { ...first, born: this.now, shut: false, trail: [] }];
-        return say({ uid: this.uids });
+        return accept({ uid: this.uids });
       }
       case "member.add":
-        return this.#admits(command);
+        return this.#addMember(command);
       case "member.activate":
       case "member.update":
       case "member.configure":
       case "member.set_failed":
       case "member.remove": {
         const [known] = this.hosts.filter(({ peer }) => peer === command.peer);
-        if (this.removed.includes(command.peer)) return no("member_removed");
-        if (known === undefined) return no("member_not_found");
+        if (this.removed.includes(command.peer)) return reject("member_removed");
+        if (known === undefined) return reject("member_not_found");
         const others = this.hosts.filter((host) => host !== known);
         if (command.type === "member.update") {
           const { memory_bytes: memory = known.memory, flash_bytes: flash = known.flash } = command;
           const { software_version: runs } = command;
           const knows = runs === undefined ? known.knows : levelIn(runs);
-          const said = this.level < 2 ? undefined : command.engines?.map(({ uuid }) => uuid);
+          const declared = this.level < 2 ? undefined : command.engines?.map(({ uuid }) => uuid);
           const name = (this.level < 2 ? undefined : command.name) ?? known.name;
           if (name !== known.name && others.some((host) => host.name === name))
-            return no("member_name_exists");
-          this.hosts = [...others, { ...known, name, memory, flash, knows, engines: said ?? known.engines }];
+            return reject("member_name_exists");
+          this.hosts = [
+            ...others,
+            { ...known, name, memory, flash, knows, engines: declared ?? known.engines },
+          ];
           this.nodes = this.nodes.map((node) => {
             if (!node.called.startsWith(`${known.name}:`)) return node;
             if (node.uuid === known.uuid) return { ...node, called: agentOf(name) };
             return known.engines.includes(node.uuid) ? { ...node, called: `${name}:${node.uuid}` } : node;
           });
-          return say();
+          return accept();
         }
         if (command.type === "member.configure") {
           const { rack_id, max_listeners: listeners = known.listeners } = command;
-          const wished = this.level < 2 ? undefined : command.group;
-          const group = wished === undefined ? known.group : wished === "" ? null : wished;
-          if (group !== null && !this.groups.some(({ uuid }) => uuid === group)) return no("group_not_found");
-          const taken = known.rack !== null && rack_id !== undefined && !alike(known.rack, rack_id);
-          if (taken) return no("member_has_rack");
-          const rack = known.rack ?? (rack_id === undefined ? null : this.#spelt(rack_id));
+          const requested = this.level < 2 ? undefined : command.group;
+          const group = requested === undefined ? known.group : requested === "" ? null : requested;
+          if (group !== null && !this.groups.some(({ uuid }) => uuid === group))
+            return reject("group_not_found");
+          const taken =
+            known.rack !== null && rack_id !== undefined && !equalsIgnoreCase(known.rack, rack_id);
+          if (taken) return reject("member_has_rack");
+          const rack = known.rack ?? (rack_id === undefined ? null : this.#canonicalRack(rack_id));
           this.hosts = [...others, { ...known, rack, listeners, group }];
-          return say();
+          return accept();
         }
         if (command.type === "member.activate") {
           const failed = known.status === "active" && known.failed;
           this.hosts = [...others, { ...known, status: "active", settled: true, failed }];
-          return say();
+          return accept();
         }
         if (command.type === "member.set_failed") {
           const failed = known.settled && command.failed;
-          if (failed && !known.failed) this.#since.set(known.peer, this.now);
+          if (failed && !known.failed) this.#failedSince.set(known.peer, this.now);
           this.hosts = [...others, { ...known, failed }];
-          return say();
+          return accept();
         }
-        if (others.length === 0) return no("bad_request");
+        if (others.length === 0) return reject("bad_request");
         this.hosts = others;
         this.removed.push(command.peer);
-        return say();
+        return accept();
       }
       case "cluster.configure": {
-        if (!this.created) return no("not_in_cluster");
+        if (!this.created) return reject("not_in_cluster");
         const { rack_aware: racks = this.racks } = command;
-        if (this.racks && !racks) return no("change_refused");
-        if (racks && this.hosts.some(({ rack }) => rack === null)) return no("change_refused");
+        if (this.racks && !racks) return reject("change_refused");
+        if (racks && this.hosts.some(({ rack }) => rack === null)) return reject("change_refused");
         this.racks = racks;
         this.pool = command.candidate_pool_size ?? this.pool;
         this.lets = command.repair_policy ?? this.lets;
@@ -353,29 +361,29 @@ export class RegistryOracle {
           this.shortest = command.password_min_length ?? this.shortest;
           this.replaces = command.automatic_failover ?? this.replaces;
         }
-        return say();
+        return accept();
       }
       case "user.create": {
-        if (this.accounts.some(({ name }) => name === command.name)) return no("user_exists");
+        if (this.accounts.some(({ name }) => name === command.name)) return reject("user_exists");
         this.accountIds += 1;
         const admin = command.role === "admin";
         const own = { uid: this.accountIds, name: command.name, admin, looks: command.role === "viewer" };
         this.accounts.push({ ...own, born: this.now, shut: false, trail: this.#trail() });
-        return say({ uid: this.accountIds });
+        return accept({ uid: this.accountIds });
       }
       case "user.update":
       case "user.delete": {
         const [known] = this.accounts.filter(({ name }) => name === command.name);
-        if (known === undefined) return no("user_not_found");
+        if (known === undefined) return reject("user_not_found");
         const others = this.accounts.filter((account) => account !== known);
         const loses =
           command.type === "user.delete" || command.role === "viewer" || command.role === "operator";
-        if (loses && known.admin && !others.some(({ admin }) => admin)) return no("change_refused");
+        if (loses && known.admin && !others.some(({ admin }) => admin)) return reject("change_refused");
         this.accounts = others;
         if (command.type === "user.delete" || (loses && known.admin)) {
           this.permits = this.permits.filter(({ maker, user }) => maker !== known.name || user !== null);
         }
-        if (command.type === "user.delete") return say();
+        if (command.type === "user.delete") return accept();
         const admin = command.role === undefined ? known.admin : command.role === "admin";
         const opens = command.verifier !== undefined;
         const looks = command.role === undefined ? known.looks : command.role === "viewer";
@@ -383,94 +391,96 @@ export class RegistryOracle {
         const isGift = this.by !== known.name && this.level > 2 && (opens || rises);
         const trail = isGift ? this.#trail() : known.trail;
         this.accounts.push({ ...known, admin, looks, shut: known.shut && !opens, trail });
-        return say({ uid: known.uid });
+        return accept({ uid: known.uid });
       }
       case "user.revoke": {
         const { name: thief, since, verifier } = command;
         const owner = this.accounts.find(({ name }) => name === thief);
-        if (owner !== undefined && verifier === undefined) return no("bad_request");
+        if (owner !== undefined && verifier === undefined) return reject("bad_request");
         const theirs = this.accounts.filter(
-          ({ name, trail }) => name !== thief && blames(trail, thief, since),
+          ({ name, trail }) => name !== thief && tracesBackTo(trail, thief, since),
         );
         const names = theirs.map(({ name }) => name);
         if (!this.accounts.some(({ name, admin }) => admin && !names.includes(name)))
-          return no("change_refused");
-        const isBad = ({ maker, made }: Permit): boolean =>
-          names.includes(maker) || blames([[maker, made], ...this.#trailOf(maker)], thief, since);
+          return reject("change_refused");
+        const isBad = ({ maker, made }: JoinToken): boolean =>
+          names.includes(maker) || tracesBackTo([[maker, made], ...this.#trailOf(maker)], thief, since);
         this.permits = this.permits.filter((one) => one.user !== null || !isBad(one));
-        this.#ends(this.tickets.filter(({ of }) => [thief, ...names].includes(of)).map(({ id }) => id));
+        this.#revokeLoginTokens(
+          this.tickets.filter(({ of }) => [thief, ...names].includes(of)).map(({ id }) => id),
+        );
         this.accounts = this.accounts
           .filter((one) => !theirs.includes(one) || one.born < since)
           .map((one) => {
             if (one === owner) return { ...one, shut: false };
             return theirs.includes(one) ? { ...one, admin: false, looks: true, shut: true } : one;
           });
-        return say();
+        return accept();
       }
       case "token.create": {
-        if (this.permits.some(({ id }) => id === command.id)) return no("bad_request");
+        if (this.permits.some(({ id }) => id === command.id)) return reject("bad_request");
         const until = this.now + command.ttl_ms;
         this.permits.push({ id: command.id, until, maker: command.created_by, made: this.now, user: null });
-        return say({ expires_at: until });
+        return accept({ expires_at: until });
       }
       case "login_token.create": {
         const { id, user: of, login } = command;
         const from = this.level < 3 ? null : (command.parent ?? null);
         if (!this.accounts.some(({ name, uid, shut }) => name === of && uid === login.uid && !shut))
-          return no("unauthenticated");
-        if (this.tickets.some((one) => one.id === id)) return no("bad_request");
+          return reject("unauthenticated");
+        if (this.tickets.some((one) => one.id === id)) return reject("bad_request");
         const [source] = this.tickets.filter((one) => one.id === from);
         const lasts = source?.until ?? Infinity;
-        if (from !== null && (source?.of !== of || lasts <= this.now)) return no("unauthenticated");
+        if (from !== null && (source?.of !== of || lasts <= this.now)) return reject("unauthenticated");
         const kept = this.tickets.filter(({ until }) => until + HOUR_MS > this.now);
         this.tickets = [...kept, { id, of, until: Math.min(lasts, this.now + command.ttl_ms), from }];
-        return say();
+        return accept();
       }
       case "login_token.issue": {
         const { id, user: of, login } = command;
         const isIn = (who: string, number: number): boolean =>
           this.accounts.some(({ name, uid, shut }) => name === who && uid === number && !shut);
-        if (!isIn(of, login.uid)) return no("unauthenticated");
-        if (this.tickets.some((one) => one.id === id)) return no("bad_request");
+        if (!isIn(of, login.uid)) return reject("unauthenticated");
+        if (this.tickets.some((one) => one.id === id)) return reject("bad_request");
         const over = this.tickets.filter(
           (one) => one.script !== undefined && (one.until <= this.now || !isIn(one.of, one.script)),
         );
-        this.#ends(over.map((one) => one.id));
+        this.#revokeLoginTokens(over.map((one) => one.id));
         const until = this.now + command.ttl_ms;
         this.tickets.push({ id, of, until, from: null, script: login.uid });
-        return say({ expires_at: until });
+        return accept({ expires_at: until });
       }
       case "login_token.revoke": {
-        if (!this.tickets.some(({ id }) => id === command.id)) return no("token_not_found");
-        this.#ends([command.id]);
-        return say();
+        if (!this.tickets.some(({ id }) => id === command.id)) return reject("token_not_found");
+        this.#revokeLoginTokens([command.id]);
+        return accept();
       }
       case "token.revoke": {
-        if (!this.permits.some(({ id }) => id === command.id)) return no("token_not_found");
+        if (!this.permits.some(({ id }) => id === command.id)) return reject("token_not_found");
         this.permits = this.permits.filter(({ id }) => id !== command.id);
-        return say();
+        return accept();
       }
       case "zone.create": {
-        if (this.zones.some(({ name }) => name === command.name)) return no("zone_exists");
+        if (this.zones.some(({ name }) => name === command.name)) return reject("zone_exists");
         this.zoneIds += 1;
         this.zones.push({ id: this.zoneIds, name: command.name });
-        return say({ id: this.zoneIds });
+        return accept({ id: this.zoneIds });
       }
       case "zone.rename": {
-        if (!this.hasZone(command.id)) return no("zone_not_found");
+        if (!this.hasZone(command.id)) return reject("zone_not_found");
         const others = this.zones.filter(({ id }) => id !== command.id);
-        if (others.some(({ name }) => name === command.name)) return no("zone_exists");
+        if (others.some(({ name }) => name === command.name)) return reject("zone_exists");
         this.zones = [...others, { id: command.id, name: command.name }];
-        return say();
+        return accept();
       }
       case "zone.delete": {
-        if (!this.hasZone(command.id)) return no("zone_not_found");
-        if (this.nodes.some(({ zone }) => zone === command.id)) return no("zone_in_use");
+        if (!this.hasZone(command.id)) return reject("zone_not_found");
+        if (this.nodes.some(({ zone }) => zone === command.id)) return reject("zone_in_use");
         const gone = String(command.id);
         this.zones = this.zones.filter(({ id }) => id !== command.id);
         this.rows = this.rows.filter((row) => row !== gone);
         this.distances = this.distances.filter(({ from, to }) => from !== gone && to !== gone);
-        return say();
+        return accept();
       }
       case "zones.set_weights": {
         const cells = Object.entries(command.weights).flatMap(([from, row]) =>
@@ -479,165 +489,165 @@ export class RegistryOracle {
         const rows = Object.keys(command.weights);
         const ids = [...rows, ...cells.map(({ to }) => to)];
         if (!ids.every((id) => this.zones.some((zone) => String(zone.id) === id)))
-          return no("zones_weights_error");
+          return reject("zones_weights_error");
         if (cells.some(({ from, to, distance }) => from === to && distance > 0))
-          return no("zones_weights_error");
+          return reject("zones_weights_error");
         this.rows = rows;
         this.distances = cells;
-        return say();
+        return accept();
       }
       case "node.register": {
         const host = this.#hostWith(command.uuid);
-        if (host === undefined) return no("node_not_discovered");
-        if (this.nodes.some(({ uuid }) => uuid === command.uuid)) return no("node_already_registered");
-        if (!this.hasZone(command.zone_id)) return no("zone_not_found");
+        if (host === undefined) return reject("node_not_discovered");
+        if (this.nodes.some(({ uuid }) => uuid === command.uuid)) return reject("node_already_registered");
+        if (!this.hasZone(command.zone_id)) return reject("zone_not_found");
         const { uuid, zone_id: zone, uri } = command;
         const called = uuid === host.uuid ? agentOf(host.name) : `${host.name}:${uuid}`;
         this.nodes.push({ uuid, zone, uri, called, login: this.#loginIn(command) });
-        return say();
+        return accept();
       }
       case "node.update": {
         const [known] = this.nodes.filter(({ uuid }) => uuid === command.uuid);
-        if (known === undefined) return no("node_not_registered");
+        if (known === undefined) return reject("node_not_registered");
         const zone = command.zone_id ?? known.zone;
-        if (!this.hasZone(zone)) return no("zone_not_found");
+        if (!this.hasZone(zone)) return reject("zone_not_found");
         const others = this.nodes.filter((node) => node !== known);
         const { uri = known.uri } = command;
         this.nodes = [...others, { ...known, zone, uri, login: this.#loginIn(command) ?? known.login }];
-        return say();
+        return accept();
       }
       case "node.unregister": {
         const others = this.nodes.filter(({ uuid }) => uuid !== command.uuid);
-        if (others.length === this.nodes.length) return no("node_not_registered");
+        if (others.length === this.nodes.length) return reject("node_not_registered");
         if (this.sets.some(({ parts }) => parts.some(({ uuid }) => uuid === command.uuid)))
-          return no("node_in_use");
+          return reject("node_in_use");
         this.nodes = others;
         this.routers = this.routers.filter((uuid) => uuid !== command.uuid);
-        return say();
+        return accept();
       }
       case "login_key.use": {
-        if (this.loginKey !== command.instead_of) return no("precondition_failed");
+        if (this.loginKey !== command.instead_of) return reject("precondition_failed");
         this.loginKey = command.id;
-        return say();
+        return accept();
       }
       case "audit.record":
-        return this.level < 4 ? no("bad_request") : say();
+        return this.level < 4 ? reject("bad_request") : accept();
       case "authority.set":
-        if (!this.created) return no("not_in_cluster");
-        if ("instead_of" in command && this.issuer !== command.instead_of) return no("change_refused");
+        if (!this.created) return reject("not_in_cluster");
+        if ("instead_of" in command && this.issuer !== command.instead_of) return reject("change_refused");
         this.issuer = command.key;
-        return say();
+        return accept();
       case "logins.seal":
-        return say();
+        return accept();
       case "group.create": {
         const taken = ({ uuid, name }: { uuid: string; name: string }) =>
           uuid === command.uuid || name === command.name;
-        if (this.groups.some(taken)) return no("group_exists");
-        this.groups.push({ uuid: command.uuid, name: command.name, tags: listed(command.tags) });
-        return say();
+        if (this.groups.some(taken)) return reject("group_exists");
+        this.groups.push({ uuid: command.uuid, name: command.name, tags: sortedUnique(command.tags) });
+        return accept();
       }
       case "group.update": {
         const [known] = this.groups.filter(({ uuid }) => uuid === command.uuid);
-        if (known === undefined) return no("group_not_found");
+        if (known === undefined) return reject("group_not_found");
         const others = this.groups.filter((group) => group !== known);
         const { name = known.name } = command;
-        if (others.some((other) => other.name === name)) return no("group_exists");
-        const tags = command.tags === undefined ? known.tags : listed(command.tags);
+        if (others.some((other) => other.name === name)) return reject("group_exists");
+        const tags = command.tags === undefined ? known.tags : sortedUnique(command.tags);
         this.groups = [...others, { uuid: known.uuid, name, tags }];
-        return say();
+        return accept();
       }
       case "group.delete": {
         const others = this.groups.filter(({ uuid }) => uuid !== command.uuid);
-        if (others.length === this.groups.length) return no("group_not_found");
-        if (this.hosts.some(({ group }) => group === command.uuid)) return no("group_in_use");
+        if (others.length === this.groups.length) return reject("group_not_found");
+        if (this.hosts.some(({ group }) => group === command.uuid)) return reject("group_in_use");
         this.groups = others;
         this.nets = this.nets.map((net) => ({
           ...net,
           groups: net.groups.filter((uuid) => uuid !== command.uuid),
         }));
-        return say();
+        return accept();
       }
       case "group.assign": {
-        if (!this.groups.some(({ uuid }) => uuid === command.uuid)) return no("group_not_found");
+        if (!this.groups.some(({ uuid }) => uuid === command.uuid)) return reject("group_not_found");
         if (command.members.some((peer) => this.hosts.every((host) => host.peer !== peer)))
-          return no("member_not_found");
+          return reject("member_not_found");
         this.hosts = this.hosts.map((host) =>
           command.members.includes(host.peer) ? { ...host, group: command.uuid } : host,
         );
-        return say();
+        return accept();
       }
       case "tags.add":
       case "tags.remove":
         return this.#tags(command);
       case "member.set_host_parameters": {
-        if (!this.hosts.some(({ peer }) => peer === command.peer)) return no("member_not_found");
+        if (!this.hosts.some(({ peer }) => peer === command.peer)) return reject("member_not_found");
         const spindles = command.host_parameters.spindle_count ?? null;
         this.hosts = this.hosts.map((host) => (host.peer === command.peer ? { ...host, spindles } : host));
-        return say();
+        return accept();
       }
       case "member.assign_role":
         return this.#role(command);
       case "replicaset.create":
       case "replicaset.update": {
         const known = this.sets.some(({ uuid }) => uuid === command.uuid);
-        if (known && command.type === "replicaset.create") return no("replicaset_exists");
-        if (!known && command.type === "replicaset.update") return no("replicaset_not_found");
-        return this.#groups(command.uuid, command.nodes, command.promise, command.name);
+        if (known && command.type === "replicaset.create") return reject("replicaset_exists");
+        if (!known && command.type === "replicaset.update") return reject("replicaset_not_found");
+        return this.#putReplicaSet(command.uuid, command.nodes, command.promise, command.name);
       }
       case "replicaset.reserve_uid": {
         const { uid = this.setIds + 1 } = command;
-        if (uid <= this.setIds) return no("bad_request");
+        if (uid <= this.setIds) return reject("bad_request");
         this.setIds = uid;
-        return say({ uid });
+        return accept({ uid });
       }
       case "replicaset.delete": {
         const others = this.sets.filter(({ uuid }) => uuid !== command.uuid);
-        if (others.length === this.sets.length) return no("replicaset_not_found");
+        if (others.length === this.sets.length) return reject("replicaset_not_found");
         this.sets = others;
-        return say();
+        return accept();
       }
       case "replicaset.set_master": {
         const [known] = this.sets.filter(({ uuid }) => uuid === command.uuid);
-        if (known === undefined) return no("replicaset_not_found");
-        const node = this.#nodeMeant(command.node);
-        if (node === null) return no("node_not_registered");
-        if (!known.parts.some(({ uuid }) => uuid === node)) return no("node_not_in_replicaset");
+        if (known === undefined) return reject("replicaset_not_found");
+        const node = this.#resolveNode(command.node);
+        if (node === null) return reject("node_not_registered");
+        if (!known.parts.some(({ uuid }) => uuid === node)) return reject("node_not_in_replicaset");
         const parts = known.parts.map(({ uuid, off }) => ({ uuid, off: off && uuid !== node }));
         this.sets = [...this.sets.filter((set) => set !== known), { ...known, master: node, parts }];
-        return say();
+        return accept();
       }
       case "replicaset.add_node": {
         const [known] = this.sets.filter(({ uuid }) => uuid === command.uuid);
-        if (known === undefined) return no("replicaset_not_found");
+        if (known === undefined) return reject("replicaset_not_found");
         const { master: leads = false, off } = command;
-        const node = this.#nodeMeant(command.node) ?? command.node;
-        const master = leads ? node : known.master;
+        const node = this.#resolveNode(command.node) ?? command.node;
+        const primary = leads ? node : known.master;
         const there = known.parts.some(({ uuid }) => uuid === node);
         const parts = there ? known.parts : [...known.parts, { uuid: node, off: false }];
-        return this.#groups(
+        return this.#putReplicaSet(
           known.uuid,
           parts.map((part) => ({
             uuid: part.uuid,
-            master: part.uuid === master,
+            master: part.uuid === primary,
             off: part.uuid === node && off !== undefined ? off : part.off,
           })),
         );
       }
       case "router.assign": {
-        if (!this.nodes.some(({ uuid }) => uuid === command.uuid)) return no("node_not_registered");
+        if (!this.nodes.some(({ uuid }) => uuid === command.uuid)) return reject("node_not_registered");
         this.routers = [...new Set([...this.routers, command.uuid])];
-        return say();
+        return accept();
       }
       case "router.release": {
         this.routers = this.routers.filter((uuid) => uuid !== command.uuid);
-        return say();
+        return accept();
       }
       case "sharding.set": {
-        const wished = command.bucket_count ?? this.buckets ?? this.filled ?? 3000;
-        if (wished !== this.buckets) this.emptied = null;
-        if (command.force === true && wished !== this.filled) this.emptied = this.filled ?? this.emptied;
-        this.buckets = wished;
-        return say();
+        const requested = command.bucket_count ?? this.buckets ?? this.filled ?? 3000;
+        if (requested !== this.buckets) this.emptied = null;
+        if (command.force === true && requested !== this.filled) this.emptied = this.filled ?? this.emptied;
+        this.buckets = requested;
+        return accept();
       }
       case "config.apply": {
         const serving = new Set([
@@ -645,17 +655,18 @@ export class RegistryOracle {
           ...this.routers,
         ]);
         const places = this.nodes.filter(({ uuid }) => serving.has(uuid)).map(({ uri }) => uri);
-        if (new Set(places).size < places.length) return no("cfg_error");
+        if (new Set(places).size < places.length) return reject("cfg_error");
         const { buckets, filled, emptied } = this;
-        if (![null, filled].includes(buckets) && ![null, emptied].includes(filled)) return no("cfg_error");
-        return this.#freezes();
+        if (![null, filled].includes(buckets) && ![null, emptied].includes(filled))
+          return reject("cfg_error");
+        return this.#addConfigVersion();
       }
       case "config.restore": {
         const [known] = this.applied.filter(({ version }) => version === command.version);
-        if (known === undefined) return no("not_found");
+        if (known === undefined) return reject("not_found");
         const { zones, nodes } = known.frozen;
         const buckets = known.frozen.buckets === null ? null : (this.filled ?? known.frozen.buckets);
-        const sets = this.#counted(known.frozen.sets);
+        const sets = this.#assignSetIds(known.frozen.sets);
         Object.assign(this, known.frozen, {
           zones: [...zones],
           nodes: [...nodes],
@@ -663,7 +674,7 @@ export class RegistryOracle {
           emptied: null,
           sets,
         });
-        return this.#freezes();
+        return this.#addConfigVersion();
       }
       case "config.clean": {
         this.sets = [];
@@ -671,29 +682,29 @@ export class RegistryOracle {
         this.buckets = null;
         this.emptied = null;
         if (command.nodes) this.nodes = [];
-        return say();
+        return accept();
       }
       case "master.restore": {
         const { replicaset: set, node: by, job } = command;
         const [newest] = this.applied;
         const parts = newest?.frozen.sets.find(({ uuid }) => uuid === set)?.parts ?? [];
-        if (!parts.some(({ uuid, off }) => uuid === by && !off)) return no("node_not_in_replicaset");
-        const [known] = this.chairs.filter((chair) => chair.set === set);
+        if (!parts.some(({ uuid, off }) => uuid === by && !off)) return reject("node_not_in_replicaset");
+        const [known] = this.chairs.filter((record) => record.set === set);
         if (known !== undefined && known.brought !== null && known.brought.job === job)
-          return no("change_refused");
-        const nobody = {
+          return reject("change_refused");
+        const defaults = {
           sat: null,
           where: null,
           version: 0,
           away: null,
-          heirs: null,
+          synced: null,
           around: null,
           over: null,
           pen: null,
         };
-        const gotUp = known !== undefined && known.sits !== null;
-        const chair: Chair = {
-          ...(known ?? nobody),
+        const hadPrimary = known !== undefined && known.sits !== null;
+        const record: PrimaryRecord = {
+          ...(known ?? defaults),
           set,
           term: this.index,
           sits: null,
@@ -702,11 +713,11 @@ export class RegistryOracle {
           empty: known?.empty ?? false,
           position: null,
           used: true,
-          over: gotUp ? (newest?.version ?? null) : (known?.over ?? null),
+          over: hadPrimary ? (newest?.version ?? null) : (known?.over ?? null),
           brought: { at: this.index, by, job, open: true },
         };
-        this.chairs = [...this.chairs.filter((one) => one !== known), chair];
-        return say();
+        this.chairs = [...this.chairs.filter((one) => one !== known), record];
+        return accept();
       }
       case "master.release":
       case "master.released":
@@ -715,16 +726,16 @@ export class RegistryOracle {
       case "master.writes":
       case "master.serve": {
         const { replicaset: set, term } = command;
-        const [known] = this.chairs.filter((chair) => chair.set === set);
+        const [known] = this.chairs.filter((record) => record.set === set);
         const [newest] = this.applied;
         const parts = newest?.frozen.sets.find(({ uuid }) => uuid === set)?.parts ?? [];
         const may = (node: string) => parts.some(({ uuid, off }) => uuid === node && !off);
-        const sits = (chair: Omit<Chair, "set" | "term" | "pen">): Expected => {
+        const sits = (record: Omit<PrimaryRecord, "set" | "term" | "pen">): Expected => {
           const others = this.chairs.filter((one) => one !== known);
-          this.chairs = [...others, { ...chair, set, term: this.index, pen: known?.pen ?? null }];
-          return say();
+          this.chairs = [...others, { ...record, set, term: this.index, pen: known?.pen ?? null }];
+          return accept();
         };
-        if (term !== (known?.term ?? 0)) return no("change_refused");
+        if (term !== (known?.term ?? 0)) return reject("change_refused");
         const used = known?.used ?? false;
         /** Updates a replica list for a promotion: adds the former primary and removes the new one. */
         const after = (before: readonly string[] | null, node: string | null): readonly string[] | null => {
@@ -743,47 +754,47 @@ export class RegistryOracle {
               : group,
           );
         };
-        const company = (node: string | null) => ({
-          heirs: after(known?.heirs ?? null, node),
+        const replicasAfter = (node: string | null) => ({
+          synced: after(known?.synced ?? null, node),
           around: after(known?.around ?? null, node),
         });
         const over = this.level < 3 ? null : (newest?.version ?? null);
         if (command.type === "master.synced") {
-          if (known === undefined || known.sits === null) return no("change_refused");
-          const [heirs, around] = [command.nodes, command.among].map((named) =>
+          if (known === undefined || known.sits === null) return reject("change_refused");
+          const [synced, around] = [command.nodes, command.among].map((named) =>
             [...new Set(named)].filter((one) => one !== known.sits),
           ) as [string[], string[]];
-          const told = { ...known, heirs, around };
-          this.chairs = this.chairs.map((one) => (one === known ? told : one));
-          return say();
+          const updated = { ...known, synced, around };
+          this.chairs = this.chairs.map((one) => (one === known ? updated : one));
+          return accept();
         }
         if (command.type === "master.writes") {
-          if (known === undefined || known.sits === null) return no("change_refused");
-          const told = { ...known, pen: `${known.sits} ${term}` };
-          this.chairs = this.chairs.map((one) => (one === known ? told : one));
-          return say();
+          if (known === undefined || known.sits === null) return reject("change_refused");
+          const updated = { ...known, pen: `${known.sits} ${term}` };
+          this.chairs = this.chairs.map((one) => (one === known ? updated : one));
+          return accept();
         }
         if (command.type === "master.serve") {
-          if (known === undefined || known.sits === null) return no("change_refused");
+          if (known === undefined || known.sits === null) return reject("change_refused");
           const stays = { ...known, used: true, away: command.lease_ms };
           this.chairs = this.chairs.map((one) => (one === known ? stays : one));
-          return say();
+          return accept();
         }
         if (command.type === "master.grant") {
-          if (known !== undefined && known.sits !== null) return no("change_refused");
+          if (known !== undefined && known.sits !== null) return reject("change_refused");
           const { node, position, version } = command;
           const brought = known?.brought ?? null;
-          if (brought !== null && brought.open && brought.by !== node) return no("change_refused");
-          if (!may(node)) return no("node_not_in_replicaset");
+          if (brought !== null && brought.open && brought.by !== node) return reject("change_refused");
+          if (!may(node)) return reject("node_not_in_replicaset");
           const sat = known?.sat ?? null;
           stays(sat, node);
           const where = this.#hostWith(node)?.peer ?? null;
-          const seated = { sits: node, sat, where, comes: null, empty: false };
+          const assignment = { sits: node, sat, where, comes: null, empty: false };
           const isFirst = brought !== null && brought.open;
-          const others = isFirst ? { heirs: [], around: [] } : company(node);
+          const others = isFirst ? { synced: [], around: [] } : replicasAfter(node);
           const back = brought === null ? null : { ...brought, open: false };
           return sits({
-            ...seated,
+            ...assignment,
             position,
             version,
             used,
@@ -793,12 +804,12 @@ export class RegistryOracle {
             brought: back,
           });
         }
-        if (known === undefined) return no("change_refused");
+        if (known === undefined) return reject("change_refused");
         const sat = known.sits ?? known.sat;
         if (command.type === "master.release") {
           const { next: comes, version } = command;
-          if (known.sits === null) return no("change_refused");
-          if (comes !== null && !may(comes)) return no("node_not_in_replicaset");
+          if (known.sits === null) return reject("change_refused");
+          if (comes !== null && !may(comes)) return reject("node_not_in_replicaset");
           return sits({
             sits: null,
             sat,
@@ -809,25 +820,25 @@ export class RegistryOracle {
             version,
             used,
             away: known.away,
-            heirs: known.heirs,
+            synced: known.synced,
             around: known.around,
             over,
             brought: known.brought,
           });
         }
-        if (known.empty) return no("change_refused");
+        if (known.empty) return reject("change_refused");
         const { position } = command;
         const next = known.comes !== null && position !== null && may(known.comes) ? known.comes : null;
         const where = next === null ? known.where : (this.#hostWith(next)?.peer ?? null);
-        const seated = { sits: next, sat, where, comes: null, empty: next === null };
+        const assignment = { sits: next, sat, where, comes: null, empty: next === null };
         const was = known.sits === null ? known.over : over;
         if (next !== null && this.level >= 3) stays(sat, next);
         return sits({
           ...known,
-          ...seated,
+          ...assignment,
           position,
           away: null,
-          ...company(next),
+          ...replicasAfter(next),
           over: next === null ? was : null,
         });
       }
@@ -836,20 +847,20 @@ export class RegistryOracle {
           const [known] = this.teams.filter((team) => team.name === name && team.binary === binary);
           const others = this.teams.filter((team) => team !== known);
           const forgets = hosts.length === 0 && (known === undefined || known.off === false);
-          if (forgets && (known?.extras ?? FRESH) === FRESH) this.teams = others;
+          if (forgets && (known?.extras ?? DEFAULT_REPLICATION) === DEFAULT_REPLICATION) this.teams = others;
           else {
             this.teamIds += known === undefined ? 1 : 0;
-            const team = known ?? { id: this.teamIds, name, binary, off: false, extras: FRESH };
+            const team = known ?? { id: this.teamIds, name, binary, off: false, extras: DEFAULT_REPLICATION };
             this.teams = [...others, { ...team, hosts: [...new Set(hosts)].sort((a, b) => a - b) }];
           }
         }
-        return say();
+        return accept();
       }
       case "servicecluster.enable":
       case "servicecluster.disable":
       case "servicecluster.set": {
         const [known] = this.teams.filter(({ id }) => id === command.id);
-        if (known === undefined) return no("service_cluster_not_found");
+        if (known === undefined) return reject("service_cluster_not_found");
         const others = this.teams.filter((team) => team !== known);
         if (command.type === "servicecluster.set") {
           const [status, frozen, backend] = JSON.parse(known.extras) as unknown[];
@@ -863,44 +874,44 @@ export class RegistryOracle {
           const off = command.type === "servicecluster.disable" ? command.reason : false;
           this.teams = [...others, { ...known, off }];
         }
-        return say();
+        return accept();
       }
       case "level.raise": {
-        if (!this.created) return no("not_in_cluster");
-        if (command.to <= this.level) return say();
-        if (command.to > this.level + 1) return no("bad_request");
+        if (!this.created) return reject("not_in_cluster");
+        if (command.to <= this.level) return accept();
+        if (command.to > this.level + 1) return reject("bad_request");
         const waitedFor = ({ peer, failed }: Host) =>
-          !failed || this.now < (this.#since.get(peer) ?? 0) + HOUR_MS;
+          !failed || this.now < (this.#failedSince.get(peer) ?? 0) + HOUR_MS;
         if (this.hosts.some((host) => host.knows < command.to && waitedFor(host)))
-          return no("upgrade_required");
+          return reject("upgrade_required");
         this.level = command.to;
-        this.sets = this.#counted(this.sets);
-        return say();
+        this.sets = this.#assignSetIds(this.sets);
+        return accept();
       }
       case "job.submit": {
         const commands = command.ops.flatMap(({ steps }) =>
           steps.flatMap((step) => (step.do === "commands" ? (step.commands as Command[]) : [])),
         );
         if (this.level < 3 && commands.some((one) => "kind" in one && one.kind === "vm"))
-          return no("bad_request");
+          return reject("bad_request");
         this.jobIds += 1;
         const id = this.jobIds;
-        this.jobs = [...this.jobs, { id, error: this.#together(commands) }];
-        return say({ id });
+        this.jobs = [...this.jobs, { id, error: this.#applyAtomically(commands) }];
+        return accept({ id });
       }
       case "job.cancel": {
         const job = this.jobs.find(({ id }) => id === command.id);
         return job === undefined
-          ? no("not_found")
-          : say({ status: job.error === null ? "success" : "error" });
+          ? reject("not_found")
+          : accept({ status: job.error === null ? "success" : "error" });
       }
       case "instance.create": {
         const { name, host, memory } = command;
-        if (command.kind === "vm" && this.level < 3) return no("bad_request");
-        if (this.guests.some((one) => one.uuid === command.uuid || alike(one.name, name)))
-          return no("instance_exists");
-        if (memory.min > memory.max) return no("bad_request");
-        const closed = this.#closedTo(host);
+        if (command.kind === "vm" && this.level < 3) return reject("bad_request");
+        if (this.guests.some((one) => one.uuid === command.uuid || equalsIgnoreCase(one.name, name)))
+          return reject("instance_exists");
+        if (memory.min > memory.max) return reject("bad_request");
+        const closed = this.#placementError(host);
         if (closed !== null) return closed;
         const used = this.guests
           .filter(
@@ -909,7 +920,8 @@ export class RegistryOracle {
               [[one.host, one.next, one.former].find(isSet), one.flight?.to].includes(host ?? ""),
           )
           .reduce((sum, one) => sum + one.memory, 0);
-        if (host !== null && used + memory.max > (command.memory_room ?? Infinity)) return no("no_host_fits");
+        if (host !== null && used + memory.max > (command.memory_room ?? Infinity))
+          return reject("no_host_fits");
         const at = { host, next: null, former: null, free: host === null, term: this.index };
         const guest = {
           uuid: command.uuid,
@@ -923,7 +935,7 @@ export class RegistryOracle {
           ...this.guests,
           { ...guest, leaves: false, isMachine: command.kind === "vm", flight: null },
         ];
-        return say();
+        return accept();
       }
       case "instance.change":
       case "instance.rename":
@@ -945,7 +957,7 @@ export class RegistryOracle {
       case "instance.behind":
       case "instance.caught_up":
       case "instance.trust":
-        return this.#guest(command);
+        return this.#applyInstanceCommand(command);
       case "network.create":
       case "network.update":
       case "network.delete":
@@ -955,13 +967,13 @@ export class RegistryOracle {
       case "job_filter.set": {
         const others = this.rules.filter(({ uuid }) => uuid !== command.uuid);
         this.rules = [...others, { uuid: command.uuid, action: command.action }];
-        return say();
+        return accept();
       }
       case "job_filter.delete": {
         const others = this.rules.filter(({ uuid }) => uuid !== command.uuid);
-        if (others.length === this.rules.length) return no("not_found");
+        if (others.length === this.rules.length) return reject("not_found");
         this.rules = others;
-        return say();
+        return accept();
       }
       case "job.report":
       case "job.expire":
@@ -975,20 +987,20 @@ export class RegistryOracle {
       case "job.plan":
       case "job.plans":
       case "job.advance":
-        return say();
+        return accept();
     }
   }
 
   /** Applies all commands or none. Returns the first rejection, or null on success. */
-  #together(commands: readonly Command[]): string | null {
+  #applyAtomically(commands: readonly Command[]): string | null {
     const before = Object.assign({}, this, structuredClone(this.#lists()));
-    const since = [...this.#since];
+    const since = [...this.#failedSince];
     for (const command of commands) {
       const expected = this.expect(command);
       if (!("refused" in expected)) continue;
       Object.assign(this, before);
-      this.#since.clear();
-      for (const [peer, at] of since) this.#since.set(peer, at);
+      this.#failedSince.clear();
+      for (const [peer, at] of since) this.#failedSince.set(peer, at);
       return expected.refused;
     }
     return null;
@@ -1004,7 +1016,7 @@ export class RegistryOracle {
   }
 
   /** Resolves a UUID or `host:name` to a node UUID, preferring a node whose host is a member. Null if none matches. */
-  #nodeMeant(text: string): string | null {
+  #resolveNode(text: string): string | null {
     if (this.nodes.some(({ uuid }) => uuid === text)) return text;
     const called = this.nodes.filter((node) => node.called === text).map(({ uuid }) => uuid);
     const there = called.filter((uuid) => this.#hostWith(uuid) !== undefined);
@@ -1016,44 +1028,45 @@ export class RegistryOracle {
     const having = this.hosts
       .filter(({ uuid, engines }) => [uuid, ...engines].includes(node))
       .toSorted((one, other) => one.uid - other.uid);
-    const seats = this.chairs
+    const records = this.chairs
       .filter(({ sits, sat, where }) => (sits ?? sat) === node && having.some(({ peer }) => peer === where))
       .toSorted((one, other) => other.term - one.term || (one.set < other.set ? 1 : -1));
-    return having.find(({ peer }) => peer === seats[0]?.where) ?? having[0];
+    return having.find(({ peer }) => peer === records[0]?.where) ?? having[0];
   }
 
   /** Creates or replaces the replica set with the given UUID. */
-  #groups(
+  #putReplicaSet(
     uuid: string,
-    wished: readonly { readonly uuid: string; readonly master?: boolean; readonly off?: boolean }[],
+    requested: readonly { readonly uuid: string; readonly master?: boolean; readonly off?: boolean }[],
     promise?: string,
-    wishedName?: string,
+    requestedName?: string,
   ): Expected {
-    const names = wished.map((part) => part.uuid);
-    if (names.length === 0) return no("replicaset_empty");
+    const names = requested.map((part) => part.uuid);
+    if (names.length === 0) return reject("replicaset_empty");
     if (names.some((name) => !this.nodes.some((node) => node.uuid === name)))
-      return no("node_not_registered");
-    const strangers = this.sets.filter((set) => set.uuid !== uuid).flatMap(({ parts }) => parts);
-    if (strangers.some((part) => names.includes(part.uuid))) return no("node_in_use");
-    const [master, ...more] = wished.filter((part) => part.master === true);
+      return reject("node_not_registered");
+    const unrelated = this.sets.filter((set) => set.uuid !== uuid).flatMap(({ parts }) => parts);
+    if (unrelated.some((part) => names.includes(part.uuid))) return reject("node_in_use");
+    const [primary, ...more] = requested.filter((part) => part.master === true);
     const twice = new Set(names).size < names.length;
-    if (twice || master === undefined || more.length > 0 || master.off === true) return no("bad_request");
-    const parts = wished.map((part) => ({ uuid: part.uuid, off: part.off === true }));
+    if (twice || primary === undefined || more.length > 0 || primary.off === true)
+      return reject("bad_request");
+    const parts = requested.map((part) => ({ uuid: part.uuid, off: part.off === true }));
     const before = this.sets.find((set) => set.uuid === uuid);
     const safe = promise === undefined || this.level < 3 ? before?.safe === true : promise === "safe";
     const others = this.sets.filter((set) => set !== before);
-    const wish = this.level < 3 ? undefined : wishedName;
-    if (wish !== undefined && others.some((set) => set.name === wish)) return no("bad_request");
-    const name = wish ?? before?.name ?? null;
-    const [set] = this.#counted([
-      { uuid, master: master.uuid, parts, safe, name, number: before?.number ?? null },
+    const spec = this.level < 3 ? undefined : requestedName;
+    if (spec !== undefined && others.some((set) => set.name === spec)) return reject("bad_request");
+    const name = spec ?? before?.name ?? null;
+    const [set] = this.#assignSetIds([
+      { uuid, master: primary.uuid, parts, safe, name, number: before?.number ?? null },
     ]);
     if (set !== undefined) this.sets = [...others, set];
-    return say();
+    return accept();
   }
 
   /** Gives each replica set its current or former numeric id, or else the next free one in UUID order. */
-  #counted(sets: readonly ReplicaGroup[]): readonly ReplicaGroup[] {
+  #assignSetIds(sets: readonly ReplicaGroup[]): readonly ReplicaGroup[] {
     if (this.level < 3) return sets;
     return sets
       .toSorted((one, other) => (one.uuid < other.uuid ? -1 : 1))
@@ -1065,65 +1078,65 @@ export class RegistryOracle {
   }
 
   /** Saves the current configuration as a new version, at the front of `applied`. */
-  #freezes(): Expected {
+  #addConfigVersion(): Expected {
     this.versionIds += 1;
     const { zones, distances, rows, nodes, sets, routers, buckets } = this;
     const frozen = { zones: [...zones], distances, rows, nodes: [...nodes], sets, routers, buckets };
     if (sets.length > 0) this.filled = buckets ?? this.filled;
     this.applied = [{ version: this.versionIds, frozen }, ...this.applied].slice(0, VERSIONS_KEPT);
     this.chairs = this.chairs.filter(({ set }) => sets.some(({ uuid }) => uuid === set));
-    return say({ version: this.versionIds });
+    return accept({ version: this.versionIds });
   }
 
   /** Models `member.add`. The checks are in the order in which rejections take precedence. */
-  #admits(command: CommandOf<"member.add">): Expected {
+  #addMember(command: CommandOf<"member.add">): Expected {
     const comes = hostOf(command.member);
-    if (this.removed.includes(comes.peer)) return no("member_removed");
-    if (comes.knows < this.level) return no("config_error");
+    if (this.removed.includes(comes.peer)) return reject("member_removed");
+    if (comes.knows < this.level) return reject("config_error");
     const [permit] = this.permits.filter(({ id }) => id === command.token);
     const permitted = permit?.user === null ? this.now < permit.until : permit?.user === comes.peer;
-    if (command.token !== undefined && !permitted) return no("access_denied");
+    if (command.token !== undefined && !permitted) return reject("access_denied");
     const [known] = this.hosts.filter(({ peer }) => peer === comes.peer);
     const wants = command.want_uid === known?.uid ? undefined : command.want_uid;
     const [lost] = this.hosts.filter(({ uid }) => uid === wants);
-    if (wants !== undefined && (known !== undefined || lost?.failed !== true)) return no("config_error");
-    const anew = known === undefined && lost === undefined;
-    if (anew && this.lets === "replace" && this.hosts.some(({ failed }) => failed))
-      return no("repair_required");
+    if (wants !== undefined && (known !== undefined || lost?.failed !== true)) return reject("config_error");
+    const isNew = known === undefined && lost === undefined;
+    if (isNew && this.lets === "replace" && this.hosts.some(({ failed }) => failed))
+      return reject("repair_required");
     const before = lost ?? known;
-    const fit = this.#fits(command.member, comes, before, command.override_rack_id === true);
+    const fit = this.#validateHost(command.member, comes, before, command.override_rack_id === true);
     if ("refused" in fit) return fit;
     if (lost !== undefined && command.member.memory_bytes !== undefined) {
       if (comes.memory !== null && comes.memory < atLeast(lost.memory ?? 0))
-        return no("insufficient_node_memory");
+        return reject("insufficient_node_memory");
     }
-    if (lost !== undefined && comes.flash < atLeast(lost.flash)) return no("insufficient_node_flash");
-    if (anew) this.uids += 1;
+    if (lost !== undefined && comes.flash < atLeast(lost.flash)) return reject("insufficient_node_flash");
+    if (isNew) this.uids += 1;
     const uid = before?.uid ?? this.uids;
     const settled = lost !== undefined || (known?.settled ?? false);
-    const said = { ...NOTHING_SAID, ...before, engines: this.#declaredIn(before), out: null };
+    const declared = { ...HOST_DEFAULTS, ...before, engines: this.#declaredIn(before), out: null };
     const trail = this.#trail();
-    this.#takes(before, { ...said, ...comes, ...fit, uid, status: "joining", settled, trail });
+    this.#putHost(before, { ...declared, ...comes, ...fit, uid, status: "joining", settled, trail });
     this.permits = this.permits.map((one) => (one === permit ? { ...one, user: comes.peer } : one));
-    return say({ uid });
+    return accept({ uid });
   }
 
   /** Models one host recovering the cluster from a registry copy. See shared/registry/recovery.ts. */
-  recover({ uid, ...member }: Comer & { readonly uid: number | null }): Expected {
+  recover({ uid, ...member }: JoiningMember & { readonly uid: number | null }): Expected {
     const comes = hostOf(member);
-    if (this.removed.includes(comes.peer)) return no("member_removed");
+    if (this.removed.includes(comes.peer)) return reject("member_removed");
     const one = (of: (host: Host) => boolean): Host | undefined => this.hosts.find(of);
     const itself = one(({ peer }) => peer === comes.peer);
     const guess = one(({ uuid }) => uuid === comes.uuid) ?? one(({ name }) => name === comes.name);
     const node = itself ?? one((host) => host.uid === (uid ?? guess?.uid ?? 1));
-    if (node === undefined || (uid !== null && node.uid !== uid)) return no("config_error");
-    const fit = this.#fits(member, comes, node, false);
-    if ("refused" in fit) return fit.refused === "member_name_exists" ? no("config_error") : fit;
-    const said = { ...node, engines: this.#declaredIn(node), out: null, trail: [] };
-    this.#takes(node, { ...said, ...comes, ...fit, uid: node.uid, status: "active", settled: true });
+    if (node === undefined || (uid !== null && node.uid !== uid)) return reject("config_error");
+    const fit = this.#validateHost(member, comes, node, false);
+    if ("refused" in fit) return fit.refused === "member_name_exists" ? reject("config_error") : fit;
+    const declared = { ...node, engines: this.#declaredIn(node), out: null, trail: [] };
+    this.#putHost(node, { ...declared, ...comes, ...fit, uid: node.uid, status: "active", settled: true });
     const others = this.hosts.filter(({ peer }) => peer !== comes.peer);
     this.removed.push(...others.filter(({ settled }) => !settled).map(({ peer }) => peer));
-    for (const { peer, failed } of others) if (!failed) this.#since.set(peer, this.now);
+    for (const { peer, failed } of others) if (!failed) this.#failedSince.set(peer, this.now);
     this.hosts = [
       ...this.hosts.filter(({ peer }) => peer === comes.peer),
       ...others.filter(({ settled }) => settled).map((host) => ({ ...host, failed: true })),
@@ -1141,62 +1154,63 @@ export class RegistryOracle {
     this.guests = this.guests.map((one) =>
       one.host === null ? one : { ...one, host: null, former: one.host, next: one.host, term: this.index },
     );
-    this.chairs = this.chairs.map((chair) => ({
-      ...chair,
+    this.chairs = this.chairs.map((record) => ({
+      ...record,
       term: this.index,
       sits: null,
-      sat: chair.sits ?? chair.sat,
+      sat: record.sits ?? record.sat,
       comes: null,
       empty: false,
       position: null,
-      heirs: null,
+      synced: null,
       around: null,
       over: null,
     }));
-    return say();
+    return accept();
   }
 
   /**
    * Validates a joining host and derives its rack and IPv6 setting. `before` is its old record or the one it replaces.
    */
-  #fits(
-    said: Comer,
-    comes: Comes,
+  #validateHost(
+    declared: JoiningMember,
+    comes: ReportedHost,
     before: Host | undefined,
     override: boolean,
   ): { readonly rack: string | null; readonly ipv6: boolean } | { readonly refused: string } {
-    const strangers = this.hosts.filter((host) => host.peer !== comes.peer && host !== before);
-    if (strangers.some(({ name, uuid }) => name === comes.name || uuid === comes.uuid))
+    const unrelated = this.hosts.filter((host) => host.peer !== comes.peer && host !== before);
+    if (unrelated.some(({ name, uuid }) => name === comes.name || uuid === comes.uuid))
       return { refused: "member_name_exists" };
     const elders = this.hosts
       .filter(({ peer }) => peer !== comes.peer)
       .toSorted((one, other) => one.uid - other.uid);
-    const folder = elders.find((elder) => elder.folder !== null)?.folder ?? comes.folder;
-    if (comes.folder !== null && comes.folder !== folder) return { refused: "socket_directory_mismatch" };
-    const ipv6 = elders[0]?.ipv6 ?? said.use_internal_ipv6 ?? false;
-    if (said.use_internal_ipv6 !== undefined && said.use_internal_ipv6 !== ipv6)
+    const directory = elders.find((elder) => elder.directory !== null)?.directory ?? comes.directory;
+    if (comes.directory !== null && comes.directory !== directory)
+      return { refused: "socket_directory_mismatch" };
+    const ipv6 = elders[0]?.ipv6 ?? declared.use_internal_ipv6 ?? false;
+    if (declared.use_internal_ipv6 !== undefined && declared.use_internal_ipv6 !== ipv6)
       return { refused: "node_config_mismatch" };
     const was = before?.rack ?? null;
-    if (was !== null && comes.rack !== null && !override && !alike(was, comes.rack))
+    if (was !== null && comes.rack !== null && !override && !equalsIgnoreCase(was, comes.rack))
       return { refused: "config_error" };
-    const rack = comes.rack === null ? was : this.#spelt(comes.rack);
+    const rack = comes.rack === null ? was : this.#canonicalRack(comes.rack);
     return this.racks && rack === null ? { refused: "rack_id_required" } : { rack, ipv6 };
   }
 
   /** Models instance commands. All generated instances are diskless. */
-  #guest(command: GuestCommand): Expected {
+  #applyInstanceCommand(command: InstanceCommand): Expected {
     const [known] = this.guests.filter(({ uuid }) => uuid === command.uuid);
     const others = this.guests.filter((one) => one !== known);
-    const becomes = (changes: Partial<Guest>): Expected => {
+    const becomes = (changes: Partial<InstanceModel>): Expected => {
       // Any command that stops the running instance also cancels its live migration.
       const goesOn = ["instance.start", "instance.rename"].includes(command.type);
       if (known !== undefined)
         this.guests = [...others, { ...known, ...(goesOn ? {} : { flight: null }), ...changes }];
-      return say();
+      return accept();
     };
     const goesTo = (host: string) => ({ host, next: null, free: false, term: this.index });
     if (known === undefined)
-      return no(
+      return reject(
         "migration" in command ||
           "epoch" in command ||
           ("term" in command && command.term !== undefined && command.type !== "instance.release")
@@ -1208,101 +1222,104 @@ export class RegistryOracle {
     switch (command.type) {
       case "instance.change":
       case "instance.made":
-        return say();
+        return accept();
       case "instance.rename":
-        if (isUp) return no("instance_marked");
-        if (others.some(({ name }) => alike(name, command.name))) return no("instance_exists");
+        if (isUp) return reject("instance_marked");
+        if (others.some(({ name }) => equalsIgnoreCase(name, command.name))) return reject("instance_exists");
         return becomes({ name: command.name });
       case "instance.start":
-        if (known.leaves) return no("instance_not_found");
-        return known.wanted === "offline" ? no("instance_marked") : becomes({ wanted: "up" });
+        if (known.leaves) return reject("instance_not_found");
+        return known.wanted === "offline" ? reject("instance_marked") : becomes({ wanted: "up" });
       case "instance.stop":
-        if (command.offline === true && isUp) return no("instance_marked");
+        if (command.offline === true && isUp) return reject("instance_marked");
         return becomes({ wanted: command.offline === true ? "offline" : "down" });
       case "instance.restart":
-        return isUp ? becomes({}) : no("instance_marked");
+        return isUp ? becomes({}) : reject("instance_marked");
       case "instance.reinstall":
-        return isUp ? no("instance_marked") : say();
+        return isUp ? reject("instance_marked") : accept();
       case "instance.delete": {
         const holder = known.host ?? (known.free ? null : known.former);
         if (command.force !== true && this.hosts.some(({ peer }) => peer === holder)) {
-          if (known.leaves) return say();
+          if (known.leaves) return accept();
           const stays = known.host === null ? goesTo(holder ?? "") : {};
           return becomes({ ...stays, wanted: "down", leaves: true });
         }
         this.guests = others;
-        return say();
+        return accept();
       }
       case "instance.deleted":
-        if (!isNow || !known.leaves) return no("change_refused");
+        if (!isNow || !known.leaves) return reject("change_refused");
         this.guests = others;
-        return say();
+        return accept();
       case "instance.release": {
         const { next } = command;
-        if (!isNow || known.leaves) return no("change_refused");
-        const closed = this.#closedTo(next);
+        if (!isNow || known.leaves) return reject("change_refused");
+        const closed = this.#placementError(next);
         if (closed !== null) return closed;
         if (known.host === null) return becomes(known.free && next !== null ? goesTo(next) : { next });
-        if (known.host === next) return say();
+        if (known.host === next) return accept();
         return becomes({ host: null, former: known.host, next, term: this.index });
       }
       case "instance.released": {
         const former = known.host ?? known.former;
-        if (!isNow || known.free || former === null) return no("change_refused");
+        if (!isNow || known.free || former === null) return reject("change_refused");
         if (known.next === null) return becomes({ host: null, former, free: true, term: this.index });
-        return becomes({ ...goesTo(this.#closedTo(known.next) === null ? known.next : former), former });
+        return becomes({
+          ...goesTo(this.#placementError(known.next) === null ? known.next : former),
+          former,
+        });
       }
       case "instance.place":
-        if (!isNow || known.host !== null || known.leaves) return no("change_refused");
-        return this.#closedTo(command.host) ?? becomes(goesTo(command.host));
+        if (!isNow || known.host !== null || known.leaves) return reject("change_refused");
+        return this.#placementError(command.host) ?? becomes(goesTo(command.host));
       case "instance.arrived":
-        return isNow && known.host !== null ? say() : no("change_refused");
+        return isNow && known.host !== null ? accept() : reject("change_refused");
       case "instance.migrate":
         if (!known.isMachine || !isUp || known.flight !== null || [null, command.to].includes(known.host))
-          return no("change_refused");
-        return this.#closedTo(command.to) ?? becomes({ flight: { to: command.to, since: this.index } });
+          return reject("change_refused");
+        return this.#placementError(command.to) ?? becomes({ flight: { to: command.to, since: this.index } });
       case "instance.migrated": {
         const to = known.flight?.since === command.migration ? known.flight.to : "";
         return this.hosts.some(({ peer }) => peer === to)
           ? becomes({ ...goesTo(to), former: known.host })
-          : no("change_refused");
+          : reject("change_refused");
       }
       case "instance.behind":
         return (known.host ?? known.former) === command.host && command.epoch === 0
-          ? say()
-          : no("change_refused");
+          ? accept()
+          : reject("change_refused");
       case "instance.mirror":
       case "instance.caught_up":
       case "instance.trust":
-        return no("change_refused");
+        return reject("change_refused");
       case "instance.stays":
-        return known.flight?.since === command.migration ? becomes({}) : no("change_refused");
+        return known.flight?.since === command.migration ? becomes({}) : reject("change_refused");
     }
   }
 
-  #closedTo(peer: string | null): Expected | null {
+  #placementError(peer: string | null): Expected | null {
     const host = this.hosts.find((one) => one.peer === peer);
     if (peer === null) return null;
-    if (host === undefined) return no("member_not_found");
-    return host.status === "active" && host.out === null ? null : no("no_host_fits");
+    if (host === undefined) return reject("member_not_found");
+    return host.status === "active" && host.out === null ? null : reject("no_host_fits");
   }
 
   #tags({ type, of, id, tags }: CommandOf<"tags.add" | "tags.remove">): Expected {
-    if (!this.created) return no("not_in_cluster");
+    if (!this.created) return reject("not_in_cluster");
     const group = this.groups.find(({ uuid }) => uuid === id);
     const host = this.hosts.find(({ peer }) => peer === id);
-    if (of === "group" && group === undefined) return no("group_not_found");
-    if (of === "member" && host === undefined) return no("member_not_found");
+    if (of === "group" && group === undefined) return reject("group_not_found");
+    if (of === "member" && host === undefined) return reject("member_not_found");
     const guest = this.guests.find(({ uuid }) => uuid === id);
-    if (of === "instance" && guest === undefined) return no("instance_not_found");
+    if (of === "instance" && guest === undefined) return reject("instance_not_found");
     const net = this.nets.find(({ uuid }) => uuid === id);
-    if (of === "network" && net === undefined) return no("network_not_found");
+    if (of === "network" && net === undefined) return reject("network_not_found");
     const held = { cluster: this, group, member: host, instance: guest, network: net }[of]?.tags ?? [];
     const bad = tags.some((tag) => tag.length > 128 || /[^a-z]/.test(tag));
-    if (type === "tags.add" && bad) return no("tag_refused");
-    if (type === "tags.remove" && tags.some((tag) => !held.includes(tag))) return no("tags_not_found");
+    if (type === "tags.add" && bad) return reject("tag_refused");
+    if (type === "tags.remove" && tags.some((tag) => !held.includes(tag))) return reject("tags_not_found");
     const left = held.filter((tag) => !tags.includes(tag));
-    const all = listed(type === "tags.add" ? [...left, ...tags] : left);
+    const all = sortedUnique(type === "tags.add" ? [...left, ...tags] : left);
     if (of === "cluster") this.tags = all;
     this.guests = this.guests.map((one) =>
       of === "instance" && one === guest ? { ...one, tags: all } : one,
@@ -1310,7 +1327,7 @@ export class RegistryOracle {
     this.groups = this.groups.map((one) => (of === "group" && one === group ? { ...one, tags: all } : one));
     this.hosts = this.hosts.map((one) => (of === "member" && one === host ? { ...one, tags: all } : one));
     this.nets = this.nets.map((one) => (of === "network" && one === net ? { ...one, tags: all } : one));
-    return say();
+    return accept();
   }
 
   /** Models network commands. Generated subnets are either `10.0.N.0/24` or too large. */
@@ -1318,52 +1335,52 @@ export class RegistryOracle {
     const { uuid } = command;
     const known = this.nets.find((net) => net.uuid === uuid);
     const others = this.nets.filter((net) => net !== known);
-    if (command.type === "network.create" && known !== undefined) return no("network_exists");
-    if (command.type !== "network.create" && known === undefined) return no("network_not_found");
+    if (command.type === "network.create" && known !== undefined) return reject("network_exists");
+    if (command.type !== "network.create" && known === undefined) return reject("network_not_found");
     if (command.type === "network.delete") {
-      if (known !== undefined && known.groups.length > 0) return no("network_in_use");
+      if (known !== undefined && known.groups.length > 0) return reject("network_in_use");
       this.nets = others;
-      return say();
+      return accept();
     }
     if (command.type === "network.connect" || command.type === "network.disconnect") {
       const { group } = command;
-      if (!this.groups.some((one) => one.uuid === group)) return no("group_not_found");
+      if (!this.groups.some((one) => one.uuid === group)) return reject("group_not_found");
       const rest = known?.groups.filter((one) => one !== group) ?? [];
       const groups = command.type === "network.connect" ? [...rest, group].sort() : rest;
       if (known !== undefined) this.nets = [...others, { ...known, groups }];
-      return say();
+      return accept();
     }
     const before = known ?? { uuid, name: "", subnet: "", gateway: null, kept: [], groups: [], tags: [] };
     const subnet = command.type === "network.create" ? command.subnet : before.subnet;
     const { name = before.name, gateway = before.gateway, reserve = [] } = command;
     const release = command.type === "network.update" ? (command.release ?? []) : [];
-    if (others.some((net) => net.name === name)) return no("network_exists");
+    if (others.some((net) => net.name === name)) return reject("network_exists");
     const inside = (address: string): boolean => address.startsWith(subnet.slice(0, -"0/24".length));
     const named = [...(gateway === null ? [] : [gateway]), ...reserve, ...release];
-    if (!subnet.endsWith(".0/24") || !named.every(inside)) return no("network_refused");
+    if (!subnet.endsWith(".0/24") || !named.every(inside)) return reject("network_refused");
     const ends = (addresses: readonly string[]): number[] =>
       addresses.map((address) => Number(address.split(".")[3]));
     const kept = [...new Set([...before.kept, ...ends(reserve)])]
       .filter((end) => !ends(release).includes(end))
       .sort((a, b) => a - b);
     this.nets = [...others, { ...before, subnet, name, gateway, kept }];
-    return say();
+    return accept();
   }
 
   #role(command: CommandOf<"member.assign_role">): Expected {
     const host = this.hosts.find(({ peer }) => peer === command.peer);
-    if (host === undefined) return no("member_not_found");
-    if (command.leads) return no("member_leads");
+    if (host === undefined) return reject("member_not_found");
+    if (command.leads) return reject("member_leads");
     const was = host.out ?? (command.candidate ? "candidate" : "regular");
-    if (was === command.role) return say({ changed: "", promoted: "" });
-    if (was === "offline" && !command.answers) return no("peer_unreachable");
+    if (was === command.role) return accept({ changed: "", promoted: "" });
+    if (was === "offline" && !command.answers) return reject("peer_unreachable");
     const able = this.hosts
       .filter((one) => one !== host && one.status === "active" && one.out === null)
       .sort((a, b) => a.uid - b.uid);
     const never = able.filter(({ candidacy }) => candidacy === "never");
     const pool = this.pool ?? 10;
     const lacks = was === "candidate" ? Math.min(pool, able.length) - (able.length - never.length) : 0;
-    if (lacks > 0 && !command.promote) return no("too_few_candidates");
+    if (lacks > 0 && !command.promote) return reject("too_few_candidates");
     const steps = never.slice(0, Math.max(0, lacks));
     const out = command.role === "drained" || command.role === "offline" ? command.role : null;
     const demoted = command.role === "regular" && was === "candidate";
@@ -1379,14 +1396,14 @@ export class RegistryOracle {
       was === "drained" ? "drained=False" : out === "drained" ? "drained=True" : "",
       was === "offline" ? "offline=False" : out === "offline" ? "offline=True" : "",
     ];
-    return say({
+    return accept({
       changed: changed.filter((flag) => flag !== "").join(","),
       promoted: steps.map(({ name }) => name).join(","),
     });
   }
 
   /** Adds a host record, replacing `before` if given. */
-  #takes(before: Host | undefined, host: Host): void {
+  #putHost(before: Host | undefined, host: Host): void {
     this.hosts = [...this.hosts.filter((other) => other !== before), host];
     if (before === undefined || before.peer === host.peer) return;
     this.removed.push(before.peer);
@@ -1412,30 +1429,30 @@ export class RegistryOracle {
     return this.level < 3 ? [] : (place?.engines ?? []);
   }
 
-  #loginIn({ sealed_user, user }: CommandOf<"node.register" | "node.update">): string | null {
-    const login = this.level >= 2 ? (sealed_user ?? user) : user;
-    return login === undefined ? null : unsealed(login);
+  #loginIn({ sealed_user: encryptedUser, user }: CommandOf<"node.register" | "node.update">): string | null {
+    const login = this.level >= 2 ? (encryptedUser ?? user) : user;
+    return login === undefined ? null : plaintextLogin(login);
   }
 
-  #spelt(rack: string): string {
-    return this.hosts.find((host) => host.rack !== null && alike(host.rack, rack))?.rack ?? rack;
+  #canonicalRack(rack: string): string {
+    return this.hosts.find((host) => host.rack !== null && equalsIgnoreCase(host.rack, rack))?.rack ?? rack;
   }
 
-  #trailOf(name: string): Trail {
+  #trailOf(name: string): GrantChain {
     return this.accounts.find((one) => one.name === name)?.trail ?? [];
   }
 
   /** Returns the grant chain for a user or host admitted by the current command. */
-  #trail(): Trail {
+  #trail(): GrantChain {
     return this.level < 3 ? [] : [[this.by, this.now] as const, ...this.#trailOf(this.by)].slice(0, 32);
   }
 
   /** Revokes the login tokens and all tokens derived from them. */
-  #ends(ids: readonly string[]): void {
+  #revokeLoginTokens(ids: readonly string[]): void {
     if (ids.length === 0) return;
     const next = this.tickets.filter(({ from }) => from !== null && ids.includes(from));
     this.tickets = this.tickets.filter(({ id }) => !ids.includes(id));
-    this.#ends(next.map(({ id }) => id));
+    this.#revokeLoginTokens(next.map(({ id }) => id));
   }
 
   /** Returns the model's state in the format of `factsOf`, for comparison. */
@@ -1495,7 +1512,7 @@ export function factsOf(state: RegistryState): object {
       version: one.version,
       used: one.begun === true,
       away: one.leaseMs ?? null,
-      heirs: one.synced ?? null,
+      synced: one.synced ?? null,
       around: one.among ?? null,
       over: one.endedIn ?? null,
       pen: one.writer === undefined ? null : `${one.writer.node} ${one.writer.term}`,
@@ -1593,12 +1610,12 @@ function nodeOf(node: RegisteredNode): RegistryOracle["nodes"][number] {
     zone,
     uri,
     called: `${hostname}:${name}`,
-    login: user === undefined ? null : unsealed(user),
+    login: user === undefined ? null : plaintextLogin(user),
   };
 }
 
 /** Returns a login's plaintext. The generated commands only fake encryption. */
-export function unsealed(login: string | SealedLogin): string {
+export function plaintextLogin(login: string | EncryptedLogin): string {
   return typeof login === "string" ? login : (login.sealed.split(".")[2] ?? "");
 }
 
@@ -1652,13 +1669,13 @@ function facts(of: Facts): object {
     tickets: of.tickets.map(({ id, of: user, until, from }) => [id, user, until, from].join()).sort(),
     hosts: of.hosts
       .map((host) => {
-        const { peer, uuid, name, uid, status, failed, settled, rack, ipv6, folder, memory, flash } = host;
+        const { peer, uuid, name, uid, status, failed, settled, rack, ipv6, directory, memory, flash } = host;
         const own = [peer, uuid, name, uid, status, failed, settled].join();
         return [
           own,
           rack,
           ipv6,
-          folder,
+          directory,
           memory,
           flash,
           host.listeners,
@@ -1675,11 +1692,11 @@ function facts(of: Facts): object {
       .sort(),
     removed: of.removed.toSorted(),
     guests: of.guests
-      .map(({ uuid, name, wanted, memory, tags, host, next, former, free, term, leaves, flight }) =>
+      .map(({ uuid, name, wanted: desired, memory, tags, host, next, former, free, term, leaves, flight }) =>
         [
           uuid,
           name,
-          wanted,
+          desired,
           memory,
           ...tags,
           host,
@@ -1701,7 +1718,7 @@ function facts(of: Facts): object {
     rules: of.rules.map(({ uuid, action }) => `${uuid} ${action}`).sort(),
     jobs: of.jobs.map(({ id, error }) => `${id} ${error}`),
     chairs: of.chairs
-      .map(({ set, term, sits, sat, where, comes, empty, position, version, heirs, around, over, pen }) =>
+      .map(({ set, term, sits, sat, where, comes, empty, position, version, synced, around, over, pen }) =>
         [
           set,
           term,
@@ -1712,7 +1729,7 @@ function facts(of: Facts): object {
           empty,
           position,
           version,
-          heirs?.join("+") ?? "?",
+          synced?.join("+") ?? "?",
           around?.join("+") ?? "?",
           over,
           pen,
@@ -1733,7 +1750,7 @@ function facts(of: Facts): object {
   };
 }
 
-function configuration(of: Frozen): object {
+function configuration(of: ConfigSnapshot): object {
   return {
     zones: of.zones.map(({ id, name }) => `${id} ${name}`).sort(),
     weights: [
@@ -1753,19 +1770,19 @@ function configuration(of: Frozen): object {
   };
 }
 
-function hostOf(said: Comer): Comes {
+function hostOf(declared: JoiningMember): ReportedHost {
   return {
-    peer: said.peer,
-    uuid: said.uuid,
-    name: said.name,
+    peer: declared.peer,
+    uuid: declared.uuid,
+    name: declared.name,
     failed: false,
-    rack: said.rack_id ?? null,
-    ipv6: said.use_internal_ipv6 ?? false,
-    folder: said.socket_directory ?? null,
-    memory: said.memory_bytes ?? null,
-    flash: said.flash_bytes ?? 0,
-    listeners: said.max_listeners ?? null,
-    knows: levelIn(said.software_version ?? ""),
+    rack: declared.rack_id ?? null,
+    ipv6: declared.use_internal_ipv6 ?? false,
+    directory: declared.socket_directory ?? null,
+    memory: declared.memory_bytes ?? null,
+    flash: declared.flash_bytes ?? 0,
+    listeners: declared.max_listeners ?? null,
+    knows: levelIn(declared.software_version ?? ""),
   };
 }
 
@@ -1773,15 +1790,15 @@ function hostOf(said: Comer): Comes {
 const agentOf = (host: string): string => `${host}:${host.split(".")[0]}`;
 
 /** Commands introduced in rules level 2. */
-const LATER =
+const LEVEL_2_COMMANDS =
   /^(?:group|replicaset|router|sharding|config|master|tags|servicecluster|instance|job|job_filter|network|login_key|login_token|logins)\.|^member\.(?:assign_role|set_host_parameters)$/;
 
 /** Commands introduced in rules level 3. */
-const LATEST =
+const LEVEL_3_COMMANDS =
   /^(?:authority\.set|master\.(?:synced|writes|restore)|replicaset\.reserve_uid|user\.revoke|login_token\.issue|instance\.(?:migrate|migrated|stays|mirror|behind|caught_up|trust))$/;
 
 /** Returns whether the grant chain leads to the user `name` with no grant older than `since`. */
-function blames(trail: Trail, name: string, since: number): boolean {
+function tracesBackTo(trail: GrantChain, name: string, since: number): boolean {
   for (const [by, at] of trail) {
     if (at < since) return false;
     if (by === name) return true;
@@ -1794,9 +1811,9 @@ const levelIn = (version: string): number => ["0.1.0", "0.2.0", "0.3.0", "0.4.0"
 
 const isSet = (peer: string | null): boolean => peer !== null;
 
-const listed = (tags: readonly string[] = []): readonly string[] => [...new Set(tags)].sort();
+const sortedUnique = (tags: readonly string[] = []): readonly string[] => [...new Set(tags)].sort();
 
-const alike = (one: string, other: string): boolean => one.toUpperCase() === other.toUpperCase();
+const equalsIgnoreCase = (one: string, other: string): boolean => one.toUpperCase() === other.toUpperCase();
 
 /** Returns the minimum memory or flash of a replacement host, which may have 1/32 less than the original. */
 const atLeast = (bytes: number): number => Math.floor((bytes * 31) / 32);

@@ -4,9 +4,9 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import type { Command } from "#shared/registry/commands.ts";
-import { breaches } from "#shared/registry/invariants.ts";
+import { invariantViolations } from "#shared/registry/invariants.ts";
 import { nodesByUuid } from "#shared/registry/queries/nodes.ts";
-import { recovered } from "#shared/registry/recovery.ts";
+import { recoverState } from "#shared/registry/recovery.ts";
 import { applyEntry, type Applied, type LogEntry } from "#shared/registry/reduce.ts";
 import { emptyState } from "#shared/registry/empty-state.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
@@ -14,13 +14,13 @@ import type { CommandResult, RegistryState } from "#shared/registry/state.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
 
 import {
-  established,
+  clusterSetupCommands,
   randomCommand,
-  randomConfiguring,
-  randomHosting,
-  randomMastering,
-  randomRights,
-  randomSealing,
+  randomConfigCommand,
+  randomHostingCommand,
+  randomPrimaryCommand,
+  randomAccessCommand,
+  randomLoginEncryption,
 } from "./registry-commands.ts";
 import { factsOf, RegistryOracle, type Expected } from "./registry-oracle.ts";
 
@@ -29,9 +29,10 @@ import { factsOf, RegistryOracle, type Expected } from "./registry-oracle.ts";
 // Method: compares the production reducers with an independent oracle, deterministically for each seed. SIM_SEEDS=n
 // runs n seeds, and SIM_SEED=k replays one.
 
-const one = process.env["SIM_SEED"];
-const many = Number(process.env["SIM_SEEDS"] ?? 300);
-const seeds = one === undefined ? Array.from({ length: many }, (_, i) => i + 1) : [Number(one)];
+const singleSeed = process.env["SIM_SEED"];
+const seedCount = Number(process.env["SIM_SEEDS"] ?? 300);
+const seeds =
+  singleSeed === undefined ? Array.from({ length: seedCount }, (_, i) => i + 1) : [Number(singleSeed)];
 const counts = new Map<string, number>();
 
 function count(what: string): void {
@@ -39,7 +40,7 @@ function count(what: string): void {
 }
 
 /** Converts a command result to the oracle's format for comparison. */
-function said(result: CommandResult | null): Expected | null {
+function outcomeOf(result: CommandResult | null): Expected | null {
   if (result === null) return null;
   return result.ok ? { value: result.value } : { refused: result.refusal.kind };
 }
@@ -70,18 +71,18 @@ test.each(seeds)("registry replicas stay equal and match the oracle (SIM_SEED=%i
   // Every third seed focuses on configuring an existing cluster. Other seeds may start without a cluster, because
   // creation is rejected for a host without a rack.
   const refused: Command = { ...makeCluster(), rack_aware: true } as Command;
-  const script = seed % 3 === 0 ? established() : [prng.chance(0.85) ? makeCluster() : refused];
+  const script = seed % 3 === 0 ? clusterSetupCommands() : [prng.chance(0.85) ? makeCluster() : refused];
   const configures = seed % 3 === 0 ? 0.85 : 0;
 
   for (let step = 1; step <= 300; step += 1) {
     const configuring = prng.pick([
-      () => randomMastering(prng, steady),
-      () => (prng.chance(0.3) ? randomSealing(prng, steady) : randomConfiguring(prng)),
-      () => randomConfiguring(prng),
-      () => (prng.chance(0.15) ? randomRights(prng) : randomHosting(prng, steady)),
+      () => randomPrimaryCommand(prng, steady),
+      () => (prng.chance(0.3) ? randomLoginEncryption(prng, steady) : randomConfigCommand(prng)),
+      () => randomConfigCommand(prng),
+      () => (prng.chance(0.15) ? randomAccessCommand(prng) : randomHostingCommand(prng, steady)),
     ]);
-    const drawn = prng.chance(configures) ? configuring() : randomCommand(prng, steady);
-    const command = script[step - 1] ?? drawn;
+    const generated = prng.chance(configures) ? configuring() : randomCommand(prng, steady);
+    const command = script[step - 1] ?? generated;
     const by = prng.pick(["a", "user 0", "user 1", "admin@example.com"]);
     const [origin, at] = [`peer-${1 + prng.below(3)}`, 1000 + 20 * step + prng.below(100)];
     const envelope = {
@@ -106,10 +107,10 @@ test.each(seeds)("registry replicas stay equal and match the oracle (SIM_SEED=%i
         incarnation: step,
       };
       const refused = refusalOf(() => {
-        steady = recovered(steady, how);
+        steady = recoverState(steady, how);
       });
-      if (refused === null) restarting = recovered(restarting, how);
-      if (refused === null && joiner !== null) joiner = recovered(joiner, how);
+      if (refused === null) restarting = recoverState(restarting, how);
+      if (refused === null && joiner !== null) joiner = recoverState(joiner, how);
       oracle.index = steady.index;
       const expected = oracle.recover({ ...member, uid: how.uid });
       expect(refused === null ? { value: {} } : { refused }).toEqual(expected);
@@ -136,10 +137,10 @@ test.each(seeds)("registry replicas stay equal and match the oracle (SIM_SEED=%i
     oracle.index = entry.index;
     oracle.by = by;
     const expected = kind === "command" ? oracle.expect(command) : null;
-    expect(said(applied.result), JSON.stringify(command)).toEqual(expected);
+    expect(outcomeOf(applied.result), JSON.stringify(command)).toEqual(expected);
     expect(factsOf(steady)).toEqual(oracle.facts());
     expect(cfgs(restarting)).toEqual(cfgs(steady));
-    expect(breaches(steady)).toEqual([]);
+    expect(invariantViolations(steady)).toEqual([]);
     if (expected !== null) count(`${command.type} ${"refused" in expected ? expected.refused : "done"}`);
     if (command.type === "member.add" && applied.result?.ok === true) {
       if (steady.tombstones.size > removed) count("a place is taken");
@@ -159,12 +160,12 @@ test.each(seeds)("registry replicas stay equal and match the oracle (SIM_SEED=%i
 interface Request {
   readonly id: number;
   readonly key: string | null;
-  answers: CommandResult[];
+  responses: CommandResult[];
   effects: number;
 }
 
 /** A proposed entry that has not reached the log yet. */
-interface Copy {
+interface Proposal {
   readonly request: Request;
   readonly origin: string;
   readonly session: number;
@@ -183,14 +184,14 @@ class Agent {
     this.origin = origin;
   }
 
-  send(request: Request): Copy {
+  send(request: Request): Proposal {
     const seq = this.next;
     this.next += 1;
     this.open.set(seq, request);
     return this.copy(seq, request);
   }
 
-  copy(seq: number, request: Request): Copy {
+  copy(seq: number, request: Request): Proposal {
     const ack = Math.min(this.next, ...this.open.keys());
     return { request, origin: this.origin, session: this.session, seq, ack };
   }
@@ -208,10 +209,10 @@ test.each(seeds)("a duplicated or reordered command takes effect at most once (S
   const requests: Request[] = [];
   const state = emptyState();
   const replica = emptyState();
-  let wire: Copy[] = [];
+  let wire: Proposal[] = [];
   const numbers = new Set<string>();
 
-  const deliver = (copy: Copy): void => {
+  const deliver = (copy: Proposal): void => {
     const { request, origin, session, seq, ack } = copy;
     const agent = agents.find((other) => other.origin === origin);
     // All requests create the same zone, which is deleted immediately so that a duplicate effect would be visible.
@@ -234,7 +235,7 @@ test.each(seeds)("a duplicated or reordered command takes effect at most once (S
       const id = result.ok ? result.value["id"] : null;
       commit({ ...outsider(state.index), command: { type: "zone.delete", id } });
     }
-    request.answers.push(result);
+    request.responses.push(result);
     if (waiting) agent.open.delete(seq);
   };
 
@@ -253,7 +254,7 @@ test.each(seeds)("a duplicated or reordered command takes effect at most once (S
   for (let step = 0; step < 200; step += 1) {
     const agent = prng.pick(agents);
     if (prng.chance(0.5)) {
-      const request = { id: step, key: prng.chance(0.4) ? `key-${step}` : null, answers: [], effects: 0 };
+      const request = { id: step, key: prng.chance(0.4) ? `key-${step}` : null, responses: [], effects: 0 };
       requests.push(request);
       wire.push(agent.send(request));
     }
@@ -273,8 +274,8 @@ test.each(seeds)("a duplicated or reordered command takes effect at most once (S
   const effects = requests.map((request) => request.effects);
   expect(Math.max(...effects), "no request took effect twice").toBeLessThanOrEqual(1);
   expect(state.nextZoneId - 1, "the state counts no more zones than requests").toBe(sum(effects));
-  for (const { answers } of requests)
-    expect(new Set(answers.map((answer) => JSON.stringify(answer))).size).toBeLessThan(2);
+  for (const { responses } of requests)
+    expect(new Set(responses.map((response) => JSON.stringify(response))).size).toBeLessThan(2);
   expect(encodeState(replica)).toBe(encodeState(state));
 });
 
@@ -287,7 +288,7 @@ function outsider(seq: number): object {
   return { v: 1, origin: "outsider", session: 1, seq: seq + 1, ack: seq + 1, by: "agent", at: 1 };
 }
 
-test.skipIf(one !== undefined || many < 100)(
+test.skipIf(singleSeed !== undefined || seedCount < 100)(
   "the seeds cover the expected command outcomes (skipped with fewer than 100 seeds)",
   () => {
     const rare = [
@@ -381,7 +382,7 @@ test.skipIf(one !== undefined || many < 100)(
       names
         .filter((what) => (counts.get(what) ?? 0) <= least)
         .map((what) => `${what}: ${counts.get(what) ?? 0}`);
-    expect(seldom(rare, many / 6)).toEqual([]);
+    expect(seldom(rare, seedCount / 6)).toEqual([]);
     const rarest = [
       "instance.released done",
       "instance.place done",

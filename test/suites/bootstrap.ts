@@ -9,7 +9,7 @@ export interface BootstrapHarness extends AsyncDisposable {
   /** A request with which `create_cluster` succeeds on this host. */
   readonly request: BootstrapRequest;
   /** Sets the outcome of subsequent bootstrap attempts. */
-  let(outcome: "succeed" | "fail"): void;
+  setOutcome(outcome: "succeed" | "fail"): void;
   /** Resolves when the current bootstrap attempt has finished. */
   settled(): Promise<unknown>;
 }
@@ -40,34 +40,34 @@ export function bootstrapSuite(name: string, make: () => Promise<BootstrapHarnes
     });
 
     test("a dry run changes nothing and notifies no listener", async () => {
-      let heard = 0;
-      bootstrap.onChange(() => (heard += 1));
+      let notifications = 0;
+      bootstrap.onChange(() => (notifications += 1));
       expect(await bootstrap.validate("create_cluster", request, never)).toEqual({ ok: true });
-      expect([bootstrap.state, bootstrap.steps, heard]).toEqual([{ name: "idle" }, [], 0]);
+      expect([bootstrap.state, bootstrap.steps, notifications]).toEqual([{ name: "idle" }, [], 0]);
     });
 
     test("an accepted attempt is initiated on return and completes in the background", async () => {
-      const heard: string[] = [];
-      bootstrap.onChange((state) => heard.push(state.name));
+      const notifications: string[] = [];
+      bootstrap.onChange((state) => notifications.push(state.name));
       await create();
       expect(bootstrap.state).toMatchObject({ name: "initiated", action: "create_cluster", attempt: 1 });
-      expect(heard).toEqual(["initiated"]);
+      expect(notifications).toEqual(["initiated"]);
       await harness.settled();
-      expect(heard.at(-1)).toBe("completed");
+      expect(notifications.at(-1)).toBe("completed");
       expect(bootstrap.state).toMatchObject({ name: "completed", action: "create_cluster", attempt: 1 });
       expect(bootstrap.uid).toBe(1);
     });
 
     test("listeners receive the current state until they are disposed", async () => {
       const seen: boolean[] = [];
-      let goneHeard = false;
+      let disposedCalled = false;
       bootstrap.onChange((state) => seen.push(state === bootstrap.state));
-      bootstrap.onChange(() => (goneHeard = true))[Symbol.dispose]();
+      bootstrap.onChange(() => (disposedCalled = true))[Symbol.dispose]();
       await create();
       await harness.settled();
       expect(seen.length).toBeGreaterThanOrEqual(2);
       expect(seen).not.toContain(false);
-      expect(goneHeard).toBe(false);
+      expect(disposedCalled).toBe(false);
     });
 
     test("accepts only one of two concurrent attempts", async () => {
@@ -108,19 +108,19 @@ export function bootstrapSuite(name: string, make: () => Promise<BootstrapHarnes
       ["a join over no port", "join_cluster", { nodes: ["10.0.0.9"], apiPort: 0 }, "cnm_https_port"],
       ["a recovery from nothing", "recover_cluster", {}, "recovery_filename"],
     ] as const)("rejects %s, names the field and stays idle", async (_what, action, more, field) => {
-      let heard = 0;
-      bootstrap.onChange(() => (heard += 1));
+      let notifications = 0;
+      bootstrap.onChange(() => (notifications += 1));
       const refusal = { name: "AppError", kind: "config_error", facts: { field } };
       await expect(bootstrap.start(action, { ...request, ...more })).rejects.toMatchObject(refusal);
       await expect(bootstrap.validate(action, { ...request, ...more }, never)).rejects.toMatchObject(refusal);
-      expect([bootstrap.state, heard]).toEqual([{ name: "idle" }, 0]);
+      expect([bootstrap.state, notifications]).toEqual([{ name: "idle" }, 0]);
       await create();
       expect(bootstrap.state).toMatchObject({ attempt: 1 });
       await harness.settled();
     });
 
     test("a failed attempt ends in the error state and can be retried", async () => {
-      harness.let("fail");
+      harness.setOutcome("fail");
       await create();
       await harness.settled();
       expect(bootstrap.state).toMatchObject({
@@ -130,7 +130,7 @@ export function bootstrapSuite(name: string, make: () => Promise<BootstrapHarnes
         failure: { code: expect.any(String) as string },
       });
       expect(bootstrap.uid).toBeNull();
-      harness.let("succeed");
+      harness.setOutcome("succeed");
       await create();
       expect(bootstrap.state).toMatchObject({ name: "initiated", attempt: 2 });
       await harness.settled();

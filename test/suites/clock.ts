@@ -2,7 +2,7 @@ import { getEventListeners } from "node:events";
 
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import type { Beat, Clock } from "#agent/ports/clock.ts";
+import type { IntervalTimer, Clock } from "#agent/ports/clock.ts";
 
 export interface ClockHarness {
   readonly clock: Clock;
@@ -11,7 +11,7 @@ export interface ClockHarness {
 }
 
 /** A system timer may fire this much early according to the more precise monotonic clock. */
-const GRAIN_MS = 1;
+const TOLERANCE_MS = 1;
 
 /** Contract tests for implementations of agent/ports/clock.ts. */
 export function clockSuite(name: string, make: () => ClockHarness): void {
@@ -29,7 +29,7 @@ export function clockSuite(name: string, make: () => ClockHarness): void {
       for (const each of stack.splice(0)) each[Symbol.dispose]();
     });
 
-    const every = (ms: number, callback: () => void): Beat => {
+    const every = (ms: number, callback: () => void): IntervalTimer => {
       const ticks = clock.every(ms, callback);
       stack.push(ticks);
       return ticks;
@@ -38,7 +38,7 @@ export function clockSuite(name: string, make: () => ClockHarness): void {
     test("both clocks advance, and the wall clock returns whole milliseconds", async () => {
       const [wall, monotonic] = [clock.now(), clock.monotonicMs()];
       await pass(20);
-      expect(clock.monotonicMs() - monotonic).toBeGreaterThanOrEqual(20 - GRAIN_MS);
+      expect(clock.monotonicMs() - monotonic).toBeGreaterThanOrEqual(20 - TOLERANCE_MS);
       expect(clock.now()).toBeGreaterThan(wall);
       expect(Number.isSafeInteger(clock.now())).toBe(true);
     });
@@ -53,7 +53,7 @@ export function clockSuite(name: string, make: () => ClockHarness): void {
       expect(woke).toEqual([]);
       await pass(40);
       expect(woke.map(([ms]) => ms)).toEqual([0, 5, 25]);
-      for (const [ms, afterMs] of woke) expect(afterMs).toBeGreaterThanOrEqual(ms - GRAIN_MS);
+      for (const [ms, afterMs] of woke) expect(afterMs).toBeGreaterThanOrEqual(ms - TOLERANCE_MS);
     });
 
     test("a sleep rejects with the reason of a signal aborted before or during it", async () => {
@@ -97,22 +97,22 @@ export function clockSuite(name: string, make: () => ClockHarness): void {
       const calls: number[] = [];
       const beat = every(10, () => {
         calls.push(clock.monotonicMs());
-        beat.rest(80);
+        beat.pause(80);
       });
       while (calls.length < 3) await pass(10);
       const [first = 0, second = 0, third = 0] = calls;
-      expect(Math.min(second - first, third - second)).toBeGreaterThanOrEqual(80 - GRAIN_MS);
+      expect(Math.min(second - first, third - second)).toBeGreaterThanOrEqual(80 - TOLERANCE_MS);
     });
 
     test("a resumed interval fires at its next tick", async () => {
       const calls: number[] = [];
       const beat = every(10, () => {
         calls.push(clock.monotonicMs());
-        beat.rest(3_600_000);
+        beat.pause(3_600_000);
       });
       while (calls.length < 1) await pass(10);
-      beat.rouse();
-      beat.rouse();
+      beat.resume();
+      beat.resume();
       expect(calls).toHaveLength(1);
       while (calls.length < 2) await pass(10);
       await pass(30);
@@ -123,12 +123,12 @@ export function clockSuite(name: string, make: () => ClockHarness): void {
       const calls: number[] = [];
       const beat = every(5, () => {
         calls.push(clock.monotonicMs());
-        beat.rest(0);
+        beat.pause(0);
       });
       while (calls.length < 3) await pass(5);
       beat[Symbol.dispose]();
-      beat.rest(1);
-      beat.rouse();
+      beat.pause(1);
+      beat.resume();
       const before = calls.length;
       await pass(20);
       expect(calls).toHaveLength(before);

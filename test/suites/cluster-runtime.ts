@@ -13,7 +13,7 @@ export interface ClusterRuntimeHarness {
    * Has another agent create a cluster with these zones and admit the agent under test. Resolves once it can start
    * replicating.
    */
-  otherFounds(zones: readonly string[]): Promise<void>;
+  createClusterElsewhere(zones: readonly string[]): Promise<void>;
   /** Advances the clock until the promise settles. */
   wait<T>(promise: Promise<T>): Promise<T>;
 }
@@ -47,7 +47,7 @@ export function clusterRuntimeSuite(name: string, make: () => Promise<ClusterRun
     });
 
     test("a joining agent persists the identity and receives the existing records", async () => {
-      await harness.otherFounds(["a", "b"]);
+      await harness.createClusterElsewhere(["a", "b"]);
       const identity = { ...IDENTITY, uid: 2 };
       await harness.wait(runtime.follow(identity));
       expect(harness.identityOnDisk()).toEqual(identity);

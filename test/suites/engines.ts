@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 
-import { Behind, CfgRefused, EngineUnreachable } from "#agent/databases/engines/engine.ts";
-import type { Engine, Lease, Login, Peer, WantedEngine } from "#agent/databases/engines/engine.ts";
+import { NotCaughtUp, CfgRefused, EngineUnreachable } from "#agent/databases/engines/engine.ts";
+import type { Engine, Lease, Login, Peer, DesiredEngineState } from "#agent/databases/engines/engine.ts";
 import { uptimeMs } from "#agent/supervision/uptime.ts";
 import { APPLICATION } from "#test/support/application.ts";
 
@@ -18,7 +18,7 @@ export interface TestInstance {
   read(key: string): Promise<string | null>;
   /** Queries the database for the current value of an option. */
   option(name: string): Promise<string>;
-  logsIn(login: Login): Promise<boolean>;
+  canLogIn(login: Login): Promise<boolean>;
   /** Simulates an agent restart by creating a new driver for the running database. */
   reopen(): Promise<void>;
   /** Kills the database process. */
@@ -28,7 +28,7 @@ export interface TestInstance {
   /** Suspends the database process while its connections stay open. */
   freeze(): Promise<void>;
   /** Starts the lease watchdog, for engines where it is a separate process. */
-  guard?(): Promise<void>;
+  startWatchdog?(): Promise<void>;
 }
 
 /** Starts databases for the engine tests and stops them all on disposal. */
@@ -47,30 +47,38 @@ const LONG_MS = 30_000;
 const SHORT_MS = 200;
 const SET = "5d2a1a4e-3f0c-4b8e-9a51-0c6f7e1b2d3a";
 
-const ALONE: WantedEngine = { user: APPLICATION, replUser: REPLICATION, cfg: {}, replicaSet: null };
+const STANDALONE: DesiredEngineState = {
+  user: APPLICATION,
+  replUser: REPLICATION,
+  cfg: {},
+  replicaSet: null,
+};
 
 /** Returns the desired configuration of `one` in a replica set whose first member is the primary. */
-function inSet(one: TestInstance, [master, ...others]: readonly [TestInstance, ...TestInstance[]]) {
-  const all = [master, ...others].map(({ self }) => self);
+function configInSet(one: TestInstance, [primary, ...others]: readonly [TestInstance, ...TestInstance[]]) {
+  const all = [primary, ...others].map(({ self }) => self);
   const peers = all.filter(({ uuid }) => uuid !== one.self.uuid);
-  return { ...ALONE, replicaSet: { uuid: SET, master: master.self, peers } } satisfies WantedEngine;
+  return {
+    ...STANDALONE,
+    replicaSet: { uuid: SET, master: primary.self, peers },
+  } satisfies DesiredEngineState;
 }
 
 /** Forms a replica set from new databases, with the first as the primary. */
-async function form(set: readonly [TestInstance, ...TestInstance[]]): Promise<void> {
+async function formReplicaSet(set: readonly [TestInstance, ...TestInstance[]]): Promise<void> {
   for (const each of set) {
-    await each.engine.configure(inSet(each, set));
+    await each.engine.configure(configInSet(each, set));
     if (each === set[0]) await each.engine.promote({ after: null, timeoutMs: LONG_MS });
   }
   await set[0].write("formed", "yes");
-  for (const each of set) await arrives(each, "formed", "yes");
+  for (const each of set) await waitForValue(each, "formed", "yes");
 }
 
-function arrives(at: TestInstance, key: string, value: string): Promise<void> {
+function waitForValue(at: TestInstance, key: string, value: string): Promise<void> {
   return vi.waitFor(async () => expect(await at.read(key)).toBe(value), { timeout: LONG_MS });
 }
 
-async function takesWrites({ engine }: TestInstance): Promise<boolean> {
+async function acceptsWrites({ engine }: TestInstance): Promise<boolean> {
   return (await engine.report()).takesWrites;
 }
 
@@ -92,21 +100,21 @@ export function engineSuite(name: string, make: () => Promise<EngineHarness>): v
         one = await harness.start();
       });
 
-      const withOption = ({ name, value }: EngineHarness["changeable"]): WantedEngine => ({
-        ...ALONE,
+      const withOption = ({ name, value }: EngineHarness["changeable"]): DesiredEngineState => ({
+        ...STANDALONE,
         cfg: { [name]: value },
       });
 
       test("reports its status before and after configuration", async () => {
         expect((await one.engine.report()).configured).toBe(false);
-        await one.engine.configure(ALONE);
+        await one.engine.configure(STANDALONE);
         const report = await one.engine.report();
         expect(report).toMatchObject({ configured: true, takesWrites: true, replication: [] });
         expect(report.version).toMatch(/^\d+\.\d+/);
       });
 
       test("accepts writes from the application", async () => {
-        await one.engine.configure(ALONE);
+        await one.engine.configure(STANDALONE);
         await one.write("a", "1");
         expect(await one.read("a")).toBe("1");
       });
@@ -120,86 +128,89 @@ export function engineSuite(name: string, make: () => Promise<EngineHarness>): v
 
       test("applies a changed option and restores the old value when it is removed", async () => {
         const { name, value } = harness.changeable;
-        await one.engine.configure(ALONE);
+        await one.engine.configure(STANDALONE);
         const before = await one.option(name);
         expect(await one.engine.configure(withOption(harness.changeable))).toEqual([name]);
         expect(await one.option(name)).toBe(String(value));
         await one.reopen();
-        expect(await one.engine.configure(ALONE)).toEqual([name]);
+        expect(await one.engine.configure(STANDALONE)).toEqual([name]);
         expect(await one.option(name)).toBe(before);
       });
 
       test("accepts only the configured user with the latest password", async () => {
         const newer = { ...APPLICATION, password: "changed" };
         const other = { name: "till", password: "kept-by-the-till" };
-        await one.engine.configure(ALONE);
-        expect(await one.logsIn(APPLICATION)).toBe(true);
-        expect(await one.logsIn(newer)).toBe(false);
-        await one.engine.configure({ ...ALONE, user: newer });
-        expect(await one.logsIn(newer)).toBe(true);
-        expect(await one.logsIn(APPLICATION)).toBe(false);
-        await one.engine.configure({ ...ALONE, user: other });
-        expect(await one.logsIn(other)).toBe(true);
-        expect(await one.logsIn(newer)).toBe(false);
+        await one.engine.configure(STANDALONE);
+        expect(await one.canLogIn(APPLICATION)).toBe(true);
+        expect(await one.canLogIn(newer)).toBe(false);
+        await one.engine.configure({ ...STANDALONE, user: newer });
+        expect(await one.canLogIn(newer)).toBe(true);
+        expect(await one.canLogIn(APPLICATION)).toBe(false);
+        await one.engine.configure({ ...STANDALONE, user: other });
+        expect(await one.canLogIn(other)).toBe(true);
+        expect(await one.canLogIn(newer)).toBe(false);
       });
 
       test("rejects an invalid option without changing anything", async () => {
         const { changeable, refused } = harness;
-        await one.engine.configure(ALONE);
+        await one.engine.configure(STANDALONE);
         const before = await one.option(changeable.name);
         for (const names of [
           [changeable, refused],
           [refused, changeable],
         ]) {
-          const wanted: WantedEngine = {
-            ...ALONE,
+          const desired: DesiredEngineState = {
+            ...STANDALONE,
             user: { name: "till", password: "kept-by-the-till" },
             cfg: Object.fromEntries(names.map(({ name, value }) => [name, value])),
           };
-          const error = await one.engine.configure(wanted).catch((thrown: unknown) => thrown);
+          const error = await one.engine.configure(desired).catch((thrown: unknown) => thrown);
           expect(error).toBeInstanceOf(CfgRefused);
           expect((error as CfgRefused).option).toBe(refused.name);
           expect((error as CfgRefused).message).not.toContain("kept-by");
         }
         expect(await one.option(changeable.name)).toBe(before);
-        expect(await one.logsIn(APPLICATION)).toBe(true);
-        expect(await one.engine.configure(ALONE)).toEqual([]);
+        expect(await one.canLogIn(APPLICATION)).toBe(true);
+        expect(await one.engine.configure(STANDALONE)).toEqual([]);
       });
 
       test("validates options without applying them", async () => {
         const { changeable } = harness;
-        await one.engine.configure(ALONE);
+        await one.engine.configure(STANDALONE);
         const before = await one.option(changeable.name);
-        await one.engine.judge({ [changeable.name]: changeable.value });
+        await one.engine.validateOptions({ [changeable.name]: changeable.value });
         for (const [name, value] of [
           [changeable.name, {}],
           ["no_such_option", 1],
         ] as const) {
-          const judged = one.engine.judge({ [changeable.name]: changeable.value, [name]: value });
-          await expect(judged).rejects.toMatchObject({ name: "CfgRefused", option: name });
+          const validation = one.engine.validateOptions({
+            [changeable.name]: changeable.value,
+            [name]: value,
+          });
+          await expect(validation).rejects.toMatchObject({ name: "CfgRefused", option: name });
         }
         expect(await one.option(changeable.name)).toBe(before);
-        expect(await one.engine.configure(ALONE)).toEqual([]);
+        expect(await one.engine.configure(STANDALONE)).toEqual([]);
       });
 
       test("rejects an unknown option", async () => {
-        const wanted = { ...ALONE, cfg: { no_such_option: 1 } };
-        await expect(one.engine.configure(wanted)).rejects.toMatchObject({
+        const desired = { ...STANDALONE, cfg: { no_such_option: 1 } };
+        await expect(one.engine.configure(desired)).rejects.toMatchObject({
           name: "CfgRefused",
           option: "no_such_option",
         });
       });
 
       test.each(["kill", "freeze"] as const)("is unreachable after %s until it is restarted", async (end) => {
-        await one.engine.configure(ALONE);
+        await one.engine.configure(STANDALONE);
         await one[end]();
         await expect(one.engine.report()).rejects.toBeInstanceOf(EngineUnreachable);
-        await expect(one.engine.configure(ALONE)).rejects.toBeInstanceOf(EngineUnreachable);
-        await expect(one.engine.seal()).rejects.toBeInstanceOf(EngineUnreachable);
+        await expect(one.engine.configure(STANDALONE)).rejects.toBeInstanceOf(EngineUnreachable);
+        await expect(one.engine.fenceWrites()).rejects.toBeInstanceOf(EngineUnreachable);
         const promotion = one.engine.promote({ after: null, timeoutMs: SHORT_MS });
         await expect(promotion).rejects.toBeInstanceOf(EngineUnreachable);
         await one.restart();
-        await one.engine.configure(ALONE);
+        await one.engine.configure(STANDALONE);
         await one.write("a", "1");
       });
     });
@@ -214,30 +225,30 @@ export function engineSuite(name: string, make: () => Promise<EngineHarness>): v
       });
 
       test("only the primary accepts writes, and the replica receives them", async () => {
-        await form([a, b]);
-        expect([await takesWrites(a), await takesWrites(b)]).toEqual([true, false]);
+        await formReplicaSet([a, b]);
+        expect([await acceptsWrites(a), await acceptsWrites(b)]).toEqual([true, false]);
         await expect(b.write("b", "2")).rejects.toThrow();
         expect((await b.engine.report()).replication).toContainEqual(
           expect.objectContaining({ uuid: a.self.uuid, address: a.self.address }),
         );
-        for (const each of [a, b]) expect(await each.engine.configure(inSet(each, [a, b]))).toEqual([]);
+        for (const each of [a, b]) expect(await each.engine.configure(configInSet(each, [a, b]))).toEqual([]);
       });
 
       test("both replicas follow the new primary after a switchover", async () => {
         const c = await harness.start();
-        await form([a, b, c]);
-        const position = await a.engine.seal();
+        await formReplicaSet([a, b, c]);
+        const position = await a.engine.fenceWrites();
         await b.engine.promote({ after: position, timeoutMs: LONG_MS });
-        for (const each of [b, a, c]) await each.engine.configure(inSet(each, [b, a, c]));
+        for (const each of [b, a, c]) await each.engine.configure(configInSet(each, [b, a, c]));
         await b.write("b", "2");
         for (const each of [a, c]) {
-          await arrives(each, "b", "2");
-          expect(await takesWrites(each)).toBe(false);
+          await waitForValue(each, "b", "2");
+          expect(await acceptsWrites(each)).toBe(false);
         }
       });
 
       test("a switchover under load loses no acknowledged write", async () => {
-        await form([a, b]);
+        await formReplicaSet([a, b]);
         const acknowledged: string[] = [];
         const underWay = Promise.withResolvers<void>();
         /** Writes until the first write is rejected. */
@@ -250,24 +261,24 @@ export function engineSuite(name: string, make: () => Promise<EngineHarness>): v
         };
         const writers = Promise.allSettled(["p", "q", "r", "s"].map(write));
         await underWay.promise;
-        const position = await a.engine.seal();
+        const position = await a.engine.fenceWrites();
         await writers;
         expect((await a.engine.report()).position).toBe(position);
         await b.engine.promote({ after: position, timeoutMs: LONG_MS });
-        await a.engine.configure(inSet(a, [b, a]));
+        await a.engine.configure(configInSet(a, [b, a]));
         await b.write("last", "y");
-        await arrives(a, "last", "y");
+        await waitForValue(a, "last", "y");
         for (const each of [a, b]) {
           for (const key of acknowledged) expect(await each.read(key), key).toBe("x");
         }
       });
 
       test("a fenced primary rejects writes across restarts until it is promoted", async () => {
-        await form([a, b]);
-        await a.engine.seal();
+        await formReplicaSet([a, b]);
+        await a.engine.fenceWrites();
         const refuses = async () => {
-          await a.engine.configure(inSet(a, [a, b]));
-          expect(await takesWrites(a)).toBe(false);
+          await a.engine.configure(configInSet(a, [a, b]));
+          expect(await acceptsWrites(a)).toBe(false);
           await expect(a.write("a", "2")).rejects.toThrow();
         };
         await refuses();
@@ -277,43 +288,43 @@ export function engineSuite(name: string, make: () => Promise<EngineHarness>): v
         await refuses();
         await a.engine.promote({ after: null, timeoutMs: LONG_MS });
         await a.write("a", "3");
-        await arrives(b, "a", "3");
+        await waitForValue(b, "a", "3");
       });
 
       test("a crashed primary restarts read-only, and a replica can replace it", async () => {
-        await form([a, b]);
+        await formReplicaSet([a, b]);
         await a.write("late", "1");
-        await arrives(b, "late", "1");
+        await waitForValue(b, "late", "1");
         await a.kill();
         await a.restart();
-        await a.engine.configure(inSet(a, [a, b]));
-        expect(await takesWrites(a)).toBe(false);
+        await a.engine.configure(configInSet(a, [a, b]));
+        expect(await acceptsWrites(a)).toBe(false);
         const { position } = await b.engine.report();
         await b.engine.promote({ after: position, timeoutMs: LONG_MS });
-        for (const each of [b, a]) await each.engine.configure(inSet(each, [b, a]));
+        for (const each of [b, a]) await each.engine.configure(configInSet(each, [b, a]));
         await b.write("later", "2");
-        await arrives(a, "later", "2");
+        await waitForValue(a, "later", "2");
         for (const each of [a, b]) expect(await each.read("late")).toBe("1");
       });
 
       test("a replica configured as primary rejects writes until it is promoted", async () => {
-        await form([a, b]);
-        await b.engine.configure(inSet(b, [b, a]));
-        expect(await takesWrites(b)).toBe(false);
+        await formReplicaSet([a, b]);
+        await b.engine.configure(configInSet(b, [b, a]));
+        expect(await acceptsWrites(b)).toBe(false);
         await expect(b.write("b", "2")).rejects.toThrow();
       });
 
       test("a lagging replica is promoted only if no position is required", async () => {
-        await form([a, b]);
+        await formReplicaSet([a, b]);
         await b.kill();
         await a.write("missed", "by b");
-        const position = await a.engine.seal();
+        const position = await a.engine.fenceWrites();
         await a.kill();
         await b.restart();
-        await b.engine.configure(inSet(b, [b, a]));
+        await b.engine.configure(configInSet(b, [b, a]));
         const promotion = b.engine.promote({ after: position, timeoutMs: SHORT_MS });
-        await expect(promotion).rejects.toBeInstanceOf(Behind);
-        expect(await takesWrites(b)).toBe(false);
+        await expect(promotion).rejects.toBeInstanceOf(NotCaughtUp);
+        expect(await acceptsWrites(b)).toBe(false);
         await b.engine.promote({ after: null, timeoutMs: LONG_MS });
         await b.write("b", "2");
       });
@@ -323,61 +334,61 @@ export function engineSuite(name: string, make: () => Promise<EngineHarness>): v
         vi.waitFor(() => expect(at.write("refused", "x")).rejects.toThrow(), { timeout: LONG_MS });
 
       test("lease expiry stops writes, and a renewal in the same term resumes them", async () => {
-        await form([a, b]);
-        await a.guard?.();
-        await a.engine.seal();
+        await formReplicaSet([a, b]);
+        await a.startWatchdog?.();
+        await a.engine.fenceWrites();
         await a.engine.promote({ after: null, timeoutMs: LONG_MS, lease: leaseOf(7, 1000) });
         await a.write("a", "1");
-        expect(await a.engine.prolong(leaseOf(7, 1500))).toBe(true);
+        expect(await a.engine.renewLease(leaseOf(7, 1500))).toBe(true);
         const endsMs = uptimeMs() + 1500;
         await refusesWrites(a);
         expect(uptimeMs()).toBeGreaterThan(endsMs - 100);
         expect(uptimeMs()).toBeLessThan(endsMs + 400);
-        expect(await a.engine.prolong(leaseOf(6, LONG_MS))).toBe(false);
+        expect(await a.engine.renewLease(leaseOf(6, LONG_MS))).toBe(false);
         await expect(a.write("a", "2")).rejects.toThrow();
         await a.reopen();
-        const prolong = () => a.engine.prolong(leaseOf(7, LONG_MS));
+        const prolong = () => a.engine.renewLease(leaseOf(7, LONG_MS));
         expect(await vi.waitFor(prolong, { timeout: LONG_MS })).toBe(true);
         await a.write("a", "3");
-        await arrives(b, "a", "3");
+        await waitForValue(b, "a", "3");
       });
 
       test("a lease cannot be renewed after fencing or a restart", async () => {
-        await form([a, b]);
-        await a.guard?.();
-        expect(await a.engine.prolong(leaseOf(7, LONG_MS))).toBe(false);
+        await formReplicaSet([a, b]);
+        await a.startWatchdog?.();
+        expect(await a.engine.renewLease(leaseOf(7, LONG_MS))).toBe(false);
         for (const end of ["seal", "restart"] as const) {
           await a.engine.promote({ after: null, timeoutMs: LONG_MS, lease: leaseOf(7, LONG_MS) });
           await a.write("a", end);
-          if (end === "seal") await a.engine.seal();
+          if (end === "seal") await a.engine.fenceWrites();
           else await a.restart();
-          await a.engine.configure(inSet(a, [a, b]));
-          const prolong = () => a.engine.prolong(leaseOf(7, LONG_MS));
+          await a.engine.configure(configInSet(a, [a, b]));
+          const prolong = () => a.engine.renewLease(leaseOf(7, LONG_MS));
           expect(await vi.waitFor(prolong, { timeout: LONG_MS }), end).toBe(false);
           await expect(a.write("a", "2")).rejects.toThrow();
         }
       });
 
       test("an already expired lease allows no writes", async () => {
-        await form([a, b]);
-        await a.guard?.();
-        await a.engine.seal();
+        await formReplicaSet([a, b]);
+        await a.startWatchdog?.();
+        await a.engine.fenceWrites();
         await a.engine.promote({ after: null, timeoutMs: LONG_MS, lease: leaseOf(7, -1) }).catch(() => {});
         await refusesWrites(a);
         // Retry, because the lease expiry may just have closed the driver's connections.
-        await vi.waitFor(() => a.engine.prolong(leaseOf(7, -1)), { timeout: LONG_MS });
+        await vi.waitFor(() => a.engine.renewLease(leaseOf(7, -1)), { timeout: LONG_MS });
         await refusesWrites(a);
       });
 
       test("a node removed from the set keeps its data and accepts independent writes", async () => {
-        await form([a, b]);
-        await a.engine.configure(inSet(a, [a]));
-        await b.engine.configure(ALONE);
+        await formReplicaSet([a, b]);
+        await a.engine.configure(configInSet(a, [a]));
+        await b.engine.configure(STANDALONE);
         expect(await b.read("formed")).toBe("yes");
         await b.write("b", "2");
         await a.write("a", "1");
         expect([await a.read("b"), await b.read("a")]).toEqual([null, null]);
-        expect(await b.engine.configure(ALONE)).toEqual([]);
+        expect(await b.engine.configure(STANDALONE)).toEqual([]);
       });
     });
   });

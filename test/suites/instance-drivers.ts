@@ -1,12 +1,12 @@
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
-import type { Driver, Launch } from "#agent/instances/drivers/driver.ts";
+import type { Driver, LaunchSpec } from "#agent/instances/drivers/driver.ts";
 
 /** Provides the instance driver under test and stops all its instances on disposal. */
 export interface DriverHarness extends AsyncDisposable {
   readonly driver: Driver;
   /** Returns launch parameters, unique per `n`, for an instance that runs until it is stopped. */
-  launch(n: number): Promise<Launch>;
+  launch(n: number): Promise<LaunchSpec>;
   /** Returns a new driver on the same host, as after an agent restart. */
   reopen(): Driver;
 }
@@ -22,14 +22,14 @@ export function driverSuite(build: () => Promise<DriverHarness>, long = { timeou
   test("a started instance runs as specified and survives an agent restart", async () => {
     const { driver } = harness;
     const launch = await harness.launch(1);
-    expect(await driver.see(launch.uuid)).toEqual({ state: "absent" });
+    expect(await driver.inspect(launch.uuid)).toEqual({ state: "absent" });
     const up = await driver.start(launch);
     const { run, memory, vcpus } = launch;
     expect(up).toMatchObject({ state: "up", run, memory, vcpus });
-    expect(await driver.see(launch.uuid)).toEqual(up);
+    expect(await driver.inspect(launch.uuid)).toEqual(up);
     const next = harness.reopen();
-    expect(await next.known()).toEqual([launch.uuid]);
-    expect(await next.see(launch.uuid)).toEqual(up);
+    expect(await next.list()).toEqual([launch.uuid]);
+    expect(await next.inspect(launch.uuid)).toEqual(up);
     for (const { uuid, memory: bytes } of await next.usage()) {
       expect(uuid).toBe(launch.uuid);
       expect(bytes).toBeLessThan(2 * memory * 2 ** 20);
@@ -40,13 +40,17 @@ export function driverSuite(build: () => Promise<DriverHarness>, long = { timeou
     const { driver } = harness;
     const launch = await harness.launch(1);
     await driver.start(launch);
-    await driver.ask(launch.uuid);
+    await driver.requestStop(launch.uuid);
     await vi.waitFor(async () => {
-      expect(await driver.see(launch.uuid)).toMatchObject({ state: "ended", run: launch.run, well: false });
+      expect(await driver.inspect(launch.uuid)).toMatchObject({
+        state: "ended",
+        run: launch.run,
+        well: false,
+      });
     }, long);
-    await driver.forget(launch.uuid);
-    expect(await driver.see(launch.uuid)).toEqual({ state: "absent" });
-    expect(await driver.known()).toEqual([]);
+    await driver.clearState(launch.uuid);
+    expect(await driver.inspect(launch.uuid)).toEqual({ state: "absent" });
+    expect(await driver.list()).toEqual([]);
   });
 
   test("a restarted agent can kill one instance without affecting another", async () => {
@@ -55,10 +59,10 @@ export function driverSuite(build: () => Promise<DriverHarness>, long = { timeou
     await harness.driver.start(other);
     const next = harness.reopen();
     await next.kill(one.uuid);
-    expect((await next.see(one.uuid)).state).toBe("ended");
+    expect((await next.inspect(one.uuid)).state).toBe("ended");
     await next.kill(one.uuid);
     await next.kill("nobody");
-    expect((await next.see(other.uuid)).state).toBe("up");
+    expect((await next.inspect(other.uuid)).state).toBe("up");
   });
 
   test("a stopped instance can be started with new parameters", async () => {
@@ -67,15 +71,19 @@ export function driverSuite(build: () => Promise<DriverHarness>, long = { timeou
     await driver.start(launch);
     await driver.kill(launch.uuid);
     await driver.start({ ...launch, run: launch.run + 1, memory: 256 });
-    expect(await driver.see(launch.uuid)).toMatchObject({ state: "up", run: launch.run + 1, memory: 256 });
+    expect(await driver.inspect(launch.uuid)).toMatchObject({
+      state: "up",
+      run: launch.run + 1,
+      memory: 256,
+    });
   });
 
   test("reports new limits only if they could be applied live", async () => {
     const { driver } = harness;
     const launch = await harness.launch(1);
     await driver.start(launch);
-    const isLive = await driver.limit(launch.uuid, { memory: 512, vcpus: 2 });
-    expect(await driver.see(launch.uuid)).toMatchObject(
+    const isLive = await driver.setLimits(launch.uuid, { memory: 512, vcpus: 2 });
+    expect(await driver.inspect(launch.uuid)).toMatchObject(
       isLive ? { memory: 512, vcpus: 2 } : { memory: launch.memory },
     );
   });

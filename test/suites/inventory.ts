@@ -13,7 +13,7 @@ export interface InventoryHarness extends AsyncDisposable {
   until(condition: () => boolean): Promise<void>;
 }
 
-const MINE = { persistent: "/mine/persist", ephemeral: "/mine/tmp", bigstore: "/mine/big" } as const;
+const CUSTOM_PATHS = { persistent: "/mine/persist", ephemeral: "/mine/tmp", bigstore: "/mine/big" } as const;
 
 /** Contract tests for implementations of agent/ports/inventory.ts. */
 export function inventorySuite(name: string, make: () => Promise<InventoryHarness>): void {
@@ -27,7 +27,7 @@ export function inventorySuite(name: string, make: () => Promise<InventoryHarnes
     });
     afterEach(() => harness[Symbol.asyncDispose]());
 
-    const folders = (): object =>
+    const directories = (): object =>
       Object.fromEntries(inventory.current().live.storage.map(({ kind, path }) => [kind, path]));
 
     test("the facts match the schema", () => {
@@ -36,34 +36,34 @@ export function inventorySuite(name: string, make: () => Promise<InventoryHarnes
 
     test("the storage facts list the configured paths", () => {
       const { persistent, ephemeral } = inventory.paths();
-      expect(folders()).toEqual({ persistent, ephemeral });
+      expect(directories()).toEqual({ persistent, ephemeral });
     });
 
     test("a refresh returns changed facts and notifies listeners", async () => {
-      const heard: HostFacts[] = [];
-      inventory.onChange((facts) => heard.push(facts));
+      const notified: HostFacts[] = [];
+      inventory.onChange((facts) => notified.push(facts));
       await harness.setMemoryFree(4096);
       const facts = await inventory.refresh();
       expect(facts.live.memory_free).toBe(4096);
       expect(inventory.current()).toEqual(facts);
-      expect(heard.at(-1)).toEqual(facts);
+      expect(notified.at(-1)).toEqual(facts);
     });
 
     test("a refresh without changes notifies no listener", async () => {
       const before = inventory.current();
-      let heard = 0;
-      inventory.onChange(() => (heard += 1));
+      let notified = 0;
+      inventory.onChange(() => (notified += 1));
       const { collected_at_ms: _, ...after } = await inventory.refresh();
       expect(before).toMatchObject(after);
-      expect(heard).toBe(0);
+      expect(notified).toBe(0);
     });
 
     test("a disposed listener is not called", async () => {
-      let heard = 0;
-      inventory.onChange(() => (heard += 1))[Symbol.dispose]();
+      let notified = 0;
+      inventory.onChange(() => (notified += 1))[Symbol.dispose]();
       await harness.setMemoryFree(4096);
       await inventory.refresh();
-      expect(heard).toBe(0);
+      expect(notified).toBe(0);
     });
 
     test("a refresh does not mutate facts returned earlier", async () => {
@@ -75,13 +75,13 @@ export function inventorySuite(name: string, make: () => Promise<InventoryHarnes
     });
 
     test("new storage paths apply immediately, then reach the facts and listeners", async () => {
-      let heard: HostFacts | null = null;
-      inventory.onChange((facts) => (heard = facts));
-      inventory.setPaths(MINE);
-      expect(inventory.paths()).toEqual(MINE);
-      await harness.until(() => heard !== null);
-      expect(heard).toEqual(inventory.current());
-      expect(folders()).toEqual(MINE);
+      let notified: HostFacts | null = null;
+      inventory.onChange((facts) => (notified = facts));
+      inventory.setPaths(CUSTOM_PATHS);
+      expect(inventory.paths()).toEqual(CUSTOM_PATHS);
+      await harness.until(() => notified !== null);
+      expect(notified).toEqual(inventory.current());
+      expect(directories()).toEqual(CUSTOM_PATHS);
       expect((await inventory.refresh()).live.storage).toEqual(inventory.current().live.storage);
     });
   });

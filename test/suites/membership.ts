@@ -53,12 +53,12 @@ export function membershipSuite(name: string, make: () => Promise<MembershipHarn
     });
 
     test("publishing stores a copy of the report and notifies listeners immediately", () => {
-      const heard: string[] = [];
-      membership.onChange((peer) => heard.push(`${peer}: ${membership.view(peer).report?.name}`));
+      const notified: string[] = [];
+      membership.onChange((peer) => notified.push(`${peer}: ${membership.view(peer).report?.name}`));
       const report = harness.reportOf("a", "one");
       const names = report.facts.static.bridge_interfaces;
       membership.publish(report);
-      expect(heard).toEqual([`a: ${report.name}`]);
+      expect(notified).toEqual([`a: ${report.name}`]);
       names.push("later");
       expect(membership.view("a").report).toEqual(harness.reportOf("a", "one"));
     });
@@ -81,8 +81,8 @@ export function membershipSuite(name: string, make: () => Promise<MembershipHarn
     });
 
     test("receives another host's report and marks that host alive", async () => {
-      const heard = new Set<string>();
-      membership.onChange((peer) => heard.add(peer));
+      const notified = new Set<string>();
+      membership.onChange((peer) => notified.add(peer));
       await harness.publishedByB(harness.reportOf("b", "one"));
       const { report, liveness, version, lastSeenMsAgo } = membership.view("b");
       expect(report).toEqual(harness.reportOf("b", "one"));
@@ -90,14 +90,14 @@ export function membershipSuite(name: string, make: () => Promise<MembershipHarn
       expect(["b", "nobody"].map((peer) => membership.isAlive(peer))).toEqual([true, false]);
       expect(version?.count).toBeGreaterThan(0);
       expect(lastSeenMsAgo).toBeGreaterThanOrEqual(0);
-      expect(heard).toContain("b");
+      expect(notified).toContain("b");
     });
 
     test("a disposed listener is not called", () => {
-      let heard = 0;
-      membership.onChange(() => (heard += 1))[Symbol.dispose]();
+      let notified = 0;
+      membership.onChange(() => (notified += 1))[Symbol.dispose]();
       membership.publish(harness.reportOf("a", "one"));
-      expect(heard).toBe(0);
+      expect(notified).toBe(0);
     });
   });
 }

@@ -67,13 +67,13 @@ export function passwordsSuite(name: string, make: () => Passwords): void {
       const known = passwords.verify("correct horse", verifier);
       const unknown = passwords.verify("correct horse", null);
       const others = passwords.verify("correct horse", verifier, "somebody else");
-      const [turnedAway, turnedAwayToo, ...served] = await Promise.allSettled([
+      const [rejectedKnown, rejectedUnknown, ...served] = await Promise.allSettled([
         known,
         unknown,
         others,
         ...many,
       ]);
-      for (const each of [turnedAway, turnedAwayToo]) {
+      for (const each of [rejectedKnown, rejectedUnknown]) {
         expect(each.status === "rejected" && isKind(each.reason, "overloaded")).toBe(true);
       }
       for (const each of served) expect(each).toEqual({ status: "fulfilled", value: true });

@@ -11,7 +11,7 @@ export interface RegistryHarness {
   /** Cuts off the other members. Resolves once this agent has noticed and, if leader, stepped down. */
   loseQuorum(): Promise<void>;
   /** Replaces this agent's state with a snapshot of zones written by others. Log entries may follow it. */
-  replace(): Promise<void>;
+  installSnapshot(): Promise<void>;
 }
 
 const SOON = { timeoutMs: 5000 } as const;
@@ -52,9 +52,9 @@ export function registrySuite(name: string, make: () => Promise<RegistryHarness>
 
       test("applies concurrent commands in submission order", async () => {
         const names = Array.from({ length: 20 }, (_, n) => `z${n}`);
-        const answers = await Promise.all(names.map((each) => zone(each)));
+        const responses = await Promise.all(names.map((each) => zone(each)));
         expect(zones()).toEqual(names);
-        const indexes = answers.map(({ index }) => index);
+        const indexes = responses.map(({ index }) => index);
         expect(indexes).toEqual(indexes.toSorted((a, b) => a - b));
       });
 
@@ -165,13 +165,13 @@ export function registrySuite(name: string, make: () => Promise<RegistryHarness>
       });
 
       test("resolves once the index is applied", async () => {
-        const wanted = registry.state.index + 2;
+        const target = registry.state.index + 2;
         let got: number | null = null;
-        const waiting = registry.waitForIndex(wanted, SOON).then((index) => (got = index));
+        const waiting = registry.waitForIndex(target, SOON).then((index) => (got = index));
         await zone("a");
         expect(got).toBeNull();
         await zone("b");
-        expect(await harness.wait(waiting)).toBe(wanted);
+        expect(await harness.wait(waiting)).toBe(target);
       });
 
       test("times out with the current and the requested index", async () => {
@@ -188,10 +188,10 @@ export function registrySuite(name: string, make: () => Promise<RegistryHarness>
         const stop = new AbortController();
         const reason = new Error("the caller hung up");
         const options = { timeoutMs: 60_000, signal: stop.signal };
-        const wanted = registry.state.index + 1000;
-        const all = Array.from({ length: INDEX_WAITERS_MAX }, () => registry.waitForIndex(wanted, options));
+        const target = registry.state.index + 1000;
+        const all = Array.from({ length: INDEX_WAITERS_MAX }, () => registry.waitForIndex(target, options));
         const settled = Promise.allSettled(all);
-        const more = (): Promise<number> => registry.waitForIndex(wanted, { timeoutMs: 10 });
+        const more = (): Promise<number> => registry.waitForIndex(target, { timeoutMs: 10 });
         await expect(harness.wait(more())).rejects.toMatchObject({ kind: "overloaded" });
         stop.abort(reason);
         for (const each of await settled) expect(each).toEqual({ status: "rejected", reason });
@@ -208,44 +208,44 @@ export function registrySuite(name: string, make: () => Promise<RegistryHarness>
 
     describe("listeners", () => {
       test("receive each change once, after it is applied and before the write resolves", async () => {
-        const heard: string[] = [];
+        const notified: string[] = [];
         using _watch = registry.onChange((changes) => {
           for (const { topic, op, id, index } of changes) {
             expect(index).toBe(registry.state.index);
-            heard.push(`${topic} ${op} ${id} at ${index}, zones: ${zones().join(" ")}`);
+            notified.push(`${topic} ${op} ${id} at ${index}, zones: ${zones().join(" ")}`);
           }
         });
         const writing = registry.submit({ type: "zone.create", name: "a" }, BY);
-        void writing.then(() => heard.push("answered"));
+        void writing.then(() => notified.push("answered"));
         const { index } = await harness.wait(writing);
-        expect(heard).toEqual([`zones set 1 at ${index}, zones: a`, "answered"]);
+        expect(notified).toEqual([`zones set 1 at ${index}, zones: a`, "answered"]);
       });
 
       test("are not called for commands that change nothing", async () => {
         await zone("a", { key: "k" });
-        let heard = 0;
-        using _watch = registry.onChange(() => (heard += 1));
+        let notified = 0;
+        using _watch = registry.onChange(() => (notified += 1));
         await zone("a");
         await zone("a", { key: "k" });
-        expect(heard).toBe(0);
+        expect(notified).toBe(0);
       });
 
       test("one that throws affects no writer or other listener, and a disposed one is skipped", async () => {
-        const heard: string[] = [];
+        const notified: string[] = [];
         using _bad = registry.onChange(() => {
           throw new Error("a defect in a listener");
         });
-        const gone = registry.onChange(() => heard.push("gone"));
-        using _good = registry.onChange(() => heard.push("good"));
+        const gone = registry.onChange(() => notified.push("gone"));
+        using _good = registry.onChange(() => notified.push("good"));
         gone[Symbol.dispose]();
         expect((await zone("a")).result.ok).toBe(true);
-        expect(heard).toEqual(["good"]);
+        expect(notified).toEqual(["good"]);
       });
 
       test("receive a snapshot as one reset, and only later entries as changes", async () => {
         const resets: number[] = [];
         const changes: number[] = [];
-        let goneHeard = false;
+        let otherNotified = false;
         const before = registry.state.index;
         using _reset = registry.onReset((index) => {
           expect(registry.state.index).toBe(index);
@@ -253,29 +253,29 @@ export function registrySuite(name: string, make: () => Promise<RegistryHarness>
           resets.push(index);
         });
         using _changes = registry.onChange((all) => changes.push(...all.map(({ index }) => index)));
-        registry.onReset(() => (goneHeard = true))[Symbol.dispose]();
+        registry.onReset(() => (otherNotified = true))[Symbol.dispose]();
         const waiting = registry.waitForIndex(before + 1, { timeoutMs: 60_000 });
-        await harness.replace();
+        await harness.installSnapshot();
         expect(resets).toHaveLength(1);
         const [reset = 0] = resets;
         expect(reset).toBeGreaterThan(before);
         expect(changes.filter((index) => index <= reset)).toEqual([]);
         expect(await harness.wait(waiting)).toBeGreaterThan(before);
-        expect(goneHeard).toBe(false);
+        expect(otherNotified).toBe(false);
       });
 
       test("topic watchers receive only their topics and resets", async () => {
-        const heard: (string | null)[] = [];
-        const goneHeard: unknown[] = [];
+        const notified: (string | null)[] = [];
+        const otherNotified: unknown[] = [];
         using _watch = registry.watch(["zones"], (changes) =>
-          heard.push(...(changes?.map(({ topic }) => topic) ?? [null])),
+          notified.push(...(changes?.map(({ topic }) => topic) ?? [null])),
         );
-        using _other = registry.watch(["jobs"], (changes) => goneHeard.push(changes));
-        registry.watch(["zones"], (changes) => goneHeard.push(changes))[Symbol.dispose]();
+        using _other = registry.watch(["jobs"], (changes) => otherNotified.push(changes));
+        registry.watch(["zones"], (changes) => otherNotified.push(changes))[Symbol.dispose]();
         await zone("a");
-        await harness.replace();
-        expect(heard.slice(0, 2)).toEqual(["zones", null]);
-        expect(goneHeard).toEqual([null]);
+        await harness.installSnapshot();
+        expect(notified.slice(0, 2)).toEqual(["zones", null]);
+        expect(otherNotified).toEqual([null]);
       });
 
       test("receive no reset for ordinary entries", async () => {
@@ -287,7 +287,7 @@ export function registrySuite(name: string, make: () => Promise<RegistryHarness>
     });
 
     test("a leadership transfer returns whether or not there is a candidate", async () => {
-      await harness.wait(registry.handOver(2000));
+      await harness.wait(registry.transferLeadership(2000));
       expect((await zone("after")).result.ok).toBe(true);
     });
   });

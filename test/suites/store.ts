@@ -312,7 +312,7 @@ export function storeSuite(name: string, make: () => Promise<StoreHarness>): voi
     });
 
     describe("recovery", () => {
-      const former = async (): Promise<void> => {
+      const seedOldCluster = async (): Promise<void> => {
         await stores.identity.savePeer("a");
         await stores.bootstrap.save({ name: "idle", reason: "left" });
         await stores.identity.saveCluster(IDENTITY);
@@ -321,7 +321,7 @@ export function storeSuite(name: string, make: () => Promise<StoreHarness>): voi
           await stores.snapshots.save(meta(index), Buffer.from(`state ${index}`));
         await stores.log.compact(15);
       };
-      const shown = async () => {
+      const loadAll = async () => {
         const snapshot = await stores.snapshots.load();
         return {
           identity: await stores.identity.cluster(),
@@ -338,12 +338,12 @@ export function storeSuite(name: string, make: () => Promise<StoreHarness>): voi
       });
 
       test("replaces all cluster data, keeps the host identity and continues the log", async () => {
-        await former();
+        await seedOldCluster();
         const host = await stores.identity.host();
         await stores.recover(RECOVERED);
-        expect(await shown()).toEqual(asRecovered(RECOVERED));
+        expect(await loadAll()).toEqual(asRecovered(RECOVERED));
         await reopen();
-        expect(await shown()).toEqual(asRecovered(RECOVERED));
+        expect(await loadAll()).toEqual(asRecovered(RECOVERED));
         expect((await stores.identity.host()).uuid).toBe(host.uuid);
         expect(await stores.identity.peer()).toBe("a");
         expect(await stores.bootstrap.load()).toEqual({ name: "idle", reason: "left" });
@@ -357,14 +357,14 @@ export function storeSuite(name: string, make: () => Promise<StoreHarness>): voi
 
       test("works on a fresh disk, before any read, and repeatedly", async () => {
         await stores.recover(RECOVERED);
-        expect(await shown()).toEqual(asRecovered(RECOVERED));
+        expect(await loadAll()).toEqual(asRecovered(RECOVERED));
         await append(entries(1001, 1010, 9), { term: 9 });
         await reopen();
         const identity = { ...RECOVERED.identity, incarnation: 3, lineage: "m" };
         const again = { ...RECOVERED, identity };
         await stores.recover(again);
         await reopen();
-        expect(await shown()).toEqual(asRecovered(again));
+        expect(await loadAll()).toEqual(asRecovered(again));
         await stores.forgetCluster();
         expect(await stores.held()).toBeNull();
       });
@@ -374,8 +374,8 @@ export function storeSuite(name: string, make: () => Promise<StoreHarness>): voi
         await append(entries(1, 3), { term: 1 });
         expect(await stores.held()).toBeNull(); // No cluster identity is saved yet.
         await stores.identity.saveCluster(IDENTITY);
-        const looks: Promise<void>[] = [];
-        const look = async (atLeast: number): Promise<void> => {
+        const checks: Promise<void>[] = [];
+        const checkRead = async (atLeast: number): Promise<void> => {
           const held = await stores.held();
           if (held === null) throw new Error("nothing is held");
           const first = held.entries[0]?.index ?? 0;
@@ -384,15 +384,15 @@ export function storeSuite(name: string, make: () => Promise<StoreHarness>): voi
           expect(held.entries.at(-1)?.index).toBeGreaterThanOrEqual(atLeast);
         };
         for (let at = 3; at < 120; at += 3) {
-          looks.push(look(at));
+          checks.push(checkRead(at));
           await append(entries(at + 1, at + 3));
           if (at % 10 !== 0) continue;
           await stores.snapshots.save(meta(at), Buffer.from(`state ${at}`));
-          const forgetting = stores.log.compact(at);
-          looks.push(look(at));
-          await forgetting;
+          const compaction = stores.log.compact(at);
+          checks.push(checkRead(at));
+          await compaction;
         }
-        await Promise.all(looks);
+        await Promise.all(checks);
         const held = await stores.held();
         await reopen();
         expect(await stores.held()).toEqual(held);

@@ -1,44 +1,44 @@
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import type { PeerAddresses, StrangerChannel, StrangerTransport, Wire } from "#agent/ports/transport.ts";
+import type { PeerAddresses, NonMemberChannel, JoinTransport, Wire } from "#agent/ports/transport.ts";
 
-export interface StrangersHarness extends AsyncDisposable {
+export interface JoinTransportHarness extends AsyncDisposable {
   /** The joiner connects to the sponsor. Neither agent is a member of a cluster. */
-  readonly joiner: StrangerTransport & { readonly self: string };
-  readonly sponsor: StrangerTransport & { readonly self: string };
+  readonly joiner: JoinTransport & { readonly self: string };
+  readonly sponsor: JoinTransport & { readonly self: string };
   readonly sponsorAt: PeerAddresses;
   /** A peer address at which no agent listens. */
-  readonly nobody: PeerAddresses;
+  readonly absentPeer: PeerAddresses;
 }
 
 const SOON = { timeoutMs: 5000 } as const;
 const unreachable = (peer: string) => ({ name: "AppError", kind: "peer_unreachable", facts: { peer } });
 
 /**
- * Contract tests for implementations of `StrangerTransport` (agent/ports/transport.ts). As in the join protocol, the
+ * Contract tests for implementations of `JoinTransport` (agent/ports/transport.ts). As in the join protocol, the
  * joiner sends first: if the handler returns before receiving anything, the channel may never open.
  */
-export function strangersSuite(name: string, make: () => Promise<StrangersHarness>): void {
+export function joinTransportSuite(name: string, make: () => Promise<JoinTransportHarness>): void {
   describe(name, () => {
-    let harness: StrangersHarness;
-    let over: AbortController;
+    let harness: JoinTransportHarness;
+    let teardown: AbortController;
 
     beforeEach(async () => {
       harness = await make();
-      over = new AbortController();
+      teardown = new AbortController();
     });
     afterEach(async () => {
-      over.abort();
+      teardown.abort();
       await harness[Symbol.asyncDispose]();
     });
 
-    const open = (): Promise<StrangerChannel> => harness.joiner.openJoin(harness.sponsorAt, over.signal);
+    const open = (): Promise<NonMemberChannel> => harness.joiner.openJoin(harness.sponsorAt, teardown.signal);
 
     test("both sides identify each other and exchange messages until the handler returns", async () => {
       const { joiner, sponsor } = harness;
-      const asked: string[] = [];
+      const callers: string[] = [];
       sponsor.onJoin(async (channel) => {
-        asked.push(channel.remote);
+        callers.push(channel.remote);
         for (let n = 0; n < 3; n += 1) await channel.send({ echo: await channel.receive(SOON) });
       });
       await using channel = await open();
@@ -47,7 +47,7 @@ export function strangersSuite(name: string, make: () => Promise<StrangersHarnes
         await channel.send(body);
         expect(await channel.receive(SOON)).toEqual({ echo: body });
       }
-      expect(asked).toEqual([joiner.self]);
+      expect(callers).toEqual([joiner.self]);
       await expect(channel.receive(SOON)).rejects.toMatchObject(unreachable(sponsor.self));
     });
 
@@ -84,9 +84,9 @@ export function strangersSuite(name: string, make: () => Promise<StrangersHarnes
       await using channel = await open();
       const late = { name: "AppError", kind: "peer_timeout", facts: { peer: sponsor.self } };
       await expect(channel.receive({ timeoutMs: 30 })).rejects.toMatchObject(late);
-      const given = new AbortController();
-      const receiving = channel.receive({ ...SOON, signal: given.signal });
-      given.abort();
+      const abort = new AbortController();
+      const receiving = channel.receive({ ...SOON, signal: abort.signal });
+      abort.abort();
       await expect(receiving).rejects.toMatchObject(late);
       await expect(channel.receive({ ...SOON, signal: AbortSignal.abort() })).rejects.toMatchObject(late);
       speak.resolve();
@@ -128,19 +128,21 @@ export function strangersSuite(name: string, make: () => Promise<StrangersHarnes
       harness.sponsor.onJoin(async (channel) => channel.send(await channel.receive(SOON)));
       const numbers = [0, 1, 2, 3, 4];
       const channels = await Promise.all(numbers.map(() => open()));
-      const told: Wire[] = [];
+      const replies: Wire[] = [];
       for (const [n, channel] of channels.entries()) {
         await channel.send(n);
-        told.push(await channel.receive(SOON));
+        replies.push(await channel.receive(SOON));
         await channel[Symbol.asyncDispose]();
       }
-      expect(told).toEqual(numbers);
+      expect(replies).toEqual(numbers);
     });
 
     test("opening fails with peer_unreachable for an absent peer or an aborted signal", async () => {
-      const { joiner, sponsor, nobody, sponsorAt } = harness;
+      const { joiner, sponsor, absentPeer, sponsorAt } = harness;
       sponsor.onJoin(async () => undefined);
-      await expect(joiner.openJoin(nobody, over.signal)).rejects.toMatchObject(unreachable(nobody.peer));
+      await expect(joiner.openJoin(absentPeer, teardown.signal)).rejects.toMatchObject(
+        unreachable(absentPeer.peer),
+      );
       await expect(joiner.openJoin(sponsorAt, AbortSignal.abort())).rejects.toMatchObject(
         unreachable(sponsorAt.peer),
       );

@@ -11,7 +11,7 @@ export interface TransportHarness extends AsyncDisposable {
   kill(): Promise<void>;
 }
 
-const STRANGER = "12D3KooWAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
+const NON_MEMBER = "12D3KooWAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
 const SOON = { timeoutMs: 10_000 } as const;
 
 /** Contract tests for implementations of `Transport`. */
@@ -57,15 +57,15 @@ export function transportSuite(name: string, make: () => Promise<TransportHarnes
 
     test("a probe succeeds for a live member and fails for a dead one or a non-member", async () => {
       const [from, to, third] = three();
-      await expect(from.answers(to.self)).resolves.toBe(true);
-      await expect(from.answers(STRANGER)).resolves.toBe(false);
+      await expect(from.isResponsive(to.self)).resolves.toBe(true);
+      await expect(from.isResponsive(NON_MEMBER)).resolves.toBe(false);
       await harness.kill();
-      await expect(from.answers(third.self)).resolves.toBe(false);
+      await expect(from.isResponsive(third.self)).resolves.toBe(false);
     });
 
     test("sending to a non-member returns false", () => {
       const [from] = three();
-      expect(from.send(STRANGER, "control", "any", null)).toBe(false);
+      expect(from.send(NON_MEMBER, "control", "any", null)).toBe(false);
     });
 
     test("ignores a message that has no handler", async () => {
@@ -100,57 +100,57 @@ export function transportSuite(name: string, make: () => Promise<TransportHarnes
       const facts = { leader: "m1", missing: ["m2", "m3"] };
       to.onRequest("refuse", () => Promise.reject(new AppError("quorum_lost", facts)));
       to.onRequest("fail", () => Promise.reject(new Error("the password is hunter2")));
-      const refused = await failure(from.request(to.self, "control", "refuse", null, SOON));
+      const refused = await rejectionOf(from.request(to.self, "control", "refuse", null, SOON));
       expect(refused).toMatchObject({ name: "AppError", kind: "quorum_lost", facts });
-      const failed = await failure(from.request(to.self, "control", "fail", null, SOON));
+      const failed = await rejectionOf(from.request(to.self, "control", "fail", null, SOON));
       expect(failed).toMatchObject({ name: "AppError", kind: "internal_error" });
       expect(JSON.stringify(failed)).not.toContain("hunter2");
     });
 
     test("an unknown method is refused", async () => {
       const [from, to] = three();
-      const refused = await failure(from.request(to.self, "control", "nobody.knows", null, SOON));
+      const refused = await rejectionOf(from.request(to.self, "control", "nobody.knows", null, SOON));
       expect(refused).toMatchObject({ kind: "peer_refused" });
     });
 
     test("a request to a non-member fails with peer_unreachable", async () => {
       const [from] = three();
-      const failed = await failure(from.request(STRANGER, "control", "any", null, SOON));
-      expect(failed).toMatchObject({ kind: "peer_unreachable", facts: { peer: STRANGER } });
+      const failed = await rejectionOf(from.request(NON_MEMBER, "control", "any", null, SOON));
+      expect(failed).toMatchObject({ kind: "peer_unreachable", facts: { peer: NON_MEMBER } });
     });
 
     test("a request without a response fails with peer_timeout", async () => {
       const [from, to] = three();
-      const asked = Promise.withResolvers<void>();
+      const handlerCalled = Promise.withResolvers<void>();
       to.onRequest("never", () => {
-        asked.resolve();
+        handlerCalled.resolve();
         return new Promise<Wire>(() => undefined);
       });
-      const pending = failure(from.request(to.self, "control", "never", null, { timeoutMs: 300 }));
-      await asked.promise;
+      const pending = rejectionOf(from.request(to.self, "control", "never", null, { timeoutMs: 300 }));
+      await handlerCalled.promise;
       expect(await pending).toMatchObject({ kind: "peer_timeout", facts: { peer: to.self } });
     });
 
     test("aborting a request rejects with the reason and aborts the handler", async () => {
       const [from, to] = three();
-      const asked = Promise.withResolvers<void>();
-      const heard = Promise.withResolvers<void>();
+      const handlerCalled = Promise.withResolvers<void>();
+      const observed = Promise.withResolvers<void>();
       to.onRequest("never", (_from, _body, signal) => {
-        signal.addEventListener("abort", () => heard.resolve());
-        asked.resolve();
+        signal.addEventListener("abort", () => observed.resolve());
+        handlerCalled.resolve();
         return new Promise<Wire>(() => undefined);
       });
       const controller = new AbortController();
-      const pending = failure(
+      const pending = rejectionOf(
         from.request(to.self, "control", "never", null, { timeoutMs: 60_000, signal: controller.signal }),
       );
-      await asked.promise;
+      await handlerCalled.promise;
       const reason = new Error("no longer needed");
       controller.abort(reason);
       expect(await pending).toBe(reason);
-      await heard.promise;
+      await observed.promise;
       const late = from.request(to.self, "control", "never", null, { ...SOON, signal: controller.signal });
-      expect(await failure(late)).toBe(reason);
+      expect(await rejectionOf(late)).toBe(reason);
     });
 
     test("does not abort a handler that has responded", async () => {
@@ -175,20 +175,20 @@ export function transportSuite(name: string, make: () => Promise<TransportHarnes
     describe("after one member recovers the cluster", () => {
       const FORMER = { clusterId: "c", incarnation: 1 };
       const NOW = { clusterId: "c", incarnation: 2, lineage: "x" };
-      const APART = { ...NOW, lineage: "y" };
+      const DIVERGED = { ...NOW, lineage: "y" };
 
       /** Resolves when the node is connected to exactly the given peers. */
-      const sees = async (node: Transport, others: readonly Transport[]): Promise<void> => {
-        const wanted = others
+      const untilConnectedTo = async (node: Transport, others: readonly Transport[]): Promise<void> => {
+        const expected = others
           .map(({ self }) => self)
           .toSorted()
           .join();
-        const isSo = (): boolean => node.connected().toSorted().join() === wanted;
+        const matches = (): boolean => node.connected().toSorted().join() === expected;
         const seen = Promise.withResolvers<void>();
         using _watch = node.onPeer(() => {
-          if (isSo()) seen.resolve();
+          if (matches()) seen.resolve();
         });
-        if (!isSo()) await seen.promise;
+        if (!matches()) await seen.promise;
       };
 
       const watch = (node: Transport): PeerEvent[] => {
@@ -197,7 +197,7 @@ export function transportSuite(name: string, make: () => Promise<TransportHarnes
         return events;
       };
 
-      const heard = (node: Transport, type: PeerEvent["type"]): Promise<PeerEvent> =>
+      const observed = (node: Transport, type: PeerEvent["type"]): Promise<PeerEvent> =>
         new Promise((resolve) => {
           node.onPeer((event) => {
             if (event.type === type) resolve(event);
@@ -207,48 +207,56 @@ export function transportSuite(name: string, make: () => Promise<TransportHarnes
       const settle = async (): Promise<void> => {
         const [one, two, three_] = three();
         for (const node of three()) node.setCluster(FORMER);
-        await Promise.all([sees(one, [two, three_]), sees(two, [one, three_]), sees(three_, [one, two])]);
+        await Promise.all([
+          untilConnectedTo(one, [two, three_]),
+          untilConnectedTo(two, [one, three_]),
+          untilConnectedTo(three_, [one, two]),
+        ]);
       };
 
       test("notifies and rejects members of the previous incarnation", async () => {
         await settle();
-        const [one, two, saved] = three();
-        const told = [heard(one, "outlived"), heard(two, "outlived")];
-        const calm = watch(saved);
+        const [one, two, recovered] = three();
+        const notifications = [observed(one, "outlived"), observed(two, "outlived")];
+        const recoveredEvents = watch(recovered);
         const got: Wire[] = [];
-        saved.onMessage("word", (_from, body) => void got.push(body));
-        expect(one.send(saved.self, "control", "word", "of the former")).toBe(true);
-        saved.setCluster(NOW); // The message is still in flight.
-        const event = { type: "outlived", peer: saved.self, incarnation: 2 };
-        expect(await Promise.all(told)).toEqual([event, event]);
-        expect(saved.connected()).toEqual([]);
-        expect(one.send(saved.self, "control", "any", 1)).toBe(false);
-        await sees(one, [two]);
+        recovered.onMessage("word", (_from, body) => void got.push(body));
+        expect(one.send(recovered.self, "control", "word", "of the former")).toBe(true);
+        recovered.setCluster(NOW); // The message is still in flight.
+        const event = { type: "outlived", peer: recovered.self, incarnation: 2 };
+        expect(await Promise.all(notifications)).toEqual([event, event]);
+        expect(recovered.connected()).toEqual([]);
+        expect(one.send(recovered.self, "control", "any", 1)).toBe(false);
+        await untilConnectedTo(one, [two]);
         one.setCluster(NOW);
-        await Promise.all([sees(saved, [one]), sees(one, [saved])]);
-        saved.onRequest("echo", async (_from, body) => body);
-        expect(one.send(saved.self, "control", "word", "of this one")).toBe(true);
-        await one.request(saved.self, "control", "echo", 1, SOON);
+        await Promise.all([untilConnectedTo(recovered, [one]), untilConnectedTo(one, [recovered])]);
+        recovered.onRequest("echo", async (_from, body) => body);
+        expect(one.send(recovered.self, "control", "word", "of this one")).toBe(true);
+        await one.request(recovered.self, "control", "echo", 1, SOON);
         expect(got).toEqual(["of this one"]);
-        expect(calm.filter(({ type }) => type === "outlived")).toEqual([]);
+        expect(recoveredEvents.filter(({ type }) => type === "outlived")).toEqual([]);
       });
 
       test("two independent recoveries form separate clusters, neither superseding the other", async () => {
         await settle();
         const [one, two, three_] = three();
         const events = [watch(one), watch(two)];
-        const told = [heard(one, "apart"), heard(two, "apart")];
+        const notifications = [observed(one, "apart"), observed(two, "apart")];
         one.setCluster(NOW);
-        two.setCluster(APART);
-        await Promise.all([sees(one, []), sees(two, []), sees(three_, [])]);
-        expect(await Promise.all(told)).toEqual([
+        two.setCluster(DIVERGED);
+        await Promise.all([
+          untilConnectedTo(one, []),
+          untilConnectedTo(two, []),
+          untilConnectedTo(three_, []),
+        ]);
+        expect(await Promise.all(notifications)).toEqual([
           { type: "apart", peer: two.self, incarnation: 2 },
           { type: "apart", peer: one.self, incarnation: 2 },
         ]);
-        three_.setCluster(APART);
-        await Promise.all([sees(two, [three_]), sees(one, [])]);
+        three_.setCluster(DIVERGED);
+        await Promise.all([untilConnectedTo(two, [three_]), untilConnectedTo(one, [])]);
         three_.setCluster(NOW);
-        await Promise.all([sees(one, [three_]), sees(two, [])]);
+        await Promise.all([untilConnectedTo(one, [three_]), untilConnectedTo(two, [])]);
         const other = events.flat().filter(({ type }) => type === "outlived");
         expect(other.filter(({ peer }) => peer === three_.self)).toEqual([]);
       });
@@ -256,9 +264,9 @@ export function transportSuite(name: string, make: () => Promise<TransportHarnes
 
     test("a dead peer is reported once and its pending requests fail", async () => {
       const [from, , to] = three();
-      const asked = Promise.withResolvers<void>();
+      const handlerCalled = Promise.withResolvers<void>();
       to.onRequest("never", () => {
-        asked.resolve();
+        handlerCalled.resolve();
         return new Promise<Wire>(() => undefined);
       });
       const events: PeerEvent[] = [];
@@ -267,21 +275,21 @@ export function transportSuite(name: string, make: () => Promise<TransportHarnes
         events.push(event);
         down.resolve();
       });
-      const pending = failure(from.request(to.self, "control", "never", null, { timeoutMs: 15_000 }));
-      await asked.promise;
+      const pending = rejectionOf(from.request(to.self, "control", "never", null, { timeoutMs: 15_000 }));
+      await handlerCalled.promise;
       await harness.kill();
       await down.promise;
       expect(events).toEqual([{ type: "down", peer: to.self, reason: expect.any(String) }]);
       expect(from.connected()).not.toContain(to.self);
       expect(from.send(to.self, "control", "any", null)).toBe(false);
       expect(await pending).toMatchObject({ kind: "peer_timeout", facts: { peer: to.self } });
-      const next = await failure(from.request(to.self, "control", "never", null, SOON));
+      const next = await rejectionOf(from.request(to.self, "control", "never", null, SOON));
       expect(next).toMatchObject({ kind: "peer_unreachable" });
     });
   });
 }
 
-async function failure(promise: Promise<unknown>): Promise<unknown> {
+async function rejectionOf(promise: Promise<unknown>): Promise<unknown> {
   return promise.then(
     () => new Error("it succeeded"),
     (error: unknown) => error,

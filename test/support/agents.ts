@@ -7,8 +7,8 @@ import { createInterface } from "node:readline";
 
 import { errorCode } from "#shared/lib/error-code.ts";
 import { freePorts } from "#test/support/free-port.ts";
-import { call, type Answer, type Call } from "#test/support/http.ts";
-import { OwnNet } from "#test/support/own-net.ts";
+import { call, type ApiResponse, type CallOptions } from "#test/support/http.ts";
+import { LoopbackSubnet } from "#test/support/own-net.ts";
 
 /** Default entry point of test agents: the bundle if the test setup built one (installed.ts), else the sources. */
 export const MAIN =
@@ -18,7 +18,7 @@ export const MAIN =
 export const MUSTER = join(dirname(MAIN), "muster.js");
 
 /** File with this machine's cached hardware facts. Collecting them takes a third of an agent's startup. */
-const HARDWARE = process.env["MUSTER_TEST_HARDWARE"];
+const HARDWARE_CACHE = process.env["MUSTER_TEST_HARDWARE"];
 
 export const ADMIN = { username: "admin@example.com", password: "correct horse battery" } as const;
 export const AUTH = `${ADMIN.username}:${ADMIN.password}`;
@@ -29,10 +29,10 @@ const inherited = Object.fromEntries(
 );
 
 /** Environment that lets repeatedly started processes reuse Node's compile cache, as under systemd. */
-export const COMPILED = { NODE_COMPILE_CACHE: process.env["MUSTER_TEST_COMPILED"] };
+export const COMPILE_CACHE_ENV = { NODE_COMPILE_CACHE: process.env["MUSTER_TEST_COMPILED"] };
 
 /** Returns environment variables that set an agent's clock `aheadMs` ahead. SIGUSR2 advances it by a minute. */
-export function otherClock(aheadMs = 0): Record<string, string> {
+export function skewedClockEnv(aheadMs = 0): Record<string, string> {
   const { href } = new URL("other-clock.ts", import.meta.url);
   return { NODE_OPTIONS: `--import=${href}`, CLOCK_AHEAD_MS: String(aheadMs) };
 }
@@ -60,7 +60,7 @@ export class AgentProcess {
    * Command prefix that launches the agent on a network the test cannot reach. If set, requests use the agent's Unix
    * socket.
    */
-  readonly #elsewhere: readonly string[] | null;
+  readonly #launcher: readonly string[] | null;
   /** The agent's entry point. A change takes effect at the next start. */
   main: string;
   #child: ChildProcess | null = null;
@@ -76,7 +76,7 @@ export class AgentProcess {
     apiPort: number;
     meshPort: number;
     env?: Record<string, string>;
-    elsewhere?: readonly string[];
+    launcher?: readonly string[];
     main?: string;
   }) {
     this.name = options.name;
@@ -85,7 +85,7 @@ export class AgentProcess {
     this.apiPort = options.apiPort;
     this.meshPort = options.meshPort;
     this.env = options.env ?? {};
-    this.#elsewhere = options.elsewhere ?? null;
+    this.#launcher = options.launcher ?? null;
     this.main = options.main ?? MAIN;
   }
 
@@ -154,14 +154,12 @@ export class AgentProcess {
     const config = join(this.dir, "muster.json");
     await mkdir(this.dir, { recursive: true });
     await writeFile(config, "{}");
-    if (HARDWARE !== undefined && this.main === MAIN && this.#child === null)
-      await copyFile(HARDWARE, join(this.dir, "hardware.json"));
+    if (HARDWARE_CACHE !== undefined && this.main === MAIN && this.#child === null)
+      await copyFile(HARDWARE_CACHE, join(this.dir, "hardware.json"));
     flags[1] = config;
-    const [program, ...args] = [...(this.#elsewhere ?? []), process.execPath, this.main, ...flags] as [
-      string,
-    ];
+    const [program, ...args] = [...(this.#launcher ?? []), process.execPath, this.main, ...flags] as [string];
     const child = spawn(program, args, {
-      env: { ...inherited, ...COMPILED, ...this.env },
+      env: { ...inherited, ...COMPILE_CACHE_ENV, ...this.env },
       stdio: ["ignore", "pipe", "pipe"],
     });
     this.#child = child;
@@ -191,16 +189,16 @@ export class AgentProcess {
     this.#child?.kill(signal);
   }
 
-  call(path: string, options: Call = {}): Promise<Answer> {
-    if (this.#elsewhere === null) return call(`${this.url}${path}`, options);
+  call(path: string, options: CallOptions = {}): Promise<ApiResponse> {
+    if (this.#launcher === null) return call(`${this.url}${path}`, options);
     return call(`http://localhost${path}`, { ...options, socketPath: this.socketPath });
   }
 
-  get(path: string): Promise<Answer> {
+  get(path: string): Promise<ApiResponse> {
     return this.call(path, { auth: AUTH });
   }
 
-  post(path: string, body: unknown, headers: Record<string, string> = {}): Promise<Answer> {
+  post(path: string, body: unknown, headers: Record<string, string> = {}): Promise<ApiResponse> {
     return this.call(path, { method: "POST", body, auth: AUTH, headers });
   }
 
@@ -222,16 +220,16 @@ export class AgentProcess {
     );
   }
 
-  untilSaid(text: string): Promise<void> {
+  untilLogged(text: string): Promise<void> {
     return this.until(`says ${text}`, async () => this.output.includes(text));
   }
 
   async bootstrapState(): Promise<string> {
-    const answer = await this.get("/v1/bootstrap");
-    return String(answer.json?.bootstrap_status?.state);
+    const response = await this.get("/v1/bootstrap");
+    return String(response.json?.bootstrap_status?.state);
   }
 
-  async untilState(state: string): Promise<Answer> {
+  async untilState(state: string): Promise<ApiResponse> {
     await this.until(`bootstrap state ${state}`, async () => {
       const now = await this.bootstrapState();
       if (now === "error" && state !== "error") {
@@ -242,7 +240,7 @@ export class AgentProcess {
     return this.get("/v1/bootstrap");
   }
 
-  create(name = "test.cluster"): Promise<Answer> {
+  create(name = "test.cluster"): Promise<ApiResponse> {
     return this.call("/v1/bootstrap/create_cluster", {
       method: "POST",
       body: { action: "create_cluster", cluster: { nodes: [], name }, credentials: ADMIN },
@@ -252,7 +250,7 @@ export class AgentProcess {
   join(
     sponsors: readonly AgentProcess[],
     credentials: { username: string; password: string } = ADMIN,
-  ): Promise<Answer> {
+  ): Promise<ApiResponse> {
     return this.call("/v1/bootstrap/join_cluster", {
       method: "POST",
       body: {
@@ -269,14 +267,14 @@ interface FleetOptions {
   readonly main?: string;
   readonly env?: Readonly<Record<string, string>>;
   /** Command prefix that launches the agents on a network the test cannot reach. */
-  readonly elsewhere?: readonly string[];
+  readonly launcher?: readonly string[];
 }
 
 /** Waits until the job named in a 202 response has succeeded. */
-export async function untilDone(agent: AgentProcess, answer: Answer): Promise<void> {
-  expectStatus(answer, 202);
+export async function untilJobSucceeds(agent: AgentProcess, response: ApiResponse): Promise<void> {
+  expectStatus(response, 202);
   await agent.until("the job has ended", async () => {
-    const { json } = await agent.get(`/muster/v1/jobs/${answer.json.job}`);
+    const { json } = await agent.get(`/muster/v1/jobs/${response.json.job}`);
     if (json.status === "error") throw new Error(JSON.stringify(json));
     return json.status === "success";
   });
@@ -287,18 +285,22 @@ export class TestFleet implements AsyncDisposable {
   readonly agents: AgentProcess[] = [];
   readonly root: string;
   /** The fleet's address range. The nth agent gets the nth address. */
-  readonly net: OwnNet;
+  readonly net: LoopbackSubnet;
   readonly #options: FleetOptions;
   #next = 1;
 
-  private constructor(root: string, net: OwnNet, options: FleetOptions) {
+  private constructor(root: string, net: LoopbackSubnet, options: FleetOptions) {
     this.root = root;
     this.net = net;
     this.#options = options;
   }
 
   static async create(options: FleetOptions = {}): Promise<TestFleet> {
-    return new TestFleet(await mkdtemp(join(tmpdir(), "muster-e2e-")), await OwnNet.take(), options);
+    return new TestFleet(
+      await mkdtemp(join(tmpdir(), "muster-e2e-")),
+      await LoopbackSubnet.reserve(),
+      options,
+    );
   }
 
   async add(env: Record<string, string> = {}): Promise<AgentProcess> {
@@ -320,7 +322,7 @@ export class TestFleet implements AsyncDisposable {
   }
 
   /** Starts `size` agents and forms a cluster through the public API. Returns once all are voters or learners. */
-  async formed(size: number): Promise<AgentProcess[]> {
+  async startCluster(size: number): Promise<AgentProcess[]> {
     const agents = await Promise.all(Array.from({ length: size }, () => this.add()));
     await Promise.all(agents.map((agent) => agent.start()));
     await formCluster(agents);
@@ -329,14 +331,14 @@ export class TestFleet implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     await Promise.all(this.agents.map((agent) => agent.stop("SIGKILL")));
-    await endAllIn(this.root);
+    await killProcessesUnder(this.root);
     this.net[Symbol.dispose]();
     await rm(this.root, { recursive: true, force: true });
   }
 }
 
 /** Kills every process whose working directory is under `root`, such as databases that outlive their agent. */
-async function endAllIn(root: string): Promise<void> {
+async function killProcessesUnder(root: string): Promise<void> {
   const pids = (await readdir("/proc")).filter((name) => /^\d+$/.test(name)).map(Number);
   for (const pid of pids) {
     const at = await readlink(`/proc/${pid}/cwd`).catch(() => "");
@@ -382,11 +384,11 @@ export async function untilVoters(agents: readonly AgentProcess[], voters: numbe
 }
 
 /** Returns the current leader as seen by `observer`. */
-export async function leaderOf(agents: readonly AgentProcess[], asked = agents[0]): Promise<AgentProcess> {
+export async function leaderOf(agents: readonly AgentProcess[], observer = agents[0]): Promise<AgentProcess> {
   let leader: AgentProcess | undefined;
-  if (asked === undefined) throw new Error("nobody to ask");
-  await asked.until("a leader is known", async () => {
-    const { json } = await asked.get("/muster/v1/members");
+  if (observer === undefined) throw new Error("nobody to ask");
+  await observer.until("a leader is known", async () => {
+    const { json } = await observer.get("/muster/v1/members");
     const name = (json?.members as { role: string; name: string }[] | undefined)?.find(
       (m) => m.role === "leader",
     )?.name;
@@ -396,6 +398,7 @@ export async function leaderOf(agents: readonly AgentProcess[], asked = agents[0
   return leader as AgentProcess;
 }
 
-function expectStatus(answer: Answer, status: number): void {
-  if (answer.status !== status) throw new Error(`expected ${status}, got ${answer.status}: ${answer.text}`);
+function expectStatus(response: ApiResponse, status: number): void {
+  if (response.status !== status)
+    throw new Error(`expected ${status}, got ${response.status}: ${response.text}`);
 }

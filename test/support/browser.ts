@@ -13,7 +13,7 @@ export const CHROMIUM = (await firstProgram(["chromium", "chromium-browser"]))?.
 /** If set, the directory that receives screenshots of every page in several viewports. */
 const SCREENSHOTS = process.env["MUSTER_TEST_SCREENSHOTS"];
 
-const FORMS = {
+const VIEWPORTS = {
   light: { colorScheme: "light", width: 1280, height: 800 },
   "dark-360": { colorScheme: "dark", width: 360, height: 740 },
   dark: { colorScheme: "dark", width: 1280, height: 800 },
@@ -21,14 +21,14 @@ const FORMS = {
   "light-360": { colorScheme: "light", width: 360, height: 740 },
   "dark-2560": { colorScheme: "dark", width: 2560, height: 1300 },
 } as const;
-type Form = keyof typeof FORMS;
-const PICTURED: readonly Form[] = ["light", "dark-360", "dark", "light-2560"];
+type Viewport = keyof typeof VIEWPORTS;
+const SCREENSHOT_VIEWPORTS: readonly Viewport[] = ["light", "dark-360", "dark", "light-2560"];
 
 /** Upper bound on the number of tab stops in a page. */
 const TABS_MAX = 80;
 
 /** Records notices, because a success notice may disappear before a slow test reads it. */
-const KEEP_NOTICES = `
+const RECORD_NOTICES_SCRIPT = `
   window.notices = [];
   new MutationObserver((changes) => {
     for (const node of changes.flatMap(({ addedNodes }) => [...addedNodes]))
@@ -38,7 +38,7 @@ const KEEP_NOTICES = `
 /** A Chromium instance that collects its pages' errors. */
 export class TestBrowser implements AsyncDisposable {
   /** Script errors, Content-Security-Policy violations and cross-origin requests. */
-  readonly faults: string[] = [];
+  readonly errors: string[] = [];
   readonly #browser: Browser;
 
   private constructor(browser: Browser) {
@@ -65,15 +65,15 @@ export class TestBrowser implements AsyncDisposable {
   async openIn(context: BrowserContext, url: string): Promise<Page> {
     const page = await context.newPage();
     page.setDefaultTimeout(60_000);
-    page.on("pageerror", (error) => this.faults.push(error.stack ?? error.message));
+    page.on("pageerror", (error) => this.errors.push(error.stack ?? error.message));
     page.on("console", (message) => {
       const text = message.text();
-      if (message.type() === "error" && !text.startsWith("Failed to load resource")) this.faults.push(text);
+      if (message.type() === "error" && !text.startsWith("Failed to load resource")) this.errors.push(text);
     });
     page.on("request", (request) => {
-      if (new URL(request.url()).origin !== new URL(url).origin) this.faults.push(request.url());
+      if (new URL(request.url()).origin !== new URL(url).origin) this.errors.push(request.url());
     });
-    await page.addInitScript(KEEP_NOTICES);
+    await page.addInitScript(RECORD_NOTICES_SCRIPT);
     await page.goto(url);
     return page;
   }
@@ -94,7 +94,7 @@ export async function nextNotice(page: Page): Promise<string> {
 export const press = (within: Page | Locator, name: string): Promise<void> =>
   within.getByRole("button", { name, exact: true }).click();
 
-export const see = (within: Page | Locator, text: string | RegExp): Promise<void> =>
+export const waitForText = (within: Page | Locator, text: string | RegExp): Promise<void> =>
   within.getByText(text).first().waitFor();
 
 /** Narrows a locator so that it matches only while the element has focus. */
@@ -110,28 +110,35 @@ export async function tabTo(what: Locator, key: "Tab" | "Shift+Tab" = "Tab"): Pr
 }
 
 /** Waits for the page to load, then asserts no accessibility violations (axe) and no horizontal overflow. */
-export async function inspect(page: Page, name: string, forms: readonly Form[] = ["light"]): Promise<void> {
+export async function auditPage(
+  page: Page,
+  name: string,
+  viewports: readonly Viewport[] = ["light"],
+): Promise<void> {
   await page.waitForFunction(() => !(globalThis as unknown as Window).document.querySelector("[aria-busy]"));
   if (await page.evaluate("window.axe === undefined")) await page.evaluate(`${axe.source}; null`);
-  for (const form of new Set([...forms, ...(SCREENSHOTS === undefined ? [] : PICTURED)])) {
-    await show(page, form);
+  for (const viewport of new Set([
+    ...viewports,
+    ...(SCREENSHOTS === undefined ? [] : SCREENSHOT_VIEWPORTS),
+  ])) {
+    await setViewport(page, viewport);
     if (SCREENSHOTS !== undefined) {
       await mkdir(SCREENSHOTS, { recursive: true });
       // Make the window as tall as the page so that sticky elements appear in the right place.
       const height = await page.evaluate<number>("document.documentElement.scrollHeight");
-      await page.setViewportSize({ width: FORMS[form].width, height });
-      await page.screenshot({ path: join(SCREENSHOTS, `${name}-${form}.png`) });
-      if (!forms.includes(form) && form !== "dark-360") continue;
+      await page.setViewportSize({ width: VIEWPORTS[viewport].width, height });
+      await page.screenshot({ path: join(SCREENSHOTS, `${name}-${viewport}.png`) });
+      if (!viewports.includes(viewport) && viewport !== "dark-360") continue;
     }
     const { violations } = await page.evaluate<axe.AxeResults>(
       "axe.run({ preload: false, resultTypes: ['violations'] })",
     );
     const found = violations.flatMap(({ id, nodes }) => nodes.map(({ html }) => `${id}: ${html}`));
-    expect.soft(found, `${name}, ${form}`).toEqual([]);
-    const beyond = await page.evaluate("document.documentElement.scrollWidth - innerWidth");
-    expect.soft(beyond, `${name}, ${form}: too wide`).toBeLessThanOrEqual(0);
+    expect.soft(found, `${name}, ${viewport}`).toEqual([]);
+    const overflow = await page.evaluate("document.documentElement.scrollWidth - innerWidth");
+    expect.soft(overflow, `${name}, ${viewport}: too wide`).toBeLessThanOrEqual(0);
   }
-  await show(page, "light");
+  await setViewport(page, "light");
 }
 
 interface Window {
@@ -139,8 +146,8 @@ interface Window {
   readonly document: { querySelector(selector: string): unknown };
 }
 
-export async function show(page: Page, form: Form): Promise<void> {
-  const { colorScheme, ...size } = FORMS[form];
+export async function setViewport(page: Page, viewport: Viewport): Promise<void> {
+  const { colorScheme, ...size } = VIEWPORTS[viewport];
   await page.emulateMedia({ colorScheme });
   await page.setViewportSize(size);
 }

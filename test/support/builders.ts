@@ -3,7 +3,7 @@ import type { HostFacts, LiveFacts, StaticFacts } from "#shared/model/hardware.t
 
 /** Builds the inventory facts of a typical host, with optional overrides. */
 export function makeFacts(
-  of: {
+  overrides: {
     readonly static?: Partial<StaticFacts>;
     readonly live?: Partial<LiveFacts>;
     readonly kernel?: string;
@@ -26,14 +26,14 @@ export function makeFacts(
         family: null,
         name: null,
         semantic_version: null,
-        kernel: of.kernel ?? "6.1",
+        kernel: overrides.kernel ?? "6.1",
         hostname: "host",
         virtualization: null,
       },
       addresses: [],
       bridge_interfaces: [],
       software_version: "0.1.0",
-      ...of.static,
+      ...overrides.static,
     },
     live: {
       memory_free: 1e8,
@@ -41,7 +41,7 @@ export function makeFacts(
       uptime_s: 1,
       storage: [],
       clock: { synchronized: true, source: null },
-      ...of.live,
+      ...overrides.live,
     },
     stale: [],
     collected_at_ms: epochMs(0),

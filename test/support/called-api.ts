@@ -7,30 +7,30 @@ import { inject, type InjectOptions, type Response } from "light-my-request";
 
 import { DIALECT_SERVERS, type ServerName } from "#agent/api/dialect-servers.ts";
 import { RestApi, type RestApiDeps, type RestApiOptions } from "#agent/api/rest-api.ts";
-import { Witness } from "#test/support/described.ts";
+import { ResponseRecorder } from "#test/support/described.ts";
 
-type Preparation = (app: FastifyInstance) => unknown;
+type ServerHook = (app: FastifyInstance) => unknown;
 
 /** The REST API with test hooks. Closing it throws if any response violated its OpenAPI document. */
-export class CalledApi extends RestApi {
-  readonly #preparations: Preparation[];
-  readonly #witness: Witness;
+export class TestRestApi extends RestApi {
+  readonly #serverHooks: ServerHook[];
+  readonly #validator: ResponseRecorder;
   readonly #stack = new DisposableStack();
 
   constructor(deps: RestApiDeps, options: RestApiOptions) {
-    const witness = new Witness();
-    const preparations: Preparation[] = [(app) => witness.watch(app)];
+    const validator = new ResponseRecorder();
+    const serverHooks: ServerHook[] = [(app) => validator.watch(app)];
     const onServer = (app: FastifyInstance): void => {
-      for (const prepare of preparations) prepare(app);
+      for (const prepare of serverHooks) prepare(app);
     };
     super({ ...deps, onServer }, options);
-    this.#preparations = preparations;
-    this.#witness = witness;
+    this.#serverHooks = serverHooks;
+    this.#validator = validator;
   }
 
   /** Registers a hook for the Fastify servers that have not received a request yet. */
-  onServer(prepare: Preparation): void {
-    this.#preparations.push(prepare);
+  onServer(prepare: ServerHook): void {
+    this.#serverHooks.push(prepare);
   }
 
   readonly addHook = ((...hook: Parameters<FastifyInstance["addHook"]>) =>
@@ -58,7 +58,8 @@ export class CalledApi extends RestApi {
   override async close(): Promise<void> {
     await super.close();
     this.#stack.dispose();
-    const faults = this.#witness.faults();
-    if (faults.length > 0) throw new Error(`not as agent/api/openapi/apis says:\n${faults.join("\n")}`);
+    const violations = this.#validator.violations();
+    if (violations.length > 0)
+      throw new Error(`not as agent/api/openapi/apis says:\n${violations.join("\n")}`);
   }
 }

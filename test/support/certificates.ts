@@ -16,10 +16,10 @@ const DAY_MS = 86_400_000;
 /** RFC 5280, section 4.2.1.10. */
 const NAME_CONSTRAINTS = "2.5.29.30";
 
-export interface CertificateWish {
+export interface CertificateSpec {
   readonly name: string;
   /** The issuing CA. If omitted, the certificate is self-signed. */
-  readonly issuer?: Issued;
+  readonly issuer?: IssuedCertificate;
   readonly ca?: boolean;
   /** Whether the key may sign certificates. Defaults to `ca`. */
   readonly signs?: boolean;
@@ -44,7 +44,7 @@ export interface CertificateWish {
 }
 
 /** A certificate and its key. */
-export interface Issued {
+export interface IssuedCertificate {
   readonly certificate: string;
   readonly key: string;
   readonly subject: string;
@@ -52,7 +52,7 @@ export interface Issued {
 }
 
 /** Generates a key and issues a certificate for it, as an operator's CA would. */
-export async function issue(wish: CertificateWish): Promise<Issued> {
+export async function issueTestCertificate(spec: CertificateSpec): Promise<IssuedCertificate> {
   const {
     name,
     issuer,
@@ -67,7 +67,7 @@ export async function issue(wish: CertificateWish): Promise<Issued> {
     permits,
     hosts = [],
     digest: hash = "SHA-256",
-  } = wish;
+  } = spec;
   const algorithm = kind === "ec" ? EC : { ...RSA, modulusLength: kind === "rsa" ? 2048 : 1024 };
   const keys = await webcrypto.subtle.generateKey(algorithm, true, ["sign", "verify"]);
   const signer = issuer?.keys ?? keys;
@@ -89,7 +89,7 @@ export async function issue(wish: CertificateWish): Promise<Issued> {
           ? []
           : [new x509.ExtendedKeyUsageExtension(uses.map((use) => x509.ExtendedKeyUsage[use]))]),
         ...(permits === undefined ? [] : [new x509.Extension(NAME_CONSTRAINTS, true, permitted(permits))]),
-        ...(wish.constraints === undefined ? [] : [constraintsOf(wish.constraints)]),
+        ...(spec.constraints === undefined ? [] : [constraintsOf(spec.constraints)]),
         ...(hosts.length === 0
           ? []
           : [
@@ -112,12 +112,12 @@ export async function issue(wish: CertificateWish): Promise<Issued> {
 
 /** Encodes X.509 `NameConstraints` of at most 127 bytes with one permitted `directoryName` subtree. */
 function permitted(subject: string): Buffer {
-  const inside = (tag: number, content: Buffer) => Buffer.concat([Buffer.of(tag, content.length), content]);
+  const der = (tag: number, content: Buffer) => Buffer.concat([Buffer.of(tag, content.length), content]);
   const name = Buffer.from(new x509.Name(subject).toArrayBuffer());
-  return inside(0x30, inside(0xa0, inside(0x30, inside(0xa4, name))));
+  return der(0x30, der(0xa0, der(0x30, der(0xa4, name))));
 }
 
-function constraintsOf(lists: NonNullable<CertificateWish["constraints"]>): x509.Extension {
+function constraintsOf(lists: NonNullable<CertificateSpec["constraints"]>): x509.Extension {
   const subtree = (name: string) =>
     new asn1.GeneralSubtree({
       base: new asn1.GeneralName(name.includes("/") ? { iPAddress: name } : { dNSName: name }),

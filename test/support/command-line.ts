@@ -11,24 +11,24 @@ import { vi } from "vitest";
 import type { FakeApi } from "./fake-api.ts";
 
 /** Runs `muster` commands in-process as the administrator, against the API over HTTP. */
-export class CommandLine implements AsyncDisposable {
+export class CliRunner implements AsyncDisposable {
   /** Temporary directory for the commands' input files. */
-  readonly folder = mkdtempSync(join(tmpdir(), "muster-cli-"));
+  readonly directory = mkdtempSync(join(tmpdir(), "muster-cli-"));
   readonly #server: Server;
   readonly #add: (program: Command) => void;
 
   private constructor(server: Server, add: (program: Command) => void) {
     this.#server = server;
     this.#add = add;
-    writeFileSync(join(this.folder, "password"), "secret\n");
+    writeFileSync(join(this.directory, "password"), "secret\n");
   }
 
   /** @param add Registers the commands under test. */
-  static async over(api: FakeApi, add: (program: Command) => void): Promise<CommandLine> {
+  static async start(api: FakeApi, add: (program: Command) => void): Promise<CliRunner> {
     await api.app.ready();
     const server = createServer((request, response) => api.app.routing(request, response));
     await once(server.listen(0, "127.0.0.1"), "listening");
-    return new CommandLine(server, add);
+    return new CliRunner(server, add);
   }
 
   /** Runs a `muster` command and returns its stdout. Rejects with the command's error. */
@@ -37,12 +37,12 @@ export class CommandLine implements AsyncDisposable {
     this.#add(program);
     const url = `http://127.0.0.1:${(this.#server.address() as AddressInfo).port}`;
     let printed = "";
-    const write = vi.spyOn(process.stdout, "write").mockImplementation((said) => {
-      printed += String(said);
+    const write = vi.spyOn(process.stdout, "write").mockImplementation((chunk) => {
+      printed += String(chunk);
       return true;
     });
     try {
-      const login = ["--user", "admin", "--password-file", join(this.folder, "password")];
+      const login = ["--user", "admin", "--password-file", join(this.directory, "password")];
       await program.parseAsync([...argv, "--url", url, ...login], { from: "user" });
     } finally {
       write.mockRestore();
@@ -53,6 +53,6 @@ export class CommandLine implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     this.#server.close();
     this.#server.closeAllConnections();
-    rmSync(this.folder, { recursive: true });
+    rmSync(this.directory, { recursive: true });
   }
 }

@@ -49,13 +49,13 @@ export function declareDatabases(
 }
 
 /** Returns the pid of the database or lease watchdog in the directory, or null if none has started. */
-export async function pidIn(folder: string): Promise<number | null> {
-  return (await readPidFile(folder))?.pid ?? null;
+export async function pidIn(directory: string): Promise<number | null> {
+  return (await readPidFile(directory))?.pid ?? null;
 }
 
 /** Kills the process group that an agent supervises in the directory. */
-export async function killProcessIn(folder: string): Promise<void> {
-  const pid = await pidIn(folder);
+export async function killProcessIn(directory: string): Promise<void> {
+  const pid = await pidIn(directory);
   try {
     if (pid !== null) process.kill(-pid, "SIGKILL");
   } catch (error) {
@@ -67,23 +67,26 @@ export function killDatabase({ workDir }: Database): Promise<void> {
   return killProcessIn(workDir);
 }
 
-const guardFolder = ({ host, name }: Database): string => join(host.dir, "engines", name, "guard");
+const watchdogDirectory = ({ host, name }: Database): string => join(host.dir, "engines", name, "guard");
 
 /** Kills a database and its lease watchdog, as a host crash would. */
-export async function killWithGuard(database: Database): Promise<void> {
-  await killProcessIn(guardFolder(database));
+export async function killWithWatchdog(database: Database): Promise<void> {
+  await killProcessIn(watchdogDirectory(database));
   await killDatabase(database);
 }
 
 /** Stops a database and its lease watchdog gracefully, so that the database can save its data. */
 export async function shutDown(database: Database): Promise<void> {
   await using supervisor = new Supervisor({ clock: new SystemClock(), log: new RecordingLog() });
-  for (const folder of [guardFolder(database), database.workDir])
-    await supervisor.end(folder, { timeoutMs: 30_000 });
+  for (const directory of [watchdogDirectory(database), database.workDir])
+    await supervisor.end(directory, { timeoutMs: 30_000 });
 }
 
 /** Waits until the cluster has detected the databases and returns their uuids in the same order. */
-export async function detected(agent: AgentProcess, databases: readonly Database[]): Promise<string[]> {
+export async function waitForDetection(
+  agent: AgentProcess,
+  databases: readonly Database[],
+): Promise<string[]> {
   let uuids: (string | undefined)[] = [];
   await agent.until("the databases are detected", async () => {
     const { json } = await agent.get("/api/v1/registry/nodes/new");
@@ -106,8 +109,8 @@ export async function stageSet(
   }: { readonly cfg?: object; readonly promise?: "fast" | "safe"; readonly name?: string } = {},
 ): Promise<void> {
   const call = async (path: string, body: object): Promise<void> => {
-    const answer = await agent.call(path, { method: "POST", body, auth: AUTH });
-    if (answer.status !== 200) throw new Error(`${path} answered ${answer.status}: ${answer.text}`);
+    const response = await agent.call(path, { method: "POST", body, auth: AUTH });
+    if (response.status !== 200) throw new Error(`${path} answered ${response.status}: ${response.text}`);
   };
   for (const [at, { address }] of databases.entries()) {
     await call("/api/v1/registry/node", {

@@ -16,11 +16,11 @@ interface Exchange {
   readonly status: number;
   /** The request body. */
   readonly body?: unknown;
-  readonly answer: string;
+  readonly response: string;
 }
 
 /** Validates requests and responses against an OpenAPI document. */
-class Judge {
+class OpenApiValidator {
   readonly #document: Document;
   readonly #ajv = new Ajv2020({
     strict: false,
@@ -35,29 +35,31 @@ class Judge {
     this.#ajv.addSchema(document, "document");
   }
 
-  faultsIn({ method, path, status, body, answer }: Exchange): string[] {
+  validate({ method, path, status, body, response }: Exchange): string[] {
     const at = ["paths", path, method.toLowerCase()];
     const responses = this.#at([...at, "responses"]);
     if (responses === undefined) return [];
     // An error status that the document does not list uses the schema of status 400.
     const key = [String(status), status < 400 ? "2XX" : "400"].find((one) => one in responses);
-    const faults =
-      key === undefined ? ["this status is not told"] : this.#inAnswer([...at, "responses", key], answer);
+    const violations =
+      key === undefined
+        ? ["this status is not told"]
+        : this.#validateResponse([...at, "responses", key], response);
     if (status < 300 && body !== undefined && body !== null)
-      faults.push(...this.#inValue("request", [...at, "requestBody", ...JSON_BODY], body));
-    return faults.map((fault) => `${method} ${path} ${status}: ${fault}`);
+      violations.push(...this.#validateValue("request", [...at, "requestBody", ...JSON_BODY], body));
+    return violations.map((violation) => `${method} ${path} ${status}: ${violation}`);
   }
 
-  #inAnswer(place: readonly string[], answer: string): string[] {
+  #validateResponse(place: readonly string[], response: string): string[] {
     const reference = this.#at(place)?.["$ref"];
     const at = typeof reference === "string" ? reference.split("/").slice(1) : place;
-    if (answer === "") return [];
+    if (response === "") return [];
     if (this.#at([...at, "content"]) === undefined) return ["the answer has a body, and none is told"];
-    if (this.#at([...at, ...JSON_BODY]) === undefined || answer.startsWith("<!")) return [];
-    return this.#inValue("answer", [...at, ...JSON_BODY], JSON.parse(answer));
+    if (this.#at([...at, ...JSON_BODY]) === undefined || response.startsWith("<!")) return [];
+    return this.#validateValue("answer", [...at, ...JSON_BODY], JSON.parse(response));
   }
 
-  #inValue(what: string, at: readonly string[], value: unknown): string[] {
+  #validateValue(what: string, at: readonly string[], value: unknown): string[] {
     if (this.#at(at) === undefined) return [];
     const pointer = at.map((step) => encodeURIComponent(step.replaceAll("/", "~1"))).join("/");
     const check = this.#ajv.getSchema(`document#/${pointer}`);
@@ -82,10 +84,10 @@ const JSON_BODY = ["content", "application/json", "schema"];
 const EXCHANGES_MAX = 8;
 const BYTES_MAX = 64 * 1024;
 /** Validators cached by API name and route count, because options change the set of routes. */
-const judges = new Map<string, Judge>();
+const validators = new Map<string, OpenApiValidator>();
 
 /** Records server responses, so that every API test also checks the OpenAPI document. */
-export class Witness {
+export class ResponseRecorder {
   readonly #seen = new Map<string, { app: FastifyInstance; route: Route; all: Omit<Exchange, "path">[] }>();
 
   watch(app: FastifyInstance): void {
@@ -96,27 +98,28 @@ export class Witness {
       const route =
         this.#seen.get(key)?.route ??
         app.declared.find((one) => one.method === method && one.url === routeOptions.url);
-      const answer = status === 204 ? "" : (payload ?? "");
-      if (route === undefined || !(typeof answer === "string" || Buffer.isBuffer(answer))) return done();
+      const response = status === 204 ? "" : (payload ?? "");
+      if (route === undefined || !(typeof response === "string" || Buffer.isBuffer(response))) return done();
       const seen = this.#seen.get(key) ?? { app, route, all: [] };
       this.#seen.set(key, seen);
       // A request body that the route's schema has validated already matches the OpenAPI document.
-      const told = route.schema.body === undefined && { body: withoutNulls(body) };
-      if (seen.all.length < EXCHANGES_MAX && answer.length <= BYTES_MAX)
-        seen.all.push({ method, status, answer: answer.toString(), ...told });
+      const requestBody = route.schema.body === undefined && { body: withoutNulls(body) };
+      if (seen.all.length < EXCHANGES_MAX && response.length <= BYTES_MAX)
+        seen.all.push({ method, status, response: response.toString(), ...requestBody });
       done();
     });
   }
 
   /** Returns the mismatches between the recorded traffic and the OpenAPI documents. */
-  faults(): string[] {
+  violations(): string[] {
     return [...this.#seen.values()].flatMap(({ app, route, all }) => {
       const name = serverOf(route.url);
       const path = templateOf(DESCRIPTIONS[name], route);
       const key = `${name} ${app.declared.length}`;
-      const judge = judges.get(key) ?? new Judge(documentOf(DESCRIPTIONS[name], app.declared));
-      judges.set(key, judge);
-      return path === null ? [] : all.flatMap((exchange) => judge.faultsIn({ ...exchange, path }));
+      const validator =
+        validators.get(key) ?? new OpenApiValidator(documentOf(DESCRIPTIONS[name], app.declared));
+      validators.set(key, validator);
+      return path === null ? [] : all.flatMap((exchange) => validator.validate({ ...exchange, path }));
     });
   }
 }

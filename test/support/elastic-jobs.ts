@@ -1,5 +1,5 @@
-import { clusterSubject, orderWish } from "#shared/elastic/orders.ts";
-import type { JobWish } from "#shared/jobs/wish.ts";
+import { clusterSubject, orderJobSpec } from "#shared/elastic/orders.ts";
+import type { JobSpec } from "#shared/jobs/wish.ts";
 import type { Command } from "#shared/registry/commands.ts";
 
 /** Creates the empty elastic clusters `a` and `b`. */
@@ -32,8 +32,8 @@ export const CREATE_CLUSTERS: readonly Command[] = [
 export const resize = (id: string): Command => ({ type: "elasticcluster.set", id, max_size: 5 });
 
 /** A job that needs a plan, and then changes the cluster's name. */
-export function renameJob(id: string, name = "renamed"): JobWish {
-  return orderWish(
+export function renameJob(id: string, name = "renamed"): JobSpec {
+  return orderJobSpec(
     { action: `${id}-${name}`, cause: "RPC Request", inputs: {} },
     clusterSubject({ id, name: id, timeoutS: 60 }),
     { what: "update", changes: { name }, profileOnly: false },

@@ -1,11 +1,11 @@
-import { GuessLine } from "#agent/credentials/guess-line.ts";
+import { QueuedLoginThrottle } from "#agent/credentials/guess-line.ts";
 import { joinProofs } from "#agent/credentials/join-proofs.ts";
 import type { AgentInfo, WriteContext } from "#agent/api/ports.ts";
 import { packBackup } from "#agent/backup/form.ts";
 import { IssueList } from "#agent/issues/issue-list.ts";
 import { AgentMetrics } from "#agent/metrics/agent-metrics.ts";
 import type { RestApiDeps, RestApiOptions } from "#agent/api/rest-api.ts";
-import type { Yielded } from "#agent/ports/bootstrap.ts";
+import type { YieldResult } from "#agent/ports/bootstrap.ts";
 import type { BackupHealth } from "#agent/ports/backup.ts";
 import type { Split } from "#shared/bootstrap/split.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
@@ -14,15 +14,15 @@ import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 import type { EngineStatus } from "#shared/model/engines.ts";
 import type { HostFacts } from "#shared/model/hardware.ts";
 import type { NewMember } from "#shared/registry/records/member.ts";
-import { CalledApi } from "#test/support/called-api.ts";
-import { CLEAR_LOGINS } from "#test/support/clear-logins.ts";
+import { TestRestApi } from "#test/support/called-api.ts";
+import { PLAINTEXT_LOGINS } from "#test/support/clear-logins.ts";
 import { FakeBootstrap } from "#test/support/fake-bootstrap.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 import { FakeInventory } from "#test/support/fake-inventory.ts";
 import { FakeMembership } from "#test/support/fake-membership.ts";
 import { FakePasswords } from "#test/support/fake-passwords.ts";
 import { commandsOver, LocalRegistry } from "#test/support/local-registry.ts";
-import { NO_INQUIRIES } from "#test/support/no-inquiries.ts";
+import { DIAGNOSTICS_STUB } from "#test/support/no-inquiries.ts";
 import { NO_SERVICES } from "#test/support/no-services.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 
@@ -146,8 +146,8 @@ export class FakeApi implements AsyncDisposable {
   readonly databases = new Map<MemberId, readonly EngineStatus[]>();
   backups: BackupHealth = { lastSuccessAt: null, failures: 0, failure: null };
   /** The result returned when this cluster yields to another incarnation. */
-  yielded: Yielded | null = null;
-  readonly app: CalledApi;
+  yielded: YieldResult | null = null;
+  readonly app: TestRestApi;
 
   constructor(
     options: Partial<RestApiOptions> = {},
@@ -159,7 +159,7 @@ export class FakeApi implements AsyncDisposable {
     > = {},
   ) {
     const { registry, bootstrap, inventory, membership, agent, clock, log, passwords } = this;
-    this.app = new CalledApi(
+    this.app = new TestRestApi(
       {
         registry,
         bootstrap,
@@ -167,10 +167,10 @@ export class FakeApi implements AsyncDisposable {
         log,
         passwords,
         tokens: joinProofs().tokens,
-        guesses: new GuessLine({ clock }),
+        guesses: new QueuedLoginThrottle({ clock }),
         services,
         issues: new IssueList({ self: SELF_PEER, registry, membership, clock, split: () => this.split }),
-        inquiries: NO_INQUIRIES,
+        inquiries: DIAGNOSTICS_STUB,
         incarnation: () => 1,
         packBackup: () => {
           const identity = { clusterId: registry.state.cluster?.id ?? "", incarnation: 1 };
@@ -185,7 +185,7 @@ export class FakeApi implements AsyncDisposable {
             bootstrap,
             transport: { self: SELF_PEER, connected: () => [] },
             backups: this.backups,
-            databaseBackups: { told: new Map() },
+            databaseBackups: { statuses: new Map() },
             certificate: { notAfter: null },
             split: { current: null },
             others: [],
@@ -220,7 +220,7 @@ export class FakeApi implements AsyncDisposable {
           membership,
           agent,
           status: () => registry.status(),
-          logins: CLEAR_LOGINS,
+          logins: PLAINTEXT_LOGINS,
           split: () => this.split,
           backups: this.backups,
           engines: {

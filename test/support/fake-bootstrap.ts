@@ -44,8 +44,8 @@ export class FakeBootstrap implements Bootstrap {
   async start(action: BootstrapAction, request: BootstrapRequest): Promise<void> {
     const step = stepBootstrap(this.#state, this.#requested(action));
     if ("refused" in step) throw new AppError(step.refused, {});
-    const wrong = requestError(action, request, { member: this.#state.name === "completed" });
-    if (wrong !== null) throw wrong;
+    const error = requestError(action, request, { member: this.#state.name === "completed" });
+    if (error !== null) throw error;
     this.started.push({ action, request });
     this.state = step.state;
   }
@@ -53,8 +53,8 @@ export class FakeBootstrap implements Bootstrap {
   async validate(action: BootstrapAction, request: BootstrapRequest): Promise<Validation> {
     const step = stepBootstrap(this.#state, this.#requested(action));
     if ("refused" in step) throw new AppError(step.refused, {});
-    const wrong = requestError(action, request, { member: this.#state.name === "completed" });
-    if (wrong !== null) throw wrong;
+    const error = requestError(action, request, { member: this.#state.name === "completed" });
+    if (error !== null) throw error;
     return this.validation;
   }
 

@@ -1,4 +1,4 @@
-import type { Beat, Clock } from "#agent/ports/clock.ts";
+import type { IntervalTimer, Clock } from "#agent/ports/clock.ts";
 import { epochMs, type EpochMs } from "#shared/lib/time.ts";
 
 interface Timer {
@@ -55,22 +55,22 @@ export class FakeClock implements Clock {
     });
   }
 
-  every(ms: number, callback: (lateMs: number) => void): Beat {
+  every(ms: number, callback: (lateMs: number) => void): IntervalTimer {
     const timer = this.#add(ms, ms, () => callback(0));
     /** Returns the interval's first future tick at or after `moment`. */
-    const firstFrom = (moment: number): number => {
+    const nextTickFrom = (moment: number): number => {
       const periods = Math.ceil((Math.max(moment, this.#elapsed + 1) - timer.due) / ms);
       return timer.due + periods * ms;
     };
     return {
-      rest: (restMs, slackMs = 0) => {
+      pause: (restMs, slackMs = 0) => {
         // Like the system clock, wake on a whole second if the slack allows, otherwise elsewhere within the slack.
         const latest = this.#elapsed + restMs;
         const second = Math.floor(latest / 1000) * 1000;
-        timer.due = firstFrom(latest - second <= slackMs ? second : latest - slackMs / 2);
+        timer.due = nextTickFrom(latest - second <= slackMs ? second : latest - slackMs / 2);
       },
-      rouse: () => {
-        timer.due = Math.min(timer.due, firstFrom(this.#elapsed));
+      resume: () => {
+        timer.due = Math.min(timer.due, nextTickFrom(this.#elapsed));
       },
       [Symbol.dispose]: () => this.#timers.delete(timer),
     };
@@ -91,10 +91,10 @@ export class FakeClock implements Clock {
     const end = this.#elapsed + ms;
     for (let timer = this.#next(end); timer !== null; timer = this.#next(end)) {
       this.#fire(timer);
-      await turn();
+      await flushEventLoop();
     }
     this.#moveTo(end);
-    await turn();
+    await flushEventLoop();
   }
 
   /** Advances the clock synchronously: timer callbacks run, but promises do not. */
@@ -107,7 +107,7 @@ export class FakeClock implements Clock {
   /** Advances the clock in steps until the condition holds. Throws after `limitMs` of virtual time. */
   async until(condition: () => boolean, limitMs = 60_000, stepMs = 10): Promise<void> {
     const end = this.#elapsed + limitMs;
-    await turn();
+    await flushEventLoop();
     while (!condition()) {
       if (this.#elapsed >= end)
         throw new Error(`not so within ${limitMs} ms of virtual time: ${String(condition)}`);
@@ -149,6 +149,6 @@ export class FakeClock implements Clock {
 }
 
 /** Runs pending promises and immediates, twice, because one may schedule another. */
-async function turn(): Promise<void> {
+async function flushEventLoop(): Promise<void> {
   for (let i = 0; i < 2; i += 1) await new Promise((resolve) => setImmediate(resolve));
 }

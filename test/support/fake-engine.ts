@@ -1,6 +1,6 @@
 import { randomUUID } from "node:crypto";
 
-import { Behind, CfgRefused, EngineUnreachable } from "#agent/databases/engines/engine.ts";
+import { NotCaughtUp, CfgRefused, EngineUnreachable } from "#agent/databases/engines/engine.ts";
 import type {
   Engine,
   EngineReport,
@@ -8,7 +8,7 @@ import type {
   Login,
   Peer,
   Position,
-  WantedEngine,
+  DesiredEngineState,
 } from "#agent/databases/engines/engine.ts";
 import { uptimeMs } from "#agent/supervision/uptime.ts";
 
@@ -36,9 +36,9 @@ export class FakeEngines {
     return this.#instances.get(address);
   }
 
-  followersOf(master: Peer): readonly FakeInstance[] {
+  replicasOf(primary: Peer): readonly FakeInstance[] {
     return [...this.#instances.values()].filter(
-      ({ runs, follows }) => runs && follows?.address === master.address,
+      ({ running, follows }) => running && follows?.address === primary.address,
     );
   }
 }
@@ -46,11 +46,11 @@ export class FakeEngines {
 /** A fake database process and its data. */
 export class FakeInstance {
   readonly self: Peer;
-  runs = true;
+  running = true;
   /** The applied configuration, or null before the first `configure`. */
-  wanted: WantedEngine | null = null;
+  desired: DesiredEngineState | null = null;
   follows: Peer | null = null;
-  sealed = false;
+  fenced = false;
   /** The primary lease. Null if promoted without one, or if fenced or restarted since. */
   lease: Lease | null = null;
   data = new Map<string, string>();
@@ -64,42 +64,42 @@ export class FakeInstance {
   }
 
   get takesWrites(): boolean {
-    const isOver = this.lease !== null && this.#engines.uptimeMs() >= this.lease.untilMs;
-    return this.runs && !this.sealed && !isOver && this.follows === null;
+    const leaseExpired = this.lease !== null && this.#engines.uptimeMs() >= this.lease.untilMs;
+    return this.running && !this.fenced && !leaseExpired && this.follows === null;
   }
 
   option(name: string): unknown {
-    return this.wanted?.cfg[name] ?? OPTIONS[name];
+    return this.desired?.cfg[name] ?? OPTIONS[name];
   }
 
-  knows({ name, password }: Login): boolean {
-    return this.runs && this.wanted?.user?.name === name && this.wanted.user.password === password;
+  acceptsLogin({ name, password }: Login): boolean {
+    return this.running && this.desired?.user?.name === name && this.desired.user.password === password;
   }
 
   write(key: string, value: string): void {
     if (!this.takesWrites) throw new Error("it takes no writes");
     this.data.set(key, value);
     this.writes += 1;
-    for (const follower of this.#engines.followersOf(this.self)) follower.follow(this.self);
+    for (const follower of this.#engines.replicasOf(this.self)) follower.follow(this.self);
   }
 
   /** Starts replicating from the primary, and copies its data if it is running. */
-  follow(master: Peer): void {
-    this.follows = master;
-    const source = this.#engines.at(master.address);
-    if (source?.runs !== true) return;
+  follow(primary: Peer): void {
+    this.follows = primary;
+    const source = this.#engines.at(primary.address);
+    if (source?.running !== true) return;
     this.data = new Map(source.data);
     this.writes = source.writes;
   }
 
   stop(): void {
-    this.runs = false;
+    this.running = false;
   }
 
   restart(): void {
-    this.runs = true;
+    this.running = true;
     this.lease = null;
-    if ((this.wanted?.replicaSet ?? null) !== null) this.sealed = true;
+    if ((this.desired?.replicaSet ?? null) !== null) this.fenced = true;
     if (this.follows !== null) this.follow(this.follows);
   }
 }
@@ -113,11 +113,11 @@ export class FakeEngine implements Engine {
   }
 
   async report(): Promise<EngineReport> {
-    const { self, wanted, takesWrites, follows, writes } = this.#reached();
+    const { self, desired, takesWrites, follows, writes } = this.#requireRunning();
     return {
       uuid: self.uuid,
       version: "1.0",
-      configured: wanted !== null,
+      configured: desired !== null,
       takesWrites,
       position: String(writes),
       requestsPerSecond: 0,
@@ -127,22 +127,22 @@ export class FakeEngine implements Engine {
     };
   }
 
-  async configure(wanted: WantedEngine): Promise<readonly string[]> {
-    const instance = this.#reached();
-    await this.judge(wanted.cfg);
-    const before = instance.wanted;
+  async configure(desired: DesiredEngineState): Promise<readonly string[]> {
+    const instance = this.#requireRunning();
+    await this.validateOptions(desired.cfg);
+    const before = instance.desired;
     const changed = Object.keys(OPTIONS).filter(
-      (name) => (wanted.cfg[name] ?? OPTIONS[name]) !== instance.option(name),
+      (name) => (desired.cfg[name] ?? OPTIONS[name]) !== instance.option(name),
     );
     for (const login of ["user", "replUser"] as const) {
-      if (JSON.stringify(wanted[login]) !== JSON.stringify(before?.[login] ?? null)) changed.push(login);
+      if (JSON.stringify(desired[login]) !== JSON.stringify(before?.[login] ?? null)) changed.push(login);
     }
-    instance.wanted = wanted;
-    return [...changed, ...this.#replicate(instance, wanted.replicaSet)];
+    instance.desired = desired;
+    return [...changed, ...this.#replicate(instance, desired.replicaSet)];
   }
 
-  async judge(cfg: WantedEngine["cfg"]): Promise<void> {
-    this.#reached();
+  async validateOptions(cfg: DesiredEngineState["cfg"]): Promise<void> {
+    this.#requireRunning();
     for (const [name, value] of Object.entries(cfg)) {
       if (!(name in OPTIONS)) throw new CfgRefused(name, "unknown option");
       if (!(typeof value === "number" && value > 0)) throw new CfgRefused(name, "must be a positive number");
@@ -150,54 +150,54 @@ export class FakeEngine implements Engine {
   }
 
   async load(): Promise<void> {
-    this.#reached();
+    this.#requireRunning();
   }
 
-  async seal(): Promise<Position> {
-    const instance = this.#reached();
-    instance.sealed = true;
+  async fenceWrites(): Promise<Position> {
+    const instance = this.#requireRunning();
+    instance.fenced = true;
     instance.lease = null;
     return String(instance.writes);
   }
 
   async promote({ after, lease }: Parameters<Engine["promote"]>[0]): Promise<void> {
-    const instance = this.#reached();
+    const instance = this.#requireRunning();
     if (after !== null && instance.writes < Number(after)) {
-      throw new Behind(`has ${instance.writes} writes, needs ${after}`);
+      throw new NotCaughtUp(`has ${instance.writes} writes, needs ${after}`);
     }
     instance.follows = null;
-    instance.sealed = false;
+    instance.fenced = false;
     instance.lease = lease ?? null;
   }
 
-  async prolong(lease: Lease): Promise<boolean> {
-    const instance = this.#reached();
+  async renewLease(lease: Lease): Promise<boolean> {
+    const instance = this.#requireRunning();
     if (instance.lease?.term !== lease.term) return false;
     instance.lease = lease;
     return true;
   }
 
-  async writeOut(): Promise<boolean> {
-    this.#reached();
+  async flush(): Promise<boolean> {
+    this.#requireRunning();
     return true;
   }
 
   async dump(): Promise<null> {
-    this.#reached();
+    this.#requireRunning();
     return null;
   }
 
   async releaseDump(): Promise<void> {}
 
-  async forget(): Promise<void> {}
+  async resetDataState(): Promise<void> {}
 
   async [Symbol.asyncDispose](): Promise<void> {}
 
-  #replicate(instance: FakeInstance, set: WantedEngine["replicaSet"]): readonly string[] {
+  #replicate(instance: FakeInstance, set: DesiredEngineState["replicaSet"]): readonly string[] {
     const { self, takesWrites, follows } = instance;
     if (set === null) {
       instance.follows = null;
-      instance.sealed = false;
+      instance.fenced = false;
       return takesWrites ? [] : ["master"];
     }
     if (set.master.uuid === self.uuid || follows?.address === set.master.address) return [];
@@ -205,8 +205,9 @@ export class FakeEngine implements Engine {
     return ["master"];
   }
 
-  #reached(): FakeInstance {
-    if (!this.#instance.runs) throw new EngineUnreachable(`${this.#instance.self.address} does not answer`);
+  #requireRunning(): FakeInstance {
+    if (!this.#instance.running)
+      throw new EngineUnreachable(`${this.#instance.self.address} does not answer`);
     return this.#instance;
   }
 }

@@ -48,7 +48,7 @@ export class FakeInventory implements Inventory {
 }
 
 function pathsOf({ live }: HostFacts): StoragePaths {
-  const path = (wanted: StoragePath["kind"]) => live.storage.find(({ kind }) => kind === wanted)?.path;
+  const path = (desired: StoragePath["kind"]) => live.storage.find(({ kind }) => kind === desired)?.path;
   return {
     persistent: path("persistent") ?? "/persist",
     ephemeral: path("ephemeral") ?? "/tmp",
@@ -68,10 +68,10 @@ function withStorage(facts: HostFacts, paths: StoragePaths): HostFacts {
     rotational: null,
   };
   const kinds = ["persistent", "ephemeral", "bigstore"] as const;
-  const folders = kinds.flatMap((kind): StoragePath[] => {
+  const directories = kinds.flatMap((kind): StoragePath[] => {
     const path = paths[kind];
-    const known = storage.find((folder) => folder.kind === kind);
+    const known = storage.find((directory) => directory.kind === kind);
     return path === null ? [] : [{ ...unknown, ...known, kind, path }];
   });
-  return { ...facts, live: { ...facts.live, storage: folders } };
+  return { ...facts, live: { ...facts.live, storage: directories } };
 }

@@ -1,7 +1,7 @@
 import type { HostReport, HostView, Liveness, Membership, OwnHealth } from "#agent/ports/membership.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
-const NEVER_HEARD_OF: HostView = {
+const UNKNOWN_HOST: HostView = {
   report: null,
   liveness: "unknown",
   version: null,
@@ -23,7 +23,7 @@ export class FakeMembership implements Membership {
   constructor(self: MemberId) {
     this.#self = self;
     this.views.set(self, {
-      ...NEVER_HEARD_OF,
+      ...UNKNOWN_HOST,
       liveness: "alive",
       lastSeenMsAgo: 0,
       rttMs: 0,
@@ -32,7 +32,7 @@ export class FakeMembership implements Membership {
   }
 
   view(peer: MemberId): HostView {
-    return this.views.get(peer) ?? NEVER_HEARD_OF;
+    return this.views.get(peer) ?? UNKNOWN_HOST;
   }
 
   isAlive(peer: MemberId): boolean {
@@ -46,11 +46,11 @@ export class FakeMembership implements Membership {
 
   /** Publishes this host's own report and ignores those of other hosts. */
   publish(report: HostReport): void {
-    if (report.peer === this.#self) this.hear(report);
+    if (report.peer === this.#self) this.receive(report);
   }
 
   /** Simulates receiving a host's report, which also marks the host alive. */
-  hear(report: HostReport): void {
+  receive(report: HostReport): void {
     const before = this.view(report.peer);
     const count = (before.version?.count ?? 0) + 1;
     this.views.set(report.peer, {
@@ -64,7 +64,7 @@ export class FakeMembership implements Membership {
   }
 
   /** Sets a peer's liveness as if the failure detector had determined it. */
-  find(peer: MemberId, liveness: Liveness): void {
+  setLiveness(peer: MemberId, liveness: Liveness): void {
     this.views.set(peer, { ...this.view(peer), liveness });
     for (const listener of this.#listeners) listener(peer);
   }

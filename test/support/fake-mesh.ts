@@ -12,19 +12,19 @@ import type {
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
-type ClusterLife = NonNullable<Parameters<Transport["setCluster"]>[0]>;
+type ClusterIncarnation = NonNullable<Parameters<Transport["setCluster"]>[0]>;
 
 interface Frame {
   readonly from: MemberId;
   readonly to: MemberId;
   readonly name: string;
   /** The `generation` of both ends at send time. The frame is dropped if either has changed. */
-  readonly lives: string;
+  readonly generations: string;
   readonly deliver: (node: FakeTransport) => void;
 }
 
 /** A message in transit, which tests can inspect or drop. */
-export interface Passing {
+export interface MeshMessage {
   readonly from: MemberId;
   readonly to: MemberId;
   /** Topic or method name. Responses are named `answer`. */
@@ -45,7 +45,7 @@ export class FakeMesh {
   /** One-way delay of every message. */
   latencyMs = 0;
   /** Called for every message, if set. Returning false drops it silently, as a full buffer would. */
-  filter: ((passing: Passing) => boolean) | null = null;
+  filter: ((message: MeshMessage) => boolean) | null = null;
   /** Messages delivered so far. */
   delivered = 0;
 
@@ -83,7 +83,7 @@ export class FakeMesh {
       const before = this.linked(a, b);
       this.#cut.add(`${a}>${b}`);
       if (options.oneWay !== true) this.#cut.add(`${b}>${a}`);
-      if (before && !this.linked(a, b)) this.#tell(a, b, "down");
+      if (before && !this.linked(a, b)) this.#emitLinkEvent(a, b, "down");
     }
   }
 
@@ -94,19 +94,19 @@ export class FakeMesh {
       const before = this.linked(a, b);
       this.#cut.delete(`${a}>${b}`);
       this.#cut.delete(`${b}>${a}`);
-      if (!before && this.linked(a, b)) this.#tell(a, b, "up");
-      else if (!before) this.#introduce(a, b);
+      if (!before && this.linked(a, b)) this.#emitLinkEvent(a, b, "up");
+      else if (!before) this.#exchangeHellos(a, b);
     }
     if (from === undefined) this.#cut.clear();
   }
 
   /** Returns whether messages pass in both directions and at least one agent maintains the link. */
   linked(a: MemberId, b: MemberId): boolean {
-    return this.#passes(a, b) && this.#passes(b, a) && this.kept(a, b);
+    return this.#canDeliver(a, b) && this.#canDeliver(b, a) && this.isLinkRequested(a, b);
   }
 
   /** Returns whether either agent requests a link to the other. */
-  kept(a: MemberId, b: MemberId): boolean {
+  isLinkRequested(a: MemberId, b: MemberId): boolean {
     const keeps = (id: MemberId, other: MemberId): boolean => this.#nodes.get(id)?.links?.has(other) ?? true;
     return keeps(a, b) || keeps(b, a);
   }
@@ -117,31 +117,31 @@ export class FakeMesh {
   }
 
   /** Changes an agent's cluster, incarnation or requested links, and emits the resulting link events. */
-  move(node: FakeTransport, enter: () => void, reason = "cut"): void {
+  reconfigure(node: FakeTransport, enter: () => void, reason = "cut"): void {
     const { self } = node;
     const others = [...this.#nodes.keys()].filter((id) => id !== self && this.#nodes.get(self) === node);
     const before = new Map(others.map((id) => [id, this.linked(self, id)]));
     enter();
     for (const id of others) {
       const now = this.linked(self, id);
-      if (now !== before.get(id)) this.#tell(self, id, now ? "up" : "down", reason);
-      if (!now) this.#introduce(self, id);
+      if (now !== before.get(id)) this.#emitLinkEvent(self, id, now ? "up" : "down", reason);
+      if (!now) this.#exchangeHellos(self, id);
     }
   }
 
-  #passes(from: MemberId, to: MemberId): boolean {
+  #canDeliver(from: MemberId, to: MemberId): boolean {
     return (
       !this.#cut.has(`${from}>${to}`) &&
-      areOne(this.#nodes.get(from)?.cluster ?? null, this.#nodes.get(to)?.cluster ?? null)
+      isSameIncarnation(this.#nodes.get(from)?.cluster ?? null, this.#nodes.get(to)?.cluster ?? null)
     );
   }
 
-  #lives(from: MemberId, to: MemberId): string {
-    return `${this.#nodes.get(from)?.life ?? 0} ${this.#nodes.get(to)?.life ?? 0}`;
+  #generations(from: MemberId, to: MemberId): string {
+    return `${this.#nodes.get(from)?.generation ?? 0} ${this.#nodes.get(to)?.generation ?? 0}`;
   }
 
   /** Agents that reject each other still exchange hello messages if the network connects them. */
-  #introduce(a: MemberId, b: MemberId): void {
+  #exchangeHellos(a: MemberId, b: MemberId): void {
     if (!this.open(a, b)) return;
     for (const [self, peer] of [
       [a, b],
@@ -151,8 +151,8 @@ export class FakeMesh {
       const theirs = this.#nodes.get(peer)?.cluster ?? null;
       if (ours === null || theirs === null || ours.clusterId !== theirs.clusterId) continue;
       const { incarnation, lineage } = theirs;
-      const apart = incarnation === ours.incarnation && lineage !== ours.lineage;
-      if (apart) this.#nodes.get(self)?.emit({ type: "apart", peer, incarnation });
+      const diverged = incarnation === ours.incarnation && lineage !== ours.lineage;
+      if (diverged) this.#nodes.get(self)?.emit({ type: "apart", peer, incarnation });
       if (incarnation > ours.incarnation)
         this.#nodes.get(self)?.emit({ type: "outlived", peer, incarnation });
     }
@@ -163,16 +163,16 @@ export class FakeMesh {
   }
 
   /** Queues a message. Returns false if there is no link, like a transport without a connection. */
-  post(passing: Passing, deliver: (node: FakeTransport, body: Wire) => void): boolean {
-    const { from, to, name } = passing;
-    if (!this.#nodes.has(to) || !this.#passes(from, to)) return false;
-    if (this.filter !== null && !this.filter(passing)) return true;
-    const text = JSON.stringify(passing.body); // Serialize so that the receiver gets a copy.
+  post(message: MeshMessage, deliver: (node: FakeTransport, body: Wire) => void): boolean {
+    const { from, to, name } = message;
+    if (!this.#nodes.has(to) || !this.#canDeliver(from, to)) return false;
+    if (this.filter !== null && !this.filter(message)) return true;
+    const text = JSON.stringify(message.body); // Serialize so that the receiver gets a copy.
     const frame: Frame = {
       from,
       to,
       name,
-      lives: this.#lives(from, to),
+      generations: this.#generations(from, to),
       deliver: (node) => deliver(node, JSON.parse(text) as Wire),
     };
     if (this.latencyMs > 0) void this.#clock.sleep(this.latencyMs).then(() => this.#deliver(frame));
@@ -194,13 +194,13 @@ export class FakeMesh {
 
   #deliver(frame: Frame): void {
     const node = this.#nodes.get(frame.to);
-    if (node === undefined || !this.#passes(frame.from, frame.to)) return;
-    if (this.#lives(frame.from, frame.to) !== frame.lives) return;
+    if (node === undefined || !this.#canDeliver(frame.from, frame.to)) return;
+    if (this.#generations(frame.from, frame.to) !== frame.generations) return;
     this.delivered += 1;
     frame.deliver(node);
   }
 
-  #tell(a: MemberId, b: MemberId, type: "up" | "down", reason = "cut"): void {
+  #emitLinkEvent(a: MemberId, b: MemberId, type: "up" | "down", reason = "cut"): void {
     for (const [self, peer] of [
       [a, b],
       [b, a],
@@ -234,15 +234,15 @@ export class FakeTransport implements Transport {
   readonly #methods = new Map<string, (from: MemberId, body: Wire, signal: AbortSignal) => Promise<Wire>>();
   readonly #listeners = new Set<(event: PeerEvent) => void>();
   readonly #closed = new AbortController();
-  readonly #heardMs = new Map<MemberId, number>();
+  readonly #lastReceivedMs = new Map<MemberId, number>();
   /** Pending requests: maps the callback that fails a request to the peer it was sent to. */
-  readonly #asked = new Map<() => void, MemberId>();
+  readonly #pendingRequests = new Map<() => void, MemberId>();
   members: readonly PeerAddresses[] = [];
   /** The peers that this agent maintains links to, or null for all. */
   links: ReadonlySet<MemberId> | null = null;
-  cluster: ClusterLife | null = null;
+  cluster: ClusterIncarnation | null = null;
   /** Number of times that this agent has changed its cluster or incarnation. */
-  life = 0;
+  generation = 0;
 
   constructor(self: MemberId, mesh: FakeMesh, clock: Clock) {
     this.self = self;
@@ -251,10 +251,10 @@ export class FakeTransport implements Transport {
   }
 
   send(to: MemberId, _stream: StreamClass, topic: string, body: Wire): boolean {
-    if (this.#closed.signal.aborted || !this.#mesh.kept(this.self, to)) return false;
+    if (this.#closed.signal.aborted || !this.#mesh.isLinkRequested(this.self, to)) return false;
     const { self } = this;
     return this.#mesh.post({ from: self, to, name: topic, body }, (node, received) => {
-      node.#heardMs.set(self, node.#clock.monotonicMs());
+      node.#lastReceivedMs.set(self, node.#clock.monotonicMs());
       node.#messages.get(topic)?.(self, received);
     });
   }
@@ -272,28 +272,28 @@ export class FakeTransport implements Transport {
     options: { readonly timeoutMs: number; readonly signal?: AbortSignal },
   ): Promise<Wire> {
     options.signal?.throwIfAborted();
-    const answer = Promise.withResolvers<Wire>();
+    const response = Promise.withResolvers<Wire>();
     const ended = new AbortController();
     const sent =
       !this.#closed.signal.aborted &&
       this.#mesh.post({ from: this.self, to, name: method, body }, (node, received) => {
-        node.#heardMs.set(this.self, node.#clock.monotonicMs());
-        void node.#answer(this.self, method, received, answer, ended.signal);
+        node.#lastReceivedMs.set(this.self, node.#clock.monotonicMs());
+        void node.#respond(this.self, method, received, response, ended.signal);
       });
     if (!sent) throw new AppError("peer_unreachable", { peer: to });
-    const stop = (): void => answer.reject(options.signal?.reason);
-    const gone = (): void => answer.reject(new AppError("peer_timeout", { peer: to }));
-    this.#asked.set(gone, to);
+    const stop = (): void => response.reject(options.signal?.reason);
+    const gone = (): void => response.reject(new AppError("peer_timeout", { peer: to }));
+    this.#pendingRequests.set(gone, to);
     options.signal?.addEventListener("abort", stop, { once: true });
     void this.#clock.sleep(options.timeoutMs, ended.signal).then(
-      () => answer.reject(new AppError("peer_timeout", { peer: to })),
+      () => response.reject(new AppError("peer_timeout", { peer: to })),
       () => undefined,
     );
     try {
-      return await answer.promise;
+      return await response.promise;
     } finally {
       options.signal?.removeEventListener("abort", stop);
-      this.#asked.delete(gone);
+      this.#pendingRequests.delete(gone);
       ended.abort();
     }
   }
@@ -316,17 +316,17 @@ export class FakeTransport implements Transport {
     return kept.filter((peer) => peer !== this.self && !connected.has(peer));
   }
 
-  async answers(peer: MemberId): Promise<boolean> {
+  async isResponsive(peer: MemberId): Promise<boolean> {
     return this.connected().includes(peer);
   }
 
-  doubt(): void {
+  dropIfUnresponsive(): void {
     // Nothing to check: fake links report their state changes immediately.
   }
 
-  heardMsAgo(peer: MemberId): number {
+  lastReceivedMsAgo(peer: MemberId): number {
     if (!this.connected().includes(peer)) return Infinity;
-    return this.#clock.monotonicMs() - (this.#heardMs.get(peer) ?? -Infinity);
+    return this.#clock.monotonicMs() - (this.#lastReceivedMs.get(peer) ?? -Infinity);
   }
 
   onPeer(listener: (event: PeerEvent) => void): Disposable {
@@ -339,19 +339,19 @@ export class FakeTransport implements Transport {
   }
 
   setLinks(peers: ReadonlySet<MemberId> | null): void {
-    this.#mesh.move(this, () => (this.links = peers), "unused");
+    this.#mesh.reconfigure(this, () => (this.links = peers), "unused");
   }
 
-  setCluster(cluster: ClusterLife | null): void {
-    this.#mesh.move(this, () => {
-      if (!areOne(this.cluster, cluster)) this.life += 1;
+  setCluster(cluster: ClusterIncarnation | null): void {
+    this.#mesh.reconfigure(this, () => {
+      if (!isSameIncarnation(this.cluster, cluster)) this.generation += 1;
       this.cluster = cluster;
     });
   }
 
   emit(event: PeerEvent): void {
     if (event.type === "down") {
-      for (const [gone, peer] of this.#asked) if (peer === event.peer) gone();
+      for (const [gone, peer] of this.#pendingRequests) if (peer === event.peer) gone();
     }
     for (const listener of this.#listeners) listener(event);
   }
@@ -360,15 +360,15 @@ export class FakeTransport implements Transport {
     this.#closed.abort(new Error("the transport is closed"));
   }
 
-  async #answer(
+  async #respond(
     from: MemberId,
     method: string,
     body: Wire,
-    answer: PromiseWithResolvers<Wire>,
-    givenUp: AbortSignal,
+    response: PromiseWithResolvers<Wire>,
+    callerSignal: AbortSignal,
   ): Promise<void> {
     const { self } = this;
-    const back = (outcome: Wire, settle: (received: Wire) => void): void => {
+    const reply = (outcome: Wire, settle: (received: Wire) => void): void => {
       if (this.#closed.signal.aborted) return;
       this.#mesh.post({ from: self, to: from, name: "answer", body: outcome }, (_node, received) =>
         settle(received),
@@ -377,7 +377,7 @@ export class FakeTransport implements Transport {
     const handler = this.#methods.get(method);
     const serving = new AbortController();
     const stop = (): void => serving.abort();
-    const ends = [this.#closed.signal, givenUp];
+    const ends = [this.#closed.signal, callerSignal];
     for (const end of ends) end.addEventListener("abort", stop, { once: true });
     if (ends.some(({ aborted }) => aborted)) stop();
     try {
@@ -385,18 +385,18 @@ export class FakeTransport implements Transport {
       const result = await handler(from, body, serving.signal).finally(() => {
         for (const end of ends) end.removeEventListener("abort", stop);
       });
-      back(result, answer.resolve);
+      reply(result, response.resolve);
     } catch (error) {
       const refusal = (
         error instanceof AppError ? error : new AppError("internal_error", { incident: randomUUID() })
       ).toRefusal();
-      back(refusal as unknown as Wire, () => answer.reject(AppError.of(refusal)));
+      reply(refusal as unknown as Wire, () => response.reject(AppError.of(refusal)));
     }
   }
 }
 
 /** An agent with no cluster set matches every cluster, because most tests have only one. */
-function areOne(a: ClusterLife | null, b: ClusterLife | null): boolean {
+function isSameIncarnation(a: ClusterIncarnation | null, b: ClusterIncarnation | null): boolean {
   if (a === null || b === null) return true;
   return a.clusterId === b.clusterId && a.incarnation === b.incarnation && a.lineage === b.lineage;
 }

@@ -3,7 +3,7 @@ import { createHash, randomBytes } from "node:crypto";
 import type { Passwords } from "#agent/ports/credentials.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { PASSWORD_HASHES_WAITING_MAX } from "#shared/lib/limits.ts";
-import { Shares } from "#shared/lib/shares.ts";
+import { FairShareLimiter } from "#shared/lib/shares.ts";
 import type { PasswordVerifier } from "#shared/registry/records/user.ts";
 
 /** A `Passwords` fake that verifies instantly and counts the checks. `hold` blocks them until `release`. */
@@ -15,7 +15,7 @@ export class FakePasswords implements Passwords {
   /** The caller whose queue quota the last password check used. */
   lastCaller = "";
   /** Slots for one running password check and the queued ones. */
-  readonly #places = new Shares(1 + PASSWORD_HASHES_WAITING_MAX);
+  readonly #slots = new FairShareLimiter(1 + PASSWORD_HASHES_WAITING_MAX);
   #held: PromiseWithResolvers<void> | null = null;
 
   hold(): void {
@@ -38,7 +38,7 @@ export class FakePasswords implements Passwords {
   }
 
   async verify(password: string, verifier: PasswordVerifier | null, caller = ""): Promise<boolean> {
-    const release = this.#places.take(caller);
+    const release = this.#slots.take(caller);
     if (release === null) throw new AppError("overloaded", { what: "the checking of passwords" });
     this.hashes += 1;
     this.lastCaller = caller;

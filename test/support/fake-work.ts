@@ -1,33 +1,33 @@
-import type { HostTask, HostWork } from "#agent/ports/jobs.ts";
+import type { HostTask, TaskHandler } from "#agent/ports/jobs.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 
 /** Names of the resources created on a host. They survive agent restarts. */
-export type HostThings = Set<string>;
+export type HostResources = Set<string>;
 
 /**
  * A task handler that idempotently creates named resources: `{"thing": "disk 1"}`. With `"holds": true` the task blocks
  * until `release` or an abort. With `"fails": true` it fails.
  */
-export class FakeWork implements HostWork {
+export class FakeWork implements TaskHandler {
   readonly name = "make";
-  readonly things: HostThings;
+  readonly resources: HostResources;
   /** Callbacks that release the blocked tasks. */
   readonly held = new Set<() => void>();
 
-  constructor(things: HostThings = new Set()) {
-    this.things = things;
+  constructor(resources: HostResources = new Set()) {
+    this.resources = resources;
   }
 
-  async carryOut({ params, signal, tell }: HostTask): Promise<unknown> {
+  async execute({ params, signal, appendLog }: HostTask): Promise<unknown> {
     const thing = String(params["thing"]);
     if (params["fails"] === true)
       throw new AppError("change_refused", { what: `make ${thing}`, reason: "there is no room" });
-    tell(`making ${thing}`);
+    appendLog(`making ${thing}`);
     signal.throwIfAborted();
     if (params["holds"] === true) await this.#released(signal);
     signal.throwIfAborted();
     // Creating a resource that already exists succeeds.
-    this.things.add(thing);
+    this.resources.add(thing);
     return { thing };
   }
 

@@ -12,16 +12,16 @@ export function freePort(): Promise<number> {
 }
 
 /** Recently allocated ports are not reused, because their owners may not be listening yet. */
-const REMEMBERED = 200;
-let given: readonly number[] = [];
+const RECENT_PORTS_MAX = 200;
+let recentPorts: readonly number[] = [];
 
 /** Returns the first of `count` consecutive free ports. */
 export async function freePorts(address: string, count: number): Promise<number> {
   for (;;) {
     const port = FROM + Math.floor(Math.random() * (TO - FROM));
     const all = Array.from({ length: count }, (_, n) => port + n);
-    if (all.some((one) => given.includes(one))) continue;
-    given = [...given, ...all].slice(-REMEMBERED);
+    if (all.some((one) => recentPorts.includes(one))) continue;
+    recentPorts = [...recentPorts, ...all].slice(-RECENT_PORTS_MAX);
     if ((await Promise.all(all.map((one) => canListen(address, one)))).every(Boolean)) return port;
   }
 }

@@ -7,7 +7,7 @@ import type { AgentProcess } from "#test/support/agents.ts";
 
 const SCRIPT = new URL("ganeti-client.py", import.meta.url).pathname;
 
-interface Said {
+interface Reply {
   readonly result?: unknown;
   readonly error?: string;
   readonly code?: number;
@@ -34,18 +34,18 @@ export class GanetiClient implements AsyncDisposable {
   }
 
   /** Calls a method of the Python client. Returns its result or rejects with its exception. */
-  async call(method: string, args: readonly unknown[] = [], named: object = {}): Promise<unknown> {
-    this.#child.stdin.write(`${JSON.stringify([method, args, named])}\n`);
+  async call(method: string, args: readonly unknown[] = [], kwargs: object = {}): Promise<unknown> {
+    this.#child.stdin.write(`${JSON.stringify([method, args, kwargs])}\n`);
     const { value, done } = await this.#lines.next();
     if (done === true) throw new Error(`the client ended in ${method}`);
-    const said = JSON.parse(value) as Said;
-    if (said.error !== undefined) throw new Error(`${method}: ${said.error}`);
-    return said.result;
+    const reply = JSON.parse(value) as Reply;
+    if (reply.error !== undefined) throw new Error(`${method}: ${reply.error}`);
+    return reply.result;
   }
 
   /** Calls a method that submits a job, and returns the job once it has finished. */
-  async job(method: string, args: readonly unknown[] = [], named: object = {}): Promise<EndedJob> {
-    const id = await this.call(method, args, named);
+  async job(method: string, args: readonly unknown[] = [], kwargs: object = {}): Promise<EndedJob> {
+    const id = await this.call(method, args, kwargs);
     await this.call("WaitForJobCompletion", [id, 1]);
     return (await this.call("GetJobStatus", [id])) as EndedJob;
   }

@@ -6,7 +6,7 @@ import { join } from "node:path";
 import type { ConsoleOutput } from "#agent/ports/instances.ts";
 
 /** Debian's cloud kernel and some of its modules, installed by .ci/setup. */
-const FOLDER = "/opt/muster-tests/guest";
+const KERNEL_DIRECTORY = "/opt/muster-tests/guest";
 const MODULES = [
   "virtio_pci",
   "virtio_blk",
@@ -19,10 +19,10 @@ const MODULES = [
   "pvpanic-mmio",
 ];
 /** Timeout for an emulated guest to boot or respond. */
-const ANSWER_MS_MAX = 120_000;
+const GUEST_TIMEOUT_MS = 120_000;
 
 /** The reason why VMs cannot run on this machine, or null if they can. */
-export const WITHOUT_GUESTS = existsSync(FOLDER)
+export const VM_SKIP_REASON = existsSync(KERNEL_DIRECTORY)
   ? null
   : "there is no kernel for guests: .ci/setup fetches it";
 /** Minimum memory with which the test guest boots. */
@@ -30,9 +30,9 @@ export const GUEST_MIB = 128;
 
 /** Builds a minimal Linux guest in the directory and returns its fields for the `systems` setting. */
 export async function makeGuest(
-  folder: string,
+  directory: string,
 ): Promise<{ kernel: string; initrd: string; kernel_args: string }> {
-  const tree = join(folder, "tree");
+  const tree = join(directory, "tree");
   for (const name of ["bin", "dev", "modules", "proc", "sys"])
     await mkdir(join(tree, name), { recursive: true });
   await copyFile("/bin/busybox", join(tree, "bin/busybox"));
@@ -40,22 +40,22 @@ export async function makeGuest(
   const ordered = new Set<string>();
   const add = async (name: string): Promise<void> => {
     // The module file is missing if the kernel has it built in.
-    const module = await readFile(join(FOLDER, `${name}.ko`), "latin1").catch(() => null);
+    const module = await readFile(join(KERNEL_DIRECTORY, `${name}.ko`), "latin1").catch(() => null);
     if (module === null) return;
     for (const needed of /\0depends=([^\0]+)/.exec(module)?.[1]?.split(",") ?? []) await add(needed);
     ordered.add(name);
   };
   for (const name of MODULES) await add(name);
   for (const [place, name] of [...ordered].entries())
-    await copyFile(join(FOLDER, `${name}.ko`), join(tree, "modules", `${100 + place}.ko`));
-  const initrd = join(folder, "initrd");
+    await copyFile(join(KERNEL_DIRECTORY, `${name}.ko`), join(tree, "modules", `${100 + place}.ko`));
+  const initrd = join(directory, "initrd");
   execFileSync("sh", ["-c", 'chmod +x init && find . | busybox cpio -o -H newc >"$0" 2>/dev/null', initrd], {
     cwd: tree,
   });
   await rm(tree, { recursive: true });
   // `no_timer_check`: under load, an emulated timer can fail the kernel's boot-time check.
   return {
-    kernel: join(FOLDER, "kernel"),
+    kernel: join(KERNEL_DIRECTORY, "kernel"),
     initrd,
     kernel_args: "quiet no_timer_check mitigations=off cryptomgr.notests",
   };
@@ -79,14 +79,14 @@ export class GuestShell {
   }
 
   /** Connects to the guest's shell and resolves once the guest has booted. */
-  static async at(serial: Serial): Promise<GuestShell> {
+  static async connect(serial: Serial): Promise<GuestShell> {
     const shell = new GuestShell(serial);
     // Repeat the probe, because input sent before the guest has booted is lost.
-    const knocking = setInterval(() => void shell.type("echo ans''wers").catch(() => undefined), 300);
+    const probeTimer = setInterval(() => void shell.type("echo ans''wers").catch(() => undefined), 300);
     try {
       await shell.#until(/answers/);
     } finally {
-      clearInterval(knocking);
+      clearInterval(probeTimer);
     }
     return shell;
   }
@@ -100,21 +100,21 @@ export class GuestShell {
     this.#commands += 1;
     const mark = `${process.pid}.${Date.now()}.${this.#commands}`;
     await this.type(`echo "<${mark}"; ${command}; echo "${mark}>"`);
-    const [, said = ""] = await this.#until(new RegExp(`<${mark}\\n(.*)${mark}>\\n`, "s"));
-    return said.trim();
+    const [, output = ""] = await this.#until(new RegExp(`<${mark}\\n(.*)${mark}>\\n`, "s"));
+    return output.trim();
   }
 
-  async #until(wanted: RegExp): Promise<RegExpExecArray> {
-    for (const lateMs = performance.now() + ANSWER_MS_MAX; performance.now() < lateMs;) {
+  async #until(pattern: RegExp): Promise<RegExpExecArray> {
+    for (const deadlineMs = performance.now() + GUEST_TIMEOUT_MS; performance.now() < deadlineMs;) {
       const { data, next, ended } = await this.#serial.read(this.#from);
       if (ended !== null) throw new Error(`${ended}, after: ${this.#unread}`);
       this.#from = next;
       this.#unread += Buffer.from(data, "base64").toString().replaceAll("\r", "");
-      const found = wanted.exec(this.#unread);
+      const found = pattern.exec(this.#unread);
       if (found === null) continue;
       this.#unread = "";
       return found;
     }
-    throw new Error(`the guest does not print ${wanted}, but: ${this.#unread}`);
+    throw new Error(`the guest does not print ${pattern}, but: ${this.#unread}`);
   }
 }

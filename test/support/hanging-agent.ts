@@ -1,9 +1,9 @@
 import { SystemClock } from "#agent/clock/system-clock.ts";
-import { Instances } from "#agent/instances/instances.ts";
-import { LeaseOffice } from "#agent/supervision/lease.ts";
+import { InstanceManager } from "#agent/instances/instances.ts";
+import { LeaseManager } from "#agent/supervision/lease.ts";
 import { uptimeMs } from "#agent/supervision/uptime.ts";
 import { LocalRegistry } from "#test/support/local-registry.ts";
-import { wantInstance } from "#test/support/instances.ts";
+import { makeInstanceSpec } from "#test/support/instances.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
 
@@ -22,18 +22,18 @@ const transport = {
   request: () => Promise.reject(new Error("alone")),
   onRequest: () => undefined,
 };
-const office = new LeaseOffice({ registry, uptimeMs });
-const instances = await Instances.open(
-  { registry, office, clock: new SystemClock(), log: new RecordingLog(), transport },
+const leaseManager = new LeaseManager({ registry, uptimeMs });
+const instances = await InstanceManager.open(
+  { registry, leaseManager, clock: new SystemClock(), log: new RecordingLog(), transport },
   {
     dataDir: root,
     systems: [{ name: "web", kind: "process", command: ["sleep", "1000"], user: null }],
-    folder: `${root}/disks`,
+    directory: `${root}/disks`,
     exports: `${root}/exports`,
     shared: null,
     secretPath: null,
   },
 );
 await instances.start();
-await registry.submit({ type: "instance.create", ...wantInstance(1), nics: [], host: SELF }, by);
+await registry.submit({ type: "instance.create", ...makeInstanceSpec(1), nics: [], host: SELF }, by);
 setInterval(() => undefined, 60_000);

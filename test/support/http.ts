@@ -1,7 +1,7 @@
 import { request as httpRequest, Agent as HttpAgent, type IncomingHttpHeaders } from "node:http";
 import { request as httpsRequest, Agent as HttpsAgent } from "node:https";
 
-export interface Answer {
+export interface ApiResponse {
   readonly status: number;
   readonly headers: IncomingHttpHeaders;
   readonly text: string;
@@ -10,7 +10,7 @@ export interface Answer {
   readonly json: any;
 }
 
-export interface Call {
+export interface CallOptions {
   readonly method?: string;
   readonly body?: unknown;
   readonly headers?: Record<string, string>;
@@ -26,7 +26,7 @@ const secure = new HttpsAgent({ keepAlive: true, rejectUnauthorized: false, maxS
 const plain = new HttpAgent({ keepAlive: true, maxSockets: 256 });
 
 /** Calls a REST API. Resolves for any HTTP status, and rejects on a connection error or timeout. */
-export function call(url: string, options: Call = {}): Promise<Answer> {
+export function call(url: string, options: CallOptions = {}): Promise<ApiResponse> {
   const target = new URL(url);
   const payload = options.body === undefined ? undefined : Buffer.from(JSON.stringify(options.body));
   const headers: Record<string, string> = { ...options.headers };

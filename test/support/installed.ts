@@ -9,7 +9,7 @@ import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 import { Bundle } from "./bundle.ts";
 
 /** Bundles the agent once for all test projects that run agents. Starting from source takes twice as long. */
-export default async function makeInstalled(): Promise<(() => Promise<void>) | undefined> {
+export default async function setUpBundle(): Promise<(() => Promise<void>) | undefined> {
   if (process.env["MUSTER_TEST_MAIN"] !== undefined) return undefined;
   const bundle = await Bundle.make();
   process.env["MUSTER_TEST_MAIN"] = bundle.main;

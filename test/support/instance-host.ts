@@ -1,10 +1,15 @@
-import type { HostWork } from "#agent/ports/jobs.ts";
+import type { TaskHandler } from "#agent/ports/jobs.ts";
 import type { HostReport } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { exportOf } from "#shared/instances/exports.ts";
-import { AWAITED, PREPARE, RECEIVE, SEND } from "#shared/instances/remote.ts";
-import { SETTLE } from "#shared/instances/steps.ts";
-import { EXPORT, IMPORT, REMAKE } from "#shared/instances/work.ts";
+import {
+  REMOTE_IMPORT_LOG_PREFIX,
+  PREPARE_TRANSFER_TASK,
+  RECEIVE_INSTANCE_TASK,
+  SEND_INSTANCE_TASK,
+} from "#shared/instances/remote.ts";
+import { SETTLE_TASK } from "#shared/instances/steps.ts";
+import { EXPORT_TASK, IMPORT_TASK, RECREATE_DISKS_TASK } from "#shared/instances/work.ts";
 import type { HostInstances, InstanceExport, InstanceReport } from "#shared/model/instances.ts";
 import type { CommandOf } from "#shared/registry/commands.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -12,7 +17,7 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 interface Deps {
   readonly registry: Registry;
   /** Receives the host's reports. */
-  readonly hear: (report: HostReport) => void;
+  readonly onReport: (report: HostReport) => void;
 }
 
 /** Dummy credentials in the format that clusters authenticate each other with. They are never verified. */
@@ -23,7 +28,7 @@ const PROOF = {
 };
 
 /** A fake host whose instances reach their desired state instantly, without running anything. */
-export class InstanceHost implements Disposable {
+export class FakeInstanceHost implements Disposable {
   readonly #deps: Deps;
   readonly #self: Omit<HostReport, "instances">;
   readonly #systems: HostInstances["systems"];
@@ -36,42 +41,45 @@ export class InstanceHost implements Disposable {
     this.#self = self;
     this.#systems = systems;
     this.#subscription = deps.registry.onChange((changes) => {
-      for (const { topic, id } of changes) if (topic === "instances") this.#follow(id);
+      for (const { topic, id } of changes) if (topic === "instances") this.#reconcile(id);
     });
-    this.#tell();
+    this.#publishReport();
   }
 
   /** The fake host's task handlers. They never lose or copy a disk. */
-  get works(): readonly HostWork[] {
+  get works(): readonly TaskHandler[] {
     return [
       {
-        name: SETTLE,
-        carryOut: async ({ params }) => {
-          this.#follow(String(params["uuid"]));
+        name: SETTLE_TASK,
+        execute: async ({ params }) => {
+          this.#reconcile(String(params["uuid"]));
           return { state: this.#reports.get(String(params["uuid"]))?.state ?? null };
         },
       },
       {
-        name: EXPORT,
-        carryOut: async ({ params }) => {
+        name: EXPORT_TASK,
+        execute: async ({ params }) => {
           const known = this.#deps.registry.state.instances.get(String(params["uuid"]));
           if (known !== undefined) this.#exports.set(known.name, exportOf(known));
-          this.#tell();
+          this.#publishReport();
         },
       },
-      { name: PREPARE, carryOut: async () => PROOF },
+      { name: PREPARE_TRANSFER_TASK, execute: async () => PROOF },
       {
-        name: RECEIVE,
-        carryOut: async ({ params, tell }) => {
+        name: RECEIVE_INSTANCE_TASK,
+        execute: async ({ params, appendLog }) => {
           const create = params["create"] as CommandOf<"instance.create">;
           const place = ["127.0.0.1", 4711, "a1", "b2", "c3"];
           const disks = create.disks.map(() => place);
-          tell(AWAITED + JSON.stringify({ disks, x509_ca: PROOF.x509_ca }));
+          appendLog(REMOTE_IMPORT_LOG_PREFIX + JSON.stringify({ disks, x509_ca: PROOF.x509_ca }));
           await this.#deps.registry.submit(create, { by: "agent" });
           return null;
         },
       },
-      ...[IMPORT, REMAKE, SEND].map((name) => ({ name, carryOut: async () => null })),
+      ...[IMPORT_TASK, RECREATE_DISKS_TASK, SEND_INSTANCE_TASK].map((name) => ({
+        name,
+        execute: async () => null,
+      })),
     ];
   }
 
@@ -79,34 +87,35 @@ export class InstanceHost implements Disposable {
     this.#subscription[Symbol.dispose]();
   }
 
-  #follow(uuid: string): void {
+  #reconcile(uuid: string): void {
     const { registry } = this.#deps;
     const { peer } = this.#self;
     const known = registry.state.instances.get(uuid);
     const before = JSON.stringify([...this.#reports]);
     if (known?.host === peer && known.deleting === undefined) this.#reports.set(uuid, reportOf(known));
     else this.#reports.delete(uuid);
-    if (JSON.stringify([...this.#reports]) !== before) this.#tell();
+    if (JSON.stringify([...this.#reports]) !== before) this.#publishReport();
     if (known === undefined) return;
-    const said = { uuid, term: known.term };
-    if (known.host === peer && known.deleting) this.#submit({ type: "instance.deleted", ...said });
-    if (known.host === peer && known.source !== null) this.#submit({ type: "instance.arrived", ...said });
+    const instanceRef = { uuid, term: known.term };
+    if (known.host === peer && known.deleting) this.#submit({ type: "instance.deleted", ...instanceRef });
+    if (known.host === peer && known.source !== null)
+      this.#submit({ type: "instance.arrived", ...instanceRef });
     if (known.former === peer && known.host === null && !known.released)
-      this.#submit({ type: "instance.released", ...said });
+      this.#submit({ type: "instance.released", ...instanceRef });
   }
 
   #submit(command: Parameters<Registry["submit"]>[0]): void {
     void this.#deps.registry.submit(command, { by: "agent" });
   }
 
-  #tell(): void {
+  #publishReport(): void {
     const instances = [...this.#reports.values()];
     const offer = { systems: this.#systems, shared: null, limits: "none" as const, used: 0 };
     const exports = [...this.#exports.values()];
-    this.#deps.hear({ ...this.#self, instances: { ...offer, exports, instances } });
+    this.#deps.onReport({ ...this.#self, instances: { ...offer, exports, instances } });
   }
 }
 
-function reportOf({ uuid, wanted, memory, vcpus }: Instance): InstanceReport {
-  return { uuid, state: wanted === "up" ? "up" : "down", memory: memory.max, vcpus, why: "" };
+function reportOf({ uuid, wanted: desired, memory, vcpus }: Instance): InstanceReport {
+  return { uuid, state: desired === "up" ? "up" : "down", memory: memory.max, vcpus, why: "" };
 }

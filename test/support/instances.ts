@@ -1,16 +1,16 @@
 import type { Driver, Drivers } from "#agent/instances/drivers/driver.ts";
 import type { NewInstance } from "#shared/instances/work.ts";
-import type { Scene } from "#shared/instances/scene.ts";
+import type { ClusterView } from "#shared/instances/scene.ts";
 import { InstanceKind, type HostInstances } from "#shared/model/instances.ts";
 import { versionOfLevel } from "#shared/registry/level.ts";
 import { makeFacts } from "#test/support/builders.ts";
 import { makeCluster, makeMember, RegistryLog } from "#test/support/registry-log.ts";
 
 const MIB = 1024 * 1024;
-type Heard = ReturnType<Scene["membership"]["view"]>;
+type MemberView = ReturnType<ClusterView["membership"]["view"]>;
 
 /** Builds an instance creation request. `n` makes the uuid and name unique. */
-export function wantInstance(n: number, more: Partial<NewInstance> = {}): NewInstance {
+export function makeInstanceSpec(n: number, more: Partial<NewInstance> = {}): NewInstance {
   const nic = { name: null, mac: null, ip: null, mode: null, link: null, vlan: null, network: null };
   return {
     uuid: `i-${n}`,
@@ -48,7 +48,10 @@ export function withHosts(count: number, { level = 2 }: { readonly level?: 2 | 3
 }
 
 /** Builds the view of a live host that offers the system `web`, 8 GiB of memory and 100 GiB of disk. */
-export function offers(more: Partial<HostInstances> = {}, of: { readonly memory?: number } = {}): Heard {
+export function makeHostView(
+  more: Partial<HostInstances> = {},
+  of: { readonly memory?: number } = {},
+): MemberView {
   const storage = { kind: "persistent", path: "/", size: 102_400 * MIB, free: 102_400 * MIB } as const;
   const rest = { filesystem: null, device: null, mount_point: null, rotational: null };
   const facts = makeFacts({
@@ -60,8 +63,11 @@ export function offers(more: Partial<HostInstances> = {}, of: { readonly memory?
 }
 
 /** Builds a cluster view from the hosts' reports, in member order. An omitted host is unknown. */
-export function sceneOf({ state }: RegistryLog, hosts: readonly (Heard | undefined)[]): Scene {
-  const view = (peer: string): Heard =>
+export function clusterViewOf(
+  { state }: RegistryLog,
+  hosts: readonly (MemberView | undefined)[],
+): ClusterView {
+  const view = (peer: string): MemberView =>
     hosts[Number(peer.slice("peer-".length)) - 1] ?? { liveness: "unknown", report: null };
   return { registry: state, membership: { view } };
 }

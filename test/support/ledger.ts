@@ -1,7 +1,7 @@
 import { vi } from "vitest";
 
 /** A client's connection to a database that may or may not accept writes. */
-export interface Place {
+export interface WriteTarget {
   readonly name: string;
   /** Writes a key. Rejects if the database does not accept writes. */
   readonly write: (key: string) => Promise<void>;
@@ -19,14 +19,14 @@ export interface Acknowledged {
 const LONG = { timeout: 60_000, interval: 20 };
 
 /** A client that writes sequential keys to whichever database accepts them and records the acknowledgments. */
-export class Ledger implements AsyncDisposable {
+export class RecordingWriter implements AsyncDisposable {
   readonly acknowledged: Acknowledged[] = [];
-  readonly #over = new AbortController();
+  readonly #stopped = new AbortController();
   readonly #writing: Promise<void>;
 
   /** @param pauseMs Delay between write attempts. */
-  constructor(name: string, places: readonly Place[], pauseMs = 10) {
-    this.#writing = this.#write(name, places, pauseMs);
+  constructor(name: string, targets: readonly WriteTarget[], pauseMs = 10) {
+    this.#writing = this.#write(name, targets, pauseMs);
   }
 
   get keys(): readonly string[] {
@@ -43,17 +43,17 @@ export class Ledger implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    this.#over.abort();
+    this.#stopped.abort();
     await this.#writing;
   }
 
-  async #write(name: string, places: readonly Place[], pauseMs: number): Promise<void> {
-    for (let [n, at] = [0, 0]; !this.#over.signal.aborted; n += 1) {
-      const place = places[at % places.length] as Place;
+  async #write(name: string, targets: readonly WriteTarget[], pauseMs: number): Promise<void> {
+    for (let [n, at] = [0, 0]; !this.#stopped.signal.aborted; n += 1) {
+      const target = targets[at % targets.length] as WriteTarget;
       const key = `${name} ${n}`;
       const fromMs = performance.now();
-      await place.write(key).then(
-        () => this.acknowledged.push({ key, by: place.name, fromMs, toMs: performance.now() }),
+      await target.write(key).then(
+        () => this.acknowledged.push({ key, by: target.name, fromMs, toMs: performance.now() }),
         () => (at += 1),
       );
       await new Promise((resolve) => setTimeout(resolve, pauseMs));

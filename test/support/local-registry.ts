@@ -13,7 +13,7 @@ import type { Command } from "#shared/registry/commands.ts";
 import type { Envelope } from "#shared/registry/envelope.ts";
 import { applyEntry } from "#shared/registry/reduce.ts";
 import { emptyState } from "#shared/registry/empty-state.ts";
-import { notYet } from "#shared/registry/requirements.ts";
+import { checkRulesLevel } from "#shared/registry/requirements.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
 import type { Change, RegistryState } from "#shared/registry/state.ts";
 import type { Topic } from "#shared/registry/tables.ts";
@@ -22,7 +22,7 @@ import { RegistryLog } from "#test/support/registry-log.ts";
 
 const SELF = "12D3KooWLocal";
 
-type Waiting = { readonly timeoutMs: number; readonly signal?: AbortSignal };
+type WaitOptions = { readonly timeoutMs: number; readonly signal?: AbortSignal };
 
 /** A timer may fire a fraction of a millisecond before its time by the monotonic clock. */
 const TIMER_EARLY_MS = 2;
@@ -67,8 +67,8 @@ export class LocalRegistry implements Registry {
 
   async submit<C extends Command>(command: C, options: SubmitOptions): Promise<Submitted<C>> {
     options.signal?.throwIfAborted();
-    this.#demandQuorum();
-    const early = notYet(this.state, command, options.expect, epochMs(this.#at));
+    this.#requireQuorum();
+    const early = checkRulesLevel(this.state, command, options.expect, epochMs(this.#at));
     if (early !== null) throw AppError.of(early);
     this.#seq += 1;
     this.#at += 1;
@@ -99,15 +99,15 @@ export class LocalRegistry implements Registry {
     return { index: applied.effectIndex, result } as Submitted<C>;
   }
 
-  async readBarrier(options: Partial<Waiting> = {}): Promise<number> {
+  async readBarrier(options: Partial<WaitOptions> = {}): Promise<number> {
     options.signal?.throwIfAborted();
-    this.#demandQuorum();
+    this.#requireQuorum();
     return this.state.index;
   }
 
-  async waitForIndex(wanted: number, options: Waiting): Promise<number> {
+  async waitForIndex(desired: number, options: WaitOptions): Promise<number> {
     const over = new AbortController();
-    const waiting = this.#waiters.wait(wanted, this.state.index, options);
+    const waiting = this.#waiters.wait(desired, this.state.index, options);
     void this.#clock.sleep(options.timeoutMs + TIMER_EARLY_MS, over.signal).then(
       () => this.#waiters.expire(this.state.index),
       () => undefined,
@@ -119,8 +119,8 @@ export class LocalRegistry implements Registry {
     return this.#listeners.onChange(listener);
   }
 
-  watch(topics: readonly Topic[], look: (changes: readonly Change[] | null) => void): Disposable {
-    return this.#listeners.watch(topics, look);
+  watch(topics: readonly Topic[], listener: (changes: readonly Change[] | null) => void): Disposable {
+    return this.#listeners.watch(topics, listener);
   }
 
   onReset(listener: (index: number) => void): Disposable {
@@ -131,11 +131,11 @@ export class LocalRegistry implements Registry {
   replace(state: RegistryState): void {
     Object.assign(this.state, state);
     this.#listeners.reset(state.index);
-    this.#waiters.jumped(state.index);
+    this.#waiters.skippedTo(state.index);
   }
 
   /** Applies commands as if they arrived in a snapshot, so listeners receive a reset instead of changes. */
-  leap(...commands: readonly Command[]): void {
+  applyAsSnapshot(...commands: readonly Command[]): void {
     const ahead = new RegistryLog(decodeState(encodeState(this.state)));
     for (const command of commands) {
       const { result } = ahead.apply(command, { origin: `ahead-${ahead.state.index}` });
@@ -144,11 +144,11 @@ export class LocalRegistry implements Registry {
     this.replace(ahead.state);
   }
 
-  async handOver(): Promise<void> {
+  async transferLeadership(): Promise<void> {
     // A single-node cluster has no member to transfer leadership to.
   }
 
-  #demandQuorum(): void {
+  #requireQuorum(): void {
     if (this.quorum) return;
     const { leader, missing } = this.status();
     throw new AppError("quorum_lost", { leader, missing });
@@ -177,7 +177,8 @@ export function commandsOver(
     },
     departure: {
       leave: () => refused("leave the cluster", "this host is the last member of it"),
-      giveWay: () => refused("let the cluster give way", "no other incarnation of it is known to live"),
+      yieldIncarnation: () =>
+        refused("let the cluster give way", "no other incarnation of it is known to live"),
       remove: async (peer, options) => {
         const { result } = await registry.submit({ type: "member.remove", peer }, options);
         if (!result.ok) throw AppError.of(result.refusal);

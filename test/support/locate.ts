@@ -1,4 +1,4 @@
 import { locatorOf } from "#agent/databases/engines/locate.ts";
 
 /** Path locator for tests without an agent. It accepts the file paths of any declared database. */
-export const anywhere = locatorOf({ workDir: "/", managed: false, command: null }, "/dev");
+export const permissiveLocator = locatorOf({ workDir: "/", managed: false, command: null }, "/dev");

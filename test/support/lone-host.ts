@@ -5,21 +5,21 @@ import { join } from "node:path";
 import { expect, vi } from "vitest";
 
 import { SystemClock } from "#agent/clock/system-clock.ts";
-import { Jobs } from "#agent/duties/jobs.ts";
-import { LeaseOffice } from "#agent/supervision/lease.ts";
+import { JobController } from "#agent/duties/jobs.ts";
+import { LeaseManager } from "#agent/supervision/lease.ts";
 import { uptimeMs } from "#agent/supervision/uptime.ts";
-import { Instances } from "#agent/instances/instances.ts";
+import { InstanceManager } from "#agent/instances/instances.ts";
 import { HostTasks } from "#agent/jobs/host-tasks.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { SystemSetting } from "#agent/ports/instances.ts";
 import { readPidFile } from "#agent/supervision/pid-file.ts";
-import type { Scene } from "#shared/instances/scene.ts";
-import type { InstanceWork } from "#shared/instances/steps.ts";
+import type { ClusterView } from "#shared/instances/scene.ts";
+import type { InstancePlan } from "#shared/instances/steps.ts";
 import { deleteInstance } from "#shared/instances/work.ts";
 import { jobCommand } from "#shared/jobs/wish.ts";
 import { hasEnded, type Job } from "#shared/registry/records/job.ts";
 import type { Member } from "#shared/registry/records/member.ts";
-import { offers } from "#test/support/instances.ts";
+import { makeHostView } from "#test/support/instances.ts";
 import { LocalRegistry } from "#test/support/local-registry.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
@@ -32,17 +32,17 @@ interface Options {
   readonly secretPath?: string;
   readonly clock?: Clock;
   /** Directory for instance disks. Defaults to a temporary one. */
-  readonly folder?: string;
+  readonly directory?: string;
   /** The cluster's rules level. Defaults to 2. */
   readonly level?: 3;
-  readonly patienceMs?: number;
+  readonly jobTimeoutMs?: number;
 }
 
 /** A single-host cluster that runs real instances through the same jobs that the APIs submit. */
-export class LoneHost implements AsyncDisposable {
+export class SingleHostCluster implements AsyncDisposable {
   readonly root: string;
   readonly registry = new LocalRegistry();
-  instances!: Instances;
+  instances!: InstanceManager;
   readonly #options: Options;
   readonly #clock: Clock;
   readonly #log = new RecordingLog();
@@ -54,13 +54,13 @@ export class LoneHost implements AsyncDisposable {
     this.#clock = options.clock ?? new SystemClock();
   }
 
-  static async create(options: Options): Promise<LoneHost> {
-    const host = new LoneHost(await mkdtemp(join(tmpdir(), "muster-host-")), options);
+  static async create(options: Options): Promise<SingleHostCluster> {
+    const host = new SingleHostCluster(await mkdtemp(join(tmpdir(), "muster-host-")), options);
     const member = makeMember(1, { peer: SELF, addr: "127.0.0.1", software_version: "0.3.0" });
     await host.registry.submit(makeCluster(member), { by: "agent" });
     for (let to = 2; to <= (options.level ?? 2); to += 1)
       await host.registry.submit({ type: "level.raise", to }, { by: "agent" });
-    await host.begin();
+    await host.start();
     return host;
   }
 
@@ -68,13 +68,13 @@ export class LoneHost implements AsyncDisposable {
     return this.registry.state.members.get(SELF) as Member;
   }
 
-  get scene(): Scene {
-    const view = () => offers(this.instances.reports());
+  get clusterView(): ClusterView {
+    const view = () => makeHostView(this.instances.reports());
     return { registry: this.registry.state, membership: { view } };
   }
 
   /** Starts instance management and the task runner, as an agent start does. */
-  async begin(): Promise<void> {
+  async start(): Promise<void> {
     const { registry, root } = this;
     const { systems, secretPath = null } = this.#options;
     const transport = {
@@ -82,12 +82,12 @@ export class LoneHost implements AsyncDisposable {
       request: () => Promise.reject(new Error("alone")),
       onRequest: () => undefined,
     };
-    const office = new LeaseOffice({ registry, uptimeMs });
-    const deps = { registry, office, clock: this.#clock, log: this.#log, transport };
-    const { folder = join(root, "disks") } = this.#options;
+    const leaseManager = new LeaseManager({ registry, uptimeMs });
+    const deps = { registry, leaseManager, clock: this.#clock, log: this.#log, transport };
+    const { directory = join(root, "disks") } = this.#options;
     const exports = join(root, "exports");
-    const options = { dataDir: root, systems, folder, exports, shared: null, secretPath };
-    this.instances = await Instances.open(deps, options);
+    const options = { dataDir: root, systems, directory, exports, shared: null, secretPath };
+    this.instances = await InstanceManager.open(deps, options);
     await this.instances.start();
     this.#tasks = new HostTasks(deps, { self: SELF, works: this.instances.works });
     this.#tasks.start();
@@ -99,7 +99,7 @@ export class LoneHost implements AsyncDisposable {
   }
 
   /** Submits a job and returns its id. */
-  async submit({ steps, locks }: InstanceWork): Promise<number> {
+  async submit({ steps, locks }: InstancePlan): Promise<number> {
     const op = { name: "TEST", params: {}, steps };
     const command = jobCommand({ ops: [op], locks }, { name: "admin@example.com" });
     const { result } = await this.registry.submit(command, { by: "a" });
@@ -107,22 +107,22 @@ export class LoneHost implements AsyncDisposable {
     return (result.value as { id: number }).id;
   }
 
-  async ended(id: number): Promise<Job> {
-    const duty = new Jobs({ registry: this.registry, log: this.#log });
+  async waitForJob(id: number): Promise<Job> {
+    const controller = new JobController({ registry: this.registry, log: this.#log });
     const clock = new SystemClock();
     return vi.waitFor(
       () => {
-        duty.run({ state: this.registry.state, alive: new Set([SELF]), nowMs: clock.monotonicMs() });
+        controller.run({ state: this.registry.state, alive: new Set([SELF]), nowMs: clock.monotonicMs() });
         const job = this.registry.state.jobs.get(id);
         if (job === undefined || !hasEnded(job)) throw new Error(`the job is ${job?.status}`);
         return job;
       },
-      { ...LONG, timeout: this.#options.patienceMs ?? LONG.timeout },
+      { ...LONG, timeout: this.#options.jobTimeoutMs ?? LONG.timeout },
     );
   }
 
-  async order(work: InstanceWork): Promise<Job> {
-    return this.ended(await this.submit(work));
+  async runJob(work: InstancePlan): Promise<Job> {
+    return this.waitForJob(await this.submit(work));
   }
 
   async pidOf(uuid: string): Promise<number> {
@@ -131,7 +131,7 @@ export class LoneHost implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     for (const instance of this.registry.state.instances.values())
-      await this.order(deleteInstance(this.scene, instance, { graceS: 0 }));
+      await this.runJob(deleteInstance(this.clusterView, instance, { graceS: 0 }));
     // The fencing process exits once the last instance is deleted.
     const fence = join(this.root, "instances", "fence");
     await vi.waitFor(async () => expect(await readPidFile(fence)).toBeNull(), LONG);

@@ -21,7 +21,7 @@ export interface EndedJob {
   readonly text: string;
 }
 
-interface Shown {
+interface InstanceView {
   readonly uuid: string;
   readonly pnode: string;
   readonly snodes: readonly string[];
@@ -44,7 +44,7 @@ export class ClusterGuest {
   }
 
   /** Waits until all hosts can run VMs and enables the disk templates. Call it before `create`. */
-  async allow(templates: readonly string[]): Promise<void> {
+  async enableDiskTemplates(templates: readonly string[]): Promise<void> {
     await untilOffered(this.#agents);
     await this.asked.call("/2/modify", {
       method: "PUT",
@@ -54,13 +54,13 @@ export class ClusterGuest {
   }
 
   /** After an agent restart, waits until every agent can place a VM on every host. */
-  untilHeard(): Promise<void> {
+  untilHostsReady(): Promise<void> {
     return untilOffered(this.#agents);
   }
 
   /** Creates the VM and waits until it has booted. */
   async create(more: object): Promise<void> {
-    const wish = {
+    const spec = {
       __version__: 1,
       mode: "create",
       name: this.name,
@@ -68,29 +68,29 @@ export class ClusterGuest {
       disks: [{ size: 64 }],
       nics: [{}],
     };
-    const body = { ...wish, beparams: { memory: GUEST_MIB }, ignore_ipolicy: true, ...more };
+    const body = { ...spec, beparams: { memory: GUEST_MIB }, ignore_ipolicy: true, ...more };
     const { json: id } = await this.asked.post("/2/instances", body);
     const { status, text } = await this.ended(id as number);
     expect(status, text).toBe("success");
     await this.shell();
   }
 
-  async now(): Promise<Shown> {
+  async info(): Promise<InstanceView> {
     return (await this.asked.get(`/2/instances/${this.name}`)).json;
   }
 
   async host(): Promise<AgentProcess> {
-    const { pnode } = await this.now();
+    const { pnode } = await this.info();
     return this.#agents.find(({ name }) => name === pnode) as AgentProcess;
   }
 
   /** Submits an operation on the VM and returns the job id. */
-  async order(what: string, body: object = {}, method: "PUT" | "POST" = "PUT"): Promise<number> {
+  async submitJob(what: string, body: object = {}, method: "PUT" | "POST" = "PUT"): Promise<number> {
     return (await this.asked.call(`/2/instances/${this.name}/${what}`, { method, auth: AUTH, body })).json;
   }
 
-  async does(what: string, body: object = {}, method: "PUT" | "POST" = "PUT"): Promise<void> {
-    const { status, text } = await this.ended(await this.order(what, body, method));
+  async runJob(what: string, body: object = {}, method: "PUT" | "POST" = "PUT"): Promise<void> {
+    const { status, text } = await this.ended(await this.submitJob(what, body, method));
     expect(status, text).toBe("success");
   }
 
@@ -105,10 +105,12 @@ export class ClusterGuest {
   }
 
   /** Starts a throttled migration and returns its job id once the job's log contains `logText`. */
-  async beginMigration(to: AgentProcess, said: string): Promise<number> {
-    await this.does("modify", { hvparams: { migration_bandwidth: 2 } });
-    const id = await this.order("migrate", { target_node: to.name });
-    await this.asked.until(said, async () => (await this.asked.get(`/2/jobs/${id}`)).text.includes(said));
+  async beginMigration(to: AgentProcess, logText: string): Promise<number> {
+    await this.runJob("modify", { hvparams: { migration_bandwidth: 2 } });
+    const id = await this.submitJob("migrate", { target_node: to.name });
+    await this.asked.until(logText, async () =>
+      (await this.asked.get(`/2/jobs/${id}`)).text.includes(logText),
+    );
     return id;
   }
 
@@ -120,7 +122,7 @@ export class ClusterGuest {
       path = `/muster/v1/consoles/${json?.session}`;
       return status === 201;
     });
-    return GuestShell.at({
+    return GuestShell.connect({
       read: async (from) =>
         (await asked.call(`${path}?from=${from}`, { auth: AUTH, timeoutMs: 60_000 })).json,
       write: (data) => asked.post(path, { data }),
@@ -128,7 +130,7 @@ export class ClusterGuest {
   }
 
   /** Runs `work` while the guest writes to disk, then asserts that it did not reboot or lose a write. */
-  async throughout(work: () => Promise<void>): Promise<void> {
+  async whileWriting(work: () => Promise<void>): Promise<void> {
     await (await this.shell()).run(`${WRITE}; ${UNTIL_IT_WRITES}`);
     await work();
     const shell = await this.shell();
@@ -137,7 +139,7 @@ export class ClusterGuest {
   }
 
   /** Returns the pids of the VM's QEMU processes under one agent, or under all. */
-  qemus(of?: AgentProcess): Promise<readonly number[]> {
+  qemuPids(of?: AgentProcess): Promise<readonly number[]> {
     return this.#processes(`guest=${this.name}`, of);
   }
 
@@ -164,10 +166,10 @@ export class ClusterGuest {
   }
 
   /** Waits until the VM has exactly one QEMU process, on `host`, and the API reports it running there. */
-  async untilAlone(host: AgentProcess): Promise<void> {
+  async untilRunningOnlyOn(host: AgentProcess): Promise<void> {
     await this.asked.until(`it runs on ${host.name} alone`, async () => {
-      const { pnode, status } = await this.now();
-      const [all, there] = [await this.qemus(), await this.qemus(host)];
+      const { pnode, status } = await this.info();
+      const [all, there] = [await this.qemuPids(), await this.qemuPids(host)];
       return pnode === host.name && status === "running" && all.length === 1 && there.length === 1;
     });
   }
@@ -185,7 +187,7 @@ export class ClusterGuest {
 
 /** Waits until every agent can place a VM on every host. */
 async function untilOffered(agents: readonly AgentProcess[]): Promise<void> {
-  const wish = {
+  const spec = {
     __version__: 1,
     mode: "create",
     name: "tried",
@@ -198,7 +200,7 @@ async function untilOffered(agents: readonly AgentProcess[]): Promise<void> {
     for (const { name } of agents)
       await agent.until(`${name} offers machines`, async () => {
         const { status, json: id } = await agent.post("/2/instances?dry-run=1", {
-          ...wish,
+          ...spec,
           hypervisor: "kvm",
           pnode: name,
         });

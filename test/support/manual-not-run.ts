@@ -1,5 +1,5 @@
 /** Documented commands that no test runs, with the reasons. The other lines of their scripts are run. */
-export const NOT_RUN: readonly { readonly why: string; readonly commands: readonly string[] }[] = [
+export const UNTESTED_COMMANDS: readonly { readonly why: string; readonly commands: readonly string[] }[] = [
   {
     why: "they are the CI itself: .ci/run and .ci/stranger run them, or their parts",
     commands: [

@@ -1,6 +1,6 @@
 import { readdirSync, readFileSync } from "node:fs";
 
-import { NOT_RUN } from "#test/support/manual-not-run.ts";
+import { UNTESTED_COMMANDS } from "#test/support/manual-not-run.ts";
 
 // Tests load commands from the documentation with `printed` and `mentioned`. test/tidy/commands.test.ts searches for
 // these calls, so their leading arguments must be string literals.
@@ -16,13 +16,13 @@ export const PAGES: readonly string[] = [
 ];
 
 /** Maps example values in the documentation, such as addresses, to the test's values. Applied in order. */
-type Own = Readonly<Record<string, string>>;
+type Substitutions = Readonly<Record<string, string>>;
 
 /** Matches inline code that is a shell command. */
 const COMMAND =
   /^(?:sudo )?(?:muster|systemctl|journalctl|apt-get|dpkg|curl|redis-cli|openstack|cinder|npm|npx|node) |^\.ci\//;
 
-export const textOf = (page: string): string => readFileSync(new URL(`${page}.md`, DOCS), "utf8");
+export const readPage = (page: string): string => readFileSync(new URL(`${page}.md`, DOCS), "utf8");
 
 /** Returns a page's fenced code blocks in the given languages. */
 export function blocksIn(text: string, languages = "sh|bash|shell|console"): readonly string[] {
@@ -40,24 +40,24 @@ export const withoutComment = (line: string): string => line.replace(/ +# .*$/, 
 
 /** Returns a page's shell scripts without the lines that no test can run. */
 export function scriptsIn(text: string): readonly string[] {
-  const excused = NOT_RUN.flatMap(({ commands }) => commands);
+  const exempt = UNTESTED_COMMANDS.flatMap(({ commands }) => commands);
   return blocksIn(text)
-    .map((block) => block.split("\n").filter((line) => !excused.includes(withoutComment(line))))
+    .map((block) => block.split("\n").filter((line) => !exempt.includes(withoutComment(line))))
     .flatMap((lines) => (lines.length === 0 ? [] : [lines.join("\n")]));
 }
 
 /** Returns the page's script that starts with `beginning`. Throws unless there is exactly one. */
-export function printed(page: string, beginning: string, own: Own = {}): string {
-  const [script, ...more] = scriptsIn(textOf(page)).filter((one) => one.startsWith(beginning));
+export function printed(page: string, beginning: string, substitutions: Substitutions = {}): string {
+  const [script, ...more] = scriptsIn(readPage(page)).filter((one) => one.startsWith(beginning));
   if (script === undefined || more.length > 0) throw new Error(`${page} must have once: ${beginning}`);
-  return withOwn(script, own);
+  return substitute(script, substitutions);
 }
 
 /** Returns the command after checking that a page mentions it inline. The test appends any omitted arguments. */
-export function mentioned(command: string, own: Own = {}): string {
-  if (!PAGES.some((page) => mentionedIn(textOf(page)).includes(command)))
+export function mentioned(command: string, substitutions: Substitutions = {}): string {
+  if (!PAGES.some((page) => mentionedIn(readPage(page)).includes(command)))
     throw new Error(`no page mentions: ${command}`);
-  return withOwn(command, own);
+  return substitute(command, substitutions);
 }
 
 type Texts<N extends number, Some extends string[] = []> = Some["length"] extends N
@@ -78,15 +78,15 @@ export function commandsOf<N extends number>(script: string, count: N): Texts<N>
 }
 
 /** Returns the value of `key` in a page's JSON configuration examples. */
-export function printedSetting(page: string, key: string): unknown {
-  const all = blocksIn(textOf(page), "json").map((block) => JSON.parse(block) as Record<string, unknown>);
+export function documentedSetting(page: string, key: string): unknown {
+  const all = blocksIn(readPage(page), "json").map((block) => JSON.parse(block) as Record<string, unknown>);
   const found = all.find((settings) => key in settings);
   if (found === undefined) throw new Error(`${page} prints no setting ${key}`);
   return found[key];
 }
 
-function withOwn(script: string, own: Own): string {
-  return Object.entries(own).reduce((text, [example, value]) => {
+function substitute(script: string, substitutions: Substitutions): string {
+  return Object.entries(substitutions).reduce((text, [example, value]) => {
     if (!text.includes(example)) throw new Error(`there is no ${example} in: ${script}`);
     return text.replaceAll(example, () => value);
   }, script);

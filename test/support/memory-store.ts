@@ -1,4 +1,4 @@
-import { copyOf, emptyContent, heldIn, writers, type Content } from "./store-content.ts";
+import { copyOf, emptyContent, heldIn, storeWriters, type DiskContent } from "./store-content.ts";
 import { WriteFailed, type StoreDamaged, type StoreDisk, type Stores } from "#agent/ports/store.ts";
 
 /**
@@ -6,8 +6,8 @@ import { WriteFailed, type StoreDamaged, type StoreDisk, type Stores } from "#ag
  * discards it unless a later synced write has copied it to `durable`.
  */
 export class MemoryDisk {
-  seen: Content = emptyContent();
-  durable: Content = emptyContent();
+  visible: DiskContent = emptyContent();
+  durable: DiskContent = emptyContent();
   /** If set, every write rejects with this error and changes nothing. */
   broken: Error | null = null;
   /** Awaited before each write, to simulate a slow disk or inspect intermediate state. */
@@ -22,16 +22,16 @@ export class MemoryDisk {
   scrubs = 0;
 
   cutPower(): void {
-    this.seen = copyOf(this.durable);
+    this.visible = copyOf(this.durable);
   }
 
   /** Applies the change or rejects. With `sync`, it also makes all earlier writes durable. */
-  async write(sync: boolean, change: (content: Content) => void): Promise<void> {
+  async write(sync: boolean, change: (content: DiskContent) => void): Promise<void> {
     await this.beforeWrite();
     if (this.broken !== null) throw this.broken;
-    change(this.seen);
+    change(this.visible);
     if (!sync) return;
-    this.durable = copyOf(this.seen);
+    this.durable = copyOf(this.visible);
   }
 }
 
@@ -39,7 +39,7 @@ export class MemoryDisk {
 export function openMemoryStores(disk: MemoryDisk): Stores & { disk: StoreDisk } & AsyncDisposable {
   let failure: WriteFailed | null = null;
   /** As in the real store, all writes fail after the first failure. */
-  const write = async (sync: boolean, change: (content: Content) => void): Promise<void> => {
+  const write = async (sync: boolean, change: (content: DiskContent) => void): Promise<void> => {
     if (failure !== null) throw failure;
     try {
       await disk.write(sync, change);
@@ -50,43 +50,43 @@ export function openMemoryStores(disk: MemoryDisk): Stores & { disk: StoreDisk }
   };
   let host: Promise<{ uuid: string; starts: number }> | null = null;
   const countStart = async (): Promise<{ uuid: string; starts: number }> => {
-    const uuid = disk.seen.host?.uuid ?? crypto.randomUUID();
-    const now = { uuid, starts: (disk.seen.host?.starts ?? 0) + 1 };
+    const uuid = disk.visible.host?.uuid ?? crypto.randomUUID();
+    const now = { uuid, starts: (disk.visible.host?.starts ?? 0) + 1 };
     await write(true, (content) => {
       content.host = now;
     });
     return now;
   };
-  const { log, save, recover, forgetCluster } = writers(write);
+  const { log, save, recover, forgetCluster } = storeWriters(write);
   return {
     log: {
       ...log,
       load: () =>
-        Promise.resolve({ hardState: disk.seen.hardState, entries: [...disk.seen.entries], cut: 0 }),
+        Promise.resolve({ hardState: disk.visible.hardState, entries: [...disk.visible.entries], cut: 0 }),
       append: (batch) => {
         if (batch.sync) disk.syncs += 1;
         return log.append(batch);
       },
     },
-    snapshots: { load: () => Promise.resolve(disk.seen.snapshot), save },
+    snapshots: { load: () => Promise.resolve(disk.visible.snapshot), save },
     identity: {
       host: () => {
         host ??= countStart();
         return host;
       },
-      peer: () => Promise.resolve(disk.seen.peer),
+      peer: () => Promise.resolve(disk.visible.peer),
       savePeer: (peer) =>
         write(true, (content) => {
           content.peer = peer;
         }),
-      cluster: () => Promise.resolve(disk.seen.cluster),
+      cluster: () => Promise.resolve(disk.visible.cluster),
       saveCluster: (identity) =>
         write(true, (content) => {
           content.cluster = identity;
         }),
     },
     bootstrap: {
-      load: () => Promise.resolve(disk.seen.bootstrap),
+      load: () => Promise.resolve(disk.visible.bootstrap),
       save: (state) =>
         write(true, (content) => {
           content.bootstrap = state;
@@ -119,8 +119,8 @@ export function openMemoryStores(disk: MemoryDisk): Stores & { disk: StoreDisk }
       },
     },
     recover,
-    held: () => Promise.resolve(heldIn(disk.seen)),
-    clearRemains: () => Promise.resolve(),
+    held: () => Promise.resolve(heldIn(disk.visible)),
+    purgeDeletedData: () => Promise.resolve(),
     forgetCluster,
     [Symbol.asyncDispose]: () => Promise.resolve(),
   };

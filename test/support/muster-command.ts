@@ -5,7 +5,7 @@ import { text } from "node:stream/consumers";
 import { expect } from "vitest";
 
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
-import { COMPILED, MUSTER, type AgentProcess } from "#test/support/agents.ts";
+import { COMPILE_CACHE_ENV, MUSTER, type AgentProcess } from "#test/support/agents.ts";
 
 /** Runs the `muster` CLI as a child process against an agent's Unix socket. */
 export class MusterCommand {
@@ -19,7 +19,7 @@ export class MusterCommand {
     const at = ["--url", `unix:${this.#agent.socketPath}`];
     const child = spawn(process.execPath, [MUSTER, ...argv, ...at], {
       stdio: ["ignore", "pipe", "pipe"],
-      env: { ...process.env, ...COMPILED },
+      env: { ...process.env, ...COMPILE_CACHE_ENV },
     });
     const [out, err, [code]] = await Promise.all([
       text(child.stdout),
@@ -30,7 +30,7 @@ export class MusterCommand {
   }
 
   /** Runs a command with `--json`, asserts success and returns the parsed output. */
-  async must(...argv: readonly string[]): Promise<unknown> {
+  async runJson(...argv: readonly string[]): Promise<unknown> {
     const { code, out, err } = await this.run(...argv, "--json");
     expect({ argv, code, err }).toEqual({ argv, code: 0, err: "" });
     return JSON.parse(out);
@@ -38,6 +38,6 @@ export class MusterCommand {
 
   /** Runs a `muster databases` subcommand that prints a database's connection details. */
   async databases(...argv: readonly string[]): Promise<DatabaseAccess> {
-    return (await this.must("databases", ...argv)) as DatabaseAccess;
+    return (await this.runJson("databases", ...argv)) as DatabaseAccess;
   }
 }

@@ -1,8 +1,8 @@
-import type { Inquiries } from "#agent/ports/issues.ts";
+import type { Diagnostics } from "#agent/ports/issues.ts";
 
 /** Stub for host diagnostics that reports nothing. Log queries echo their parameters. */
-export const NO_INQUIRIES: Inquiries = {
+export const DIAGNOSTICS_STUB: Diagnostics = {
   lags: async () => new Map(),
-  logs: async (host, wish) => ({ text: JSON.stringify({ host, ...wish }), cursor: "1.0" }),
+  logs: async (host, query) => ({ text: JSON.stringify({ host, ...query }), cursor: "1.0" }),
   examine: async () => [],
 };

@@ -11,5 +11,5 @@ export const NO_SERVICES: LocalServices = {
   onChange: () => ({ [Symbol.dispose]: () => undefined }),
   register: async (name) => refuse(name),
   deregister: async (name) => refuse(name),
-  beat: refuse,
+  heartbeat: refuse,
 };

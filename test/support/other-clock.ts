@@ -1,4 +1,4 @@
-// Preloaded into an agent by `otherClock` (agents.ts) to simulate clock skew. SIGUSR2 advances the monotonic clock by a
+// Preloaded into an agent by `skewedClockEnv` (agents.ts) to simulate clock skew. SIGUSR2 advances the monotonic clock by a
 // minute, so that tests need not wait.
 
 const AHEAD_MS = Number(process.env["CLOCK_AHEAD_MS"] ?? 0);

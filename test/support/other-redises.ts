@@ -7,6 +7,6 @@ const INSTALLED = "/opt/muster-tests";
  * Additional Redis and Valkey versions installed by .ci/setup, each with its `bin` directory. Valkey's binaries are
  * also available under the Redis names.
  */
-export const OTHER_REDISES = (existsSync(INSTALLED) ? readdirSync(INSTALLED) : [])
+export const EXTRA_REDIS_VERSIONS = (existsSync(INSTALLED) ? readdirSync(INSTALLED) : [])
   .filter((name) => /^(?:redis|valkey)-server-/.test(name))
-  .map((name) => ({ name: name.replace("-server", ""), folder: join(INSTALLED, name, "bin") }));
+  .map((name) => ({ name: name.replace("-server", ""), directory: join(INSTALLED, name, "bin") }));

@@ -4,10 +4,10 @@ import { createServer, type Server } from "node:net";
  * A process reserves a subnet by listening on its last address, on a port that neither `freePort` nor an agent
  * allocates.
  */
-const OWNER = { host: 255, port: 14_999 };
+const LOCK_ENDPOINT = { host: 255, port: 14_999 };
 
 /** A loopback subnet reserved for one fleet, even when several test files or checkouts run at once. */
-export class OwnNet implements Disposable {
+export class LoopbackSubnet implements Disposable {
   readonly #prefix: string;
   readonly #owner: Server;
 
@@ -16,12 +16,12 @@ export class OwnNet implements Disposable {
     this.#owner = owner;
   }
 
-  static async take(): Promise<OwnNet> {
+  static async reserve(): Promise<LoopbackSubnet> {
     for (;;) {
       const any = (): number => 2 + Math.floor(Math.random() * 250);
       const prefix = `127.${any()}.${any()}`;
-      const owner = await listenAt(`${prefix}.${OWNER.host}`);
-      if (owner !== null) return new OwnNet(prefix, owner);
+      const owner = await listenAt(`${prefix}.${LOCK_ENDPOINT.host}`);
+      if (owner !== null) return new LoopbackSubnet(prefix, owner);
     }
   }
 
@@ -42,6 +42,6 @@ function listenAt(host: string): Promise<Server | null> {
     server.once("error", (error: NodeJS.ErrnoException) =>
       error.code === "EADDRINUSE" ? resolve(null) : reject(error),
     );
-    server.listen({ host, port: OWNER.port }, () => resolve(server.unref()));
+    server.listen({ host, port: LOCK_ENDPOINT.port }, () => resolve(server.unref()));
   });
 }

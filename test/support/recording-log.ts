@@ -11,11 +11,11 @@ interface Line {
 /** A logger that records lines instead of printing them. Child loggers share the same list. */
 export class RecordingLog implements Log {
   readonly lines: Line[];
-  readonly #own: object;
+  readonly #bindings: object;
 
-  constructor(lines: Line[] = [], own: object = {}) {
+  constructor(lines: Line[] = [], bindings: object = {}) {
     this.lines = lines;
-    this.#own = own;
+    this.#bindings = bindings;
   }
 
   trace = (fields: object, text: string): void => this.#add("trace", fields, text);
@@ -25,7 +25,7 @@ export class RecordingLog implements Log {
   error = (fields: object, text: string): void => this.#add("error", fields, text);
 
   child(fields: Record<string, unknown>): Log {
-    return new RecordingLog(this.lines, { ...this.#own, ...fields });
+    return new RecordingLog(this.lines, { ...this.#bindings, ...fields });
   }
 
   /** Returns the log lines whose message contains the text. */
@@ -34,6 +34,6 @@ export class RecordingLog implements Log {
   }
 
   #add(level: Level, fields: object, text: string): void {
-    this.lines.push({ level, fields: { ...this.#own, ...fields }, text });
+    this.lines.push({ level, fields: { ...this.#bindings, ...fields }, text });
   }
 }

@@ -8,7 +8,7 @@ import { brotliDecompressSync } from "node:zlib";
 export type ReleasedVersion = "0.1.0" | "0.2.0" | "0.3.0";
 
 /** An earlier release of the agent, unpacked into a temporary directory for rolling upgrade tests. */
-export class Released implements AsyncDisposable {
+export class ReleasedAgent implements AsyncDisposable {
   readonly dir: string;
 
   private constructor(dir: string) {
@@ -16,14 +16,14 @@ export class Released implements AsyncDisposable {
   }
 
   /** Unpacks a release. Defaults to the oldest, which differs most from the current version. */
-  static async unpack(version: ReleasedVersion = "0.1.0"): Promise<Released> {
+  static async unpack(version: ReleasedVersion = "0.1.0"): Promise<ReleasedAgent> {
     const packed = new URL(`../released/agent-${version}.json.br`, import.meta.url);
     const dir = await mkdtemp(join(tmpdir(), "muster-released-"));
     const text = brotliDecompressSync(await readFile(packed)).toString("utf8");
     const files = Object.entries(JSON.parse(text) as Record<string, string>);
     await Promise.all(files.map(([name, content]) => writeFile(join(dir, basename(name)), content)));
-    await copyFile(addon(), join(dir, "classic-level.node"));
-    return new Released(dir);
+    await copyFile(levelAddonPath(), join(dir, "classic-level.node"));
+    return new ReleasedAgent(dir);
   }
 
   /** Path of the agent's entry point. */
@@ -40,7 +40,7 @@ export class Released implements AsyncDisposable {
  * Returns the native LevelDB addon of the current checkout. If it is incompatible with a release, that release's agents
  * exit at startup.
  */
-function addon(): string {
+function levelAddonPath(): string {
   const level = createRequire(createRequire(import.meta.url).resolve("level")).resolve("classic-level");
   const builds = createRequire(level)("node-gyp-build") as { resolve(dir: string): string };
   return builds.resolve(dirname(level));

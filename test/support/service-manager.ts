@@ -11,13 +11,13 @@ const PROGRAM = new URL("service-manager.py", import.meta.url).pathname;
 type Message = readonly string[];
 
 /** Receives a service's `sd_notify` messages on a datagram socket, in place of systemd. */
-export class ServiceManager implements AsyncDisposable {
+export class NotifyReceiver implements AsyncDisposable {
   /** The path to pass as `NOTIFY_SOCKET`. */
   readonly socket: string;
   readonly #dir: string;
   readonly #process: ChildProcess;
   readonly #lines: Interface;
-  readonly #heard: Message[] = [];
+  readonly #received: Message[] = [];
   #read = 0;
 
   private constructor(dir: string) {
@@ -28,25 +28,25 @@ export class ServiceManager implements AsyncDisposable {
     this.#lines = createInterface(this.#process.stdout);
   }
 
-  static async start(): Promise<ServiceManager> {
-    const manager = new ServiceManager(await mkdtemp(join(tmpdir(), "muster-notify-")));
-    await once(manager.#lines, "line"); // The first line signals that the socket exists.
-    manager.#lines.on("line", (line) => {
-      manager.#heard.push((JSON.parse(line) as { lines: string[] }).lines);
+  static async start(): Promise<NotifyReceiver> {
+    const receiver = new NotifyReceiver(await mkdtemp(join(tmpdir(), "muster-notify-")));
+    await once(receiver.#lines, "line"); // The first line signals that the socket exists.
+    receiver.#lines.on("line", (line) => {
+      receiver.#received.push((JSON.parse(line) as { lines: string[] }).lines);
     });
-    return manager;
+    return receiver;
   }
 
   /** All notifications received so far, excluding barriers. */
   get messages(): readonly Message[] {
-    return this.#heard.filter((message) => !isBarrier(message));
+    return this.#received.filter((message) => !isBarrier(message));
   }
 
   /** Waits for the next unread notification and returns it. */
   async next(): Promise<Message> {
     for (;;) {
-      while (this.#heard.length <= this.#read) await once(this.#lines, "line");
-      const message = this.#heard[this.#read] as Message;
+      while (this.#received.length <= this.#read) await once(this.#lines, "line");
+      const message = this.#received[this.#read] as Message;
       this.#read += 1;
       if (!isBarrier(message)) return message;
     }
@@ -54,7 +54,7 @@ export class ServiceManager implements AsyncDisposable {
 
   /** Waits until no sender is blocked, then stops reading so that later senders block. */
   async freeze(): Promise<void> {
-    while (!isBarrier(this.#heard.at(-1) ?? [])) await once(this.#lines, "line");
+    while (!isBarrier(this.#received.at(-1) ?? [])) await once(this.#lines, "line");
     this.#process.kill("SIGSTOP");
   }
 

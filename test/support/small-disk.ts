@@ -7,7 +7,7 @@ import { promisify } from "node:util";
 const run = promisify(execFile);
 
 /** Mounts a tmpfs of the given size in `mount` syntax, such as `3m`. Requires root. */
-export async function smallDisk(size: string): Promise<AsyncDisposable & { readonly path: string }> {
+export async function mountSmallDisk(size: string): Promise<AsyncDisposable & { readonly path: string }> {
   const path = await mkdtemp(join(tmpdir(), "muster-disk-"));
   await run("mount", ["-t", "tmpfs", "-o", `size=${size}`, "tmpfs", path]);
   return {

@@ -1,11 +1,11 @@
-import type { ClusterIdentity, HeldStores, LogStore, Stores } from "#agent/ports/store.ts";
+import type { ClusterIdentity, StoredClusterState, LogStore, Stores } from "#agent/ports/store.ts";
 import type { BootstrapState } from "#shared/bootstrap/machine.ts";
 import type { Entry, SnapshotMeta } from "#shared/consensus/messages.ts";
 import type { HardState } from "#shared/consensus/ready.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
 /** The contents of a simulated disk. */
-export interface Content {
+export interface DiskContent {
   hardState: HardState;
   entries: Entry[];
   snapshot: { readonly meta: SnapshotMeta; readonly body: Uint8Array } | null;
@@ -16,12 +16,12 @@ export interface Content {
 }
 
 /** One atomic batch of writes to a simulated disk. */
-export type Change = (content: Content) => void;
+export type DiskChange = (content: DiskContent) => void;
 
 /** Writes a change to the disk. Resolves once it is applied and, with `sync`, durable. */
-export type Write = (sync: boolean, change: Change) => Promise<void>;
+export type DiskWrite = (sync: boolean, change: DiskChange) => Promise<void>;
 
-export function emptyContent(): Content {
+export function emptyContent(): DiskContent {
   return {
     hardState: { term: 0, vote: null, commit: 0 },
     entries: [],
@@ -34,12 +34,12 @@ export function emptyContent(): Content {
 }
 
 /** Returns a copy of the disk contents that later changes to the original do not affect. */
-export function copyOf(content: Content): Content {
+export function copyOf(content: DiskContent): DiskContent {
   return { ...content, entries: [...content.entries] };
 }
 
 /** Implements the write operations of agent/ports/store.ts as batches on any simulated disk. */
-export function writers(write: Write): {
+export function storeWriters(write: DiskWrite): {
   readonly log: Omit<LogStore, "load">;
   readonly save: (meta: SnapshotMeta, body: Uint8Array) => Promise<void>;
   readonly recover: Stores["recover"];
@@ -89,6 +89,6 @@ export function writers(write: Write): {
   };
 }
 
-export function heldIn({ cluster, hardState, entries, snapshot }: Content): HeldStores | null {
+export function heldIn({ cluster, hardState, entries, snapshot }: DiskContent): StoredClusterState | null {
   return cluster === null ? null : { identity: cluster, hardState, entries: [...entries], snapshot };
 }

@@ -12,7 +12,7 @@ export class Terminal implements AsyncDisposable {
   /** Resolves with the script's exit code. */
   readonly ended: Promise<number | null>;
   readonly #child: ChildProcessWithoutNullStreams;
-  #said = "";
+  #output = "";
 
   constructor(script: string, { env, cwd }: { readonly env: NodeJS.ProcessEnv; readonly cwd: string }) {
     this.#child = spawn("script", ["--quiet", "--return", "--command", `set -eu\n${script}`, "/dev/null"], {
@@ -20,18 +20,19 @@ export class Terminal implements AsyncDisposable {
       cwd,
     });
     for (const stream of [this.#child.stdout, this.#child.stderr])
-      stream.setEncoding("utf8").on("data", (text: string) => (this.#said += text));
+      stream.setEncoding("utf8").on("data", (text: string) => (this.#output += text));
     this.ended = once(this.#child, "close").then(([code]) => code as number | null);
   }
 
   /** All terminal output so far, without control characters. */
-  get said(): string {
-    return stripVTControlCharacters(this.#said).replaceAll("\r", "");
+  get output(): string {
+    return stripVTControlCharacters(this.#output).replaceAll("\r", "");
   }
 
-  async shows(wanted: RegExp): Promise<void> {
+  async waitForOutput(pattern: RegExp): Promise<void> {
     await vi.waitFor(() => {
-      if (!wanted.test(this.said)) throw new Error(`the terminal does not show ${wanted}, but: ${this.said}`);
+      if (!pattern.test(this.output))
+        throw new Error(`the terminal does not show ${pattern}, but: ${this.output}`);
     }, SOON);
   }
 

@@ -3,21 +3,21 @@ import { mkdtempSync, openSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
-import type { PrivilegedAnswer, PrivilegedOrder } from "#agent/ports/privileged.ts";
+import type { PrivilegedResponse, PrivilegedRequest } from "#agent/ports/privileged.ts";
 
 interface Unit {
   readonly pid: number;
   readonly log: string;
   /** The unit's exit status, or null while it is running. */
-  ended: PrivilegedAnswer | null;
+  ended: PrivilegedResponse | null;
 }
 
 /** Runs units like the root helper, for machines without systemd. Ignores users and resource limits. */
-export class Units implements Disposable {
-  readonly #folder = mkdtempSync(join(tmpdir(), "muster-units-"));
+export class FakeSystemdUnits implements Disposable {
+  readonly #directory = mkdtempSync(join(tmpdir(), "muster-units-"));
   readonly #units = new Map<string, Unit>();
 
-  readonly carryOut = async (order: PrivilegedOrder): Promise<PrivilegedAnswer> => {
+  readonly carryOut = async (order: PrivilegedRequest): Promise<PrivilegedResponse> => {
     if (order.do === "lvm" || order.do === "volume" || order.do === "tap")
       throw new Error(`no unit does that: ${order.do}`);
     const unit = this.#units.get(order.unit);
@@ -41,11 +41,11 @@ export class Units implements Disposable {
   };
 
   [Symbol.dispose](): void {
-    rmSync(this.#folder, { recursive: true });
+    rmSync(this.#directory, { recursive: true });
   }
 
-  #start({ unit, command, workDir, variables }: Extract<PrivilegedOrder, { do: "start" }>): number {
-    const log = join(this.#folder, unit);
+  #start({ unit, command, workDir, variables }: Extract<PrivilegedRequest, { do: "start" }>): number {
+    const log = join(this.#directory, unit);
     const output = openSync(log, "w");
     const [program = "", ...args] = command;
     const child = spawn(program, args, {

@@ -1,12 +1,12 @@
 import { mkdir, symlink } from "node:fs/promises";
 import { join } from "node:path";
 
-import { Volumes } from "#agent/instances/disks/volumes.ts";
+import { LvmVolumes } from "#agent/instances/disks/volumes.ts";
 import { volumeCommand } from "#agent/privileged/volumes.ts";
-import { runTool, whyFailed } from "#agent/programs/tool.ts";
+import { runTool, toolErrorMessage } from "#agent/programs/tool.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 
-interface Group {
+interface VolumeGroup {
   readonly group: string;
   /** Directory for the volumes' device nodes. */
   readonly nodes: string;
@@ -15,14 +15,14 @@ interface Group {
 }
 
 /** Returns a volume store that runs the root helper's script as the current user. */
-export function volumesIn({ group, nodes, env }: Group, log = new RecordingLog()): Volumes {
+export function volumesIn({ group, nodes, env }: VolumeGroup, log = new RecordingLog()): LvmVolumes {
   const agent = { uid: process.getuid?.() ?? 0, gid: process.getgid?.() ?? 0 };
-  return new Volumes(
+  return new LvmVolumes(
     {
-      orders: (order) =>
+      sendRequest: (order) =>
         runTool(volumeCommand(order, { agent }, nodes), { env }).then(
           ({ stdout }) => stdout,
-          (error: unknown) => Promise.reject(new Error(whyFailed(error))),
+          (error: unknown) => Promise.reject(new Error(toolErrorMessage(error))),
         ),
       clock: { monotonicMs: () => 0 },
       log,
@@ -33,14 +33,14 @@ export function volumesIn({ group, nodes, env }: Group, log = new RecordingLog()
 }
 
 /** Creates a simulated 64 MiB volume group whose volumes are files in the `group` subdirectory. */
-export async function simulatedGroup(folder: string): Promise<Group> {
-  const [bin, group] = [join(folder, "bin"), join(folder, "group")];
+export async function simulatedGroup(directory: string): Promise<VolumeGroup> {
+  const [bin, group] = [join(directory, "bin"), join(directory, "group")];
   for (const one of [bin, group]) await mkdir(one);
   for (const name of ["lvm", "blkdiscard", "mknod"])
     await symlink(join(import.meta.dirname, "simulated-lvm.sh"), join(bin, name));
   return {
     group: "guests",
-    nodes: join(folder, "nodes"),
+    nodes: join(directory, "nodes"),
     env: { PATH: `${bin}:/usr/bin:/bin`, GROUP: group },
   };
 }

@@ -10,32 +10,32 @@ import type { AgentProcess } from "#test/support/agents.ts";
 export class WebServer {
   readonly url: string;
   readonly #dir: string;
-  readonly #elsewhere: readonly string[];
+  readonly #launcher: readonly string[];
   #child: ChildProcess | null = null;
 
   /** @param launcher Command prefix that runs nginx on a test host. Empty to run it directly. */
-  constructor(dir: string, place: string, elsewhere: readonly string[] = []) {
+  constructor(dir: string, address: string, launcher: readonly string[] = []) {
     this.#dir = dir;
-    this.url = `http://${place}/`;
-    this.#elsewhere = elsewhere;
+    this.url = `http://${address}/`;
+    this.#launcher = launcher;
   }
 
   /** The value of the agent's `services` setting that declares this server. */
-  get declared(): string {
+  get servicesSetting(): string {
     const check = { http: this.url, timeout_s: 1 };
     return JSON.stringify([{ binary: "nginx", cluster: "web", check, interval_s: 1 }]);
   }
 
   async start(): Promise<void> {
     await mkdir(join(this.#dir, "logs"), { recursive: true });
-    const folders = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
+    const directories = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
       .map((name) => `${name}_temp_path ${this.#dir}/${name};`)
       .join(" ");
     const config = `daemon off; worker_processes 1; pid ${this.#dir}/pid; error_log stderr;
-      events {} http { access_log off; ${folders} server { listen ${new URL(this.url).host}; return 200 well; } }`;
+      events {} http { access_log off; ${directories} server { listen ${new URL(this.url).host}; return 200 well; } }`;
     await writeFile(join(this.#dir, "nginx.conf"), config);
     const run = ["nginx", "-p", this.#dir, "-e", "stderr", "-c", join(this.#dir, "nginx.conf")];
-    const [program, ...args] = [...this.#elsewhere, ...run] as [string];
+    const [program, ...args] = [...this.#launcher, ...run] as [string];
     this.#child = spawn(program, args, { detached: true, stdio: "ignore" });
     await once(this.#child, "spawn");
   }

@@ -1,21 +1,21 @@
-const nothing = async (): Promise<void> => undefined;
+const noop = async (): Promise<void> => undefined;
 
 /** No-op storage dependencies for the reconciler of a diskless instance. */
-export const WITHOUT_DISKS = {
+export const DISKLESS_STUBS = {
   storage: {
-    make: async () => ({ home: "/", disks: [] }),
-    change: async () => ({ home: "/", disks: [] }),
-    retire: nothing,
-    removeRetired: nothing,
-    remove: nothing,
-    folderOf: () => "/",
+    ensure: async () => ({ home: "/", disks: [] }),
+    ensureWhileRunning: async () => ({ home: "/", disks: [] }),
+    retire: noop,
+    removeRetired: noop,
+    remove: noop,
+    directoryOf: () => "/",
   },
-  transfers: { fetch: nothing },
+  transfers: { fetch: noop },
   primary: {
-    guard: nothing,
-    follow: (): void => undefined,
-    untilCaughtUp: nothing,
-    letGo: nothing,
-    [Symbol.asyncDispose]: nothing,
+    detachIfNeeded: noop,
+    resyncIfBehind: (): void => undefined,
+    untilCaughtUp: noop,
+    release: noop,
+    [Symbol.asyncDispose]: noop,
   },
 };

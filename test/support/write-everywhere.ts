@@ -1,7 +1,7 @@
 import { expect } from "vitest";
 
 /** A database that may or may not accept writes. */
-interface Place {
+interface WriteTarget {
   readonly name: string;
   /** Writes a key. Rejects if the database does not accept writes. */
   readonly write: (key: string) => Promise<void>;
@@ -20,7 +20,7 @@ interface Write {
  * @param pauseMs Delay between writes to one database.
  */
 export function writeEverywhere(
-  places: readonly Place[],
+  targets: readonly WriteTarget[],
   pauseMs = 10,
 ): {
   /**
@@ -29,11 +29,11 @@ export function writeEverywhere(
    */
   readonly stop: () => Promise<{ readonly keys: readonly string[]; readonly refused: ReadonlySet<string> }>;
 } {
-  const over = new AbortController();
+  const stopped = new AbortController();
   const written: Write[] = [];
   const refused = new Set<string>();
-  const keep = async ({ name: place, write }: Place): Promise<void> => {
-    while (!over.signal.aborted) {
+  const writeLoop = async ({ name: place, write }: WriteTarget): Promise<void> => {
+    while (!stopped.signal.aborted) {
       const fromMs = performance.now();
       const key = `${place}-${fromMs}`;
       await write(key).then(
@@ -43,18 +43,18 @@ export function writeEverywhere(
       await new Promise((resolve) => setTimeout(resolve, pauseMs));
     }
   };
-  const writers = places.map(keep);
+  const writers = targets.map(writeLoop);
   return {
     stop: async () => {
-      over.abort();
+      stopped.abort();
       await Promise.all(writers);
-      demandOneAtATime(written.toSorted((one, other) => one.toMs - other.toMs));
+      expectSinglePrimary(written.toSorted((one, other) => one.toMs - other.toMs));
       return { keys: written.map(({ key }) => key), refused };
     },
   };
 }
 
-function demandOneAtATime(written: readonly Write[]): void {
+function expectSinglePrimary(written: readonly Write[]): void {
   const replacedMs = new Map<string, number>();
   let last = written[0];
   for (const write of written) {

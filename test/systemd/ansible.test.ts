@@ -21,7 +21,7 @@ describe.skipIf(deb === "")("Ansible role", () => {
   afterAll(() => hosts?.[Symbol.asyncDispose]());
 
   /** Runs the playbook and returns the number of changed tasks per host. */
-  async function play(names: readonly string[]): Promise<readonly number[]> {
+  async function runPlaybook(names: readonly string[]): Promise<readonly number[]> {
     await using dir = await mkdtempDisposable(join(tmpdir(), "muster-ansible-"));
     const inventory = join(dir.path, "hosts.json");
     const vars = {
@@ -59,12 +59,12 @@ describe.skipIf(deb === "")("Ansible role", () => {
 
   test("creates a cluster, adds a host and is idempotent", async () => {
     const two = NAMES.slice(0, 2);
-    expect(Math.min(...(await play(two)))).toBeGreaterThan(0);
+    expect(Math.min(...(await runPlaybook(two)))).toBeGreaterThan(0);
     await untilAlive(hosts, 2);
-    const [first, second, third = 0] = await play(NAMES);
+    const [first, second, third = 0] = await runPlaybook(NAMES);
     expect([first, second]).toEqual([0, 0]);
     expect(third).toBeGreaterThan(0);
     await untilAlive(hosts, 3);
-    expect(await play(NAMES)).toEqual([0, 0, 0]);
+    expect(await runPlaybook(NAMES)).toEqual([0, 0, 0]);
   });
 });

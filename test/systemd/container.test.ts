@@ -26,7 +26,7 @@ async function stepsOf(file: string): Promise<readonly Step[]> {
 }
 
 /** Returns the shell commands for a Dockerfile instruction. `$root` is the current stage's directory. */
-function carriedOut({ word, rest }: Step): string {
+function toShellCommands({ word, rest }: Step): string {
   if (word === "FROM") {
     const [, , name = "last"] = rest.split(" ");
     return `root=$dir/${name}; mkdir -p $root $dir/new-${name} $dir/work-${name}
@@ -55,7 +55,7 @@ test.skipIf(deb === "")("the container image's agent creates a cluster and stops
     `set -eu
     tree=$1 context=$2 dir=$3
     mount -t tmpfs layers $dir
-    ${steps.map(carriedOut).join("\n")}
+    ${steps.map(toShellCommands).join("\n")}
     ip link set lo up
     ip link add lan type bridge
     ip address add 10.88.1.1/24 dev lan
@@ -68,9 +68,9 @@ test.skipIf(deb === "")("the container image's agent creates a cluster and stops
     $inside ${check.join(" ")}
     kill $agent; wait $agent || { cat $dir/log; exit 1; }`,
   );
-  const apart = ["--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"];
+  const unshareFlags = ["--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"];
   const { stdout } = await promisify(execFile)("unshare", [
-    ...apart,
+    ...unshareFlags,
     "bash",
     script,
     await baseSystem(),

@@ -4,7 +4,7 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
 import { SystemdHosts } from "./hosts.ts";
 import { untilAlive } from "./members.ts";
-import { builtPackage, renewAgent } from "./packaged.ts";
+import { builtPackage, reinstallAgentScript } from "./packaged.ts";
 
 // Tests databases under the installed package, each in its own systemd unit with its own user. Tests run in order.
 
@@ -60,8 +60,8 @@ describe.skipIf(deb === "")("a database under systemd", () => {
         );
       }),
     );
-    const said = await hosts.run("h1", "muster up");
-    const [, join = ""] = /^sudo (muster join .*)$/m.exec(said) ?? [];
+    const output = await hosts.run("h1", "muster up");
+    const [, join = ""] = /^sudo (muster join .*)$/m.exec(output) ?? [];
     await hosts.run("h2", join);
     await untilAlive(hosts, 2);
     const register = Object.entries(ENGINES).flatMap(([engine, port]) =>
@@ -90,7 +90,7 @@ describe.skipIf(deb === "")("a database under systemd", () => {
     expect(before).toMatch(/^[1-9]\d* [1-9]\d*$/m);
     await hosts.run(
       "h1",
-      `${renewAgent(deb)}
+      `${reinstallAgentScript(deb)}
        ${ONLINE}`,
     );
     expect(await hosts.run("h1", PIDS)).toBe(before);
@@ -102,7 +102,7 @@ describe.skipIf(deb === "")("a database under systemd", () => {
   });
 
   test("cannot read or modify the agent's files, sockets or processes", async () => {
-    const said = await hosts.run(
+    const output = await hosts.run(
       "h1",
       inTarantool(
         "ls /var/lib/muster",
@@ -113,8 +113,8 @@ describe.skipIf(deb === "")("a database under systemd", () => {
         "kill 1",
       ),
     );
-    const [folders, sockets, processes, pidFile, own, root] = said.trim().split("\n\n");
-    expect(folders).toBe("tarantool");
+    const [directories, sockets, processes, pidFile, own, root] = output.trim().split("\n\n");
+    expect(directories).toBe("tarantool");
     expect(sockets).toMatch(/No such file[^]*denied[^]*7$/);
     expect(Number(processes)).toBeLessThan(8);
     expect(pidFile).toMatch(/1$/);
@@ -135,7 +135,7 @@ describe.skipIf(deb === "")("a database under systemd", () => {
   });
 
   test("is restored from a backup", async () => {
-    const said = await hosts.run(
+    const output = await hosts.run(
       "h1",
       `redis() { redis-cli -e -h "$host" --user shop --pass a-long-secret --no-auth-warning "$@"; }
        host=10.88.0.1; redis set later 1 || { host=10.88.0.2; redis set later 1; }
@@ -146,11 +146,11 @@ describe.skipIf(deb === "")("a database under systemd", () => {
        redis exists later mistake || { host=10.88.0.1; redis exists later mistake; }
        redis get later`,
     );
-    expect(said).toMatch(/^1\n1\n$/m); // Only the key written before the backup exists.
+    expect(output).toMatch(/^1\n1\n$/m); // Only the key written before the backup exists.
   });
 
   test("has its stored code sandboxed when a backup is verified and restored as a new database", async () => {
-    const said = await hosts.run(
+    const output = await hosts.run(
       "h1",
       `muster databases create first --engine tarantool --copies 1 >&2
        cat >/tmp/eval.lua <<'END'
@@ -171,7 +171,7 @@ END
        echo 'return box.space.THINGS:get(7)[1] + box.space.cold:get(8)[1]' | evaluate second 10001
        for name in first second; do muster databases delete $name --force >&2; done`,
     );
-    expect(said.trim()).toBe("15");
+    expect(output.trim()).toBe("15");
     for (const host of HOSTS) expect(await hosts.run(host, "ls /var/lib/muster")).not.toContain("escaped");
   });
 
@@ -181,7 +181,7 @@ END
       "h1",
       `systemctl show --value --property=MainPID muster muster-database-redis`,
     );
-    const said = await hosts.run(
+    const output = await hosts.run(
       "h1",
       `cat > /tmp/eat.lua <<'END'
          local tarantool = require('net.box').connect('shop:a-long-secret@10.88.0.1:3301')
@@ -192,7 +192,7 @@ END
        tarantool /tmp/eat.lua
        ${ONLINE}`,
     );
-    expect(said).toContain("false");
+    expect(output).toContain("false");
     expect(
       await hosts.run("h1", `systemctl show --value --property=MainPID muster muster-database-redis`),
     ).toBe(before);

@@ -50,7 +50,7 @@ describe.skipIf(deb === "")("an instance in the 0.2.0 service's cgroup", () => {
   afterAll(() => hosts?.[Symbol.asyncDispose]());
 
   test("keeps running through the upgrade and moves to its own scope", async () => {
-    const said = await hosts.run(
+    const output = await hosts.run(
       "h1",
       `before=$(pgrep --exact sleep)
        apt-get install -y -o Dpkg::Options::=--force-confold /srv/${basename(deb)} >&2
@@ -59,6 +59,6 @@ describe.skipIf(deb === "")("an instance in the 0.2.0 service's cgroup", () => {
        [ ! -e ${GROUP} ]
        cat /proc/$before/cgroup`,
     );
-    expect(said).toMatch(/^0::\/system\.slice\/muster-former-.*\.scope$/m);
+    expect(output).toMatch(/^0::\/system\.slice\/muster-former-.*\.scope$/m);
   });
 });

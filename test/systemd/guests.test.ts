@@ -4,9 +4,9 @@ import { basename, join } from "node:path";
 
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
-import { CONTAINER_COMMAND, makeRootArchive, WITHOUT_CONTAINERS } from "#test/support/container.ts";
-import { makeGuest, WITHOUT_GUESTS } from "#test/support/guest.ts";
-import { commandsOf, mentioned, printed, printedSetting } from "#test/support/manual.ts";
+import { CONTAINER_COMMAND, makeRootArchive, CONTAINER_SKIP_REASON } from "#test/support/container.ts";
+import { makeGuest, VM_SKIP_REASON } from "#test/support/guest.ts";
+import { commandsOf, mentioned, printed, documentedSetting } from "#test/support/manual.ts";
 
 import { SystemdHosts } from "./hosts.ts";
 import { untilAlive } from "./members.ts";
@@ -18,35 +18,35 @@ import { builtPackage } from "./packaged.ts";
 const deb = builtPackage();
 const HOSTS = ["h1", "h2"] as const;
 
-let asked = 0;
+let commandCount = 0;
 
 /**
  * Returns a script that runs a command in the guest's console once it is ready and prints the output line. Empty quotes
  * keep the terminal echo from matching, and a sequence number excludes late output of earlier commands.
  */
 function inGuest(command: string, name = "vm", opening = `muster instances console ${name}`): string {
-  asked += 1;
-  const answer = `'said:.*:all-${asked}:' /tmp/said`;
+  commandCount += 1;
+  const response = `'said:.*:all-${commandCount}:' /tmp/said`;
   return `
     rm -f /tmp/said; touch /tmp/said
     (for n in $(seq 0 599); do
-      grep -aq ${answer} && break
-      [ $((n % 10)) != 0 ] || echo 'echo sa""id:$(${command}):all-${asked}:'
+      grep -aq ${response} && break
+      [ $((n % 10)) != 0 ] || echo 'echo sa""id:$(${command}):all-${commandCount}:'
       sleep 0.2
     done) | ${opening} >/tmp/said
-    grep -am1 ${answer}`;
+    grep -am1 ${response}`;
 }
 const curl = (path: string, body: object, method = "PUT"): string =>
   `curl -sf --unix-socket /run/muster/muster.sock -X ${method} -H 'Content-Type: application/json' -d '${JSON.stringify(body)}' http://localhost${path}`;
 const untilIn = (file: string, text: string): string =>
   `timeout 60 sh -c 'until grep -qs ${text} ${file}; do sleep 0.2; done'`;
 /** Returns a command that deletes the instance without waiting for a graceful shutdown. */
-const discard = (name: string): string =>
+const forceDelete = (name: string): string =>
   `muster jobs wait $(${curl(`/2/instances/${name}`, { shutdown_timeout: 0 }, "DELETE")})`;
 /** Configures a guest's private network as DHCP would. */
 const AS_BY_DHCP =
   "ip address add 10.0.2.15/24 dev eth0; ip link set eth0 up; ip route add default via 10.0.2.2";
-const CONSENT = "/etc/muster/allow-containers";
+const ALLOW_CONTAINERS_FILE = "/etc/muster/allow-containers";
 const DEFINITIONS = "/etc/muster/allow-definitions";
 const CREATE = `#!/bin/sh
 seq 100000
@@ -54,20 +54,20 @@ echo "$(id -u) $INSTANCE_NAME \${OSP_WORD-$OS_VARIANT $OSP_FILESYSTEM}" | tee $D
 [ "$OSP_WORD" != wait ] || exec sleep 999`;
 const QEMU = "ps -o uid= -C qemu-system-x86";
 
-describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("guests under systemd", () => {
+describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", () => {
   let hosts: SystemdHosts;
   /** Returns a field of `muster instances show`, waiting until the instance's host has reported it. */
-  const shown = async (name: string, row: string): Promise<string> => {
-    const look = `muster instances show ${name} | sed -n 's/^${row}  *//p' | grep .`;
+  const instanceField = async (name: string, row: string): Promise<string> => {
+    const query = `muster instances show ${name} | sed -n 's/^${row}  *//p' | grep .`;
     return (
-      await hosts.run("h1", `for _ in $(seq 100); do ${look} && exit 0; sleep 0.2; done; exit 1`)
+      await hosts.run("h1", `for _ in $(seq 100); do ${query} && exit 0; sleep 0.2; done; exit 1`)
     ).trim();
   };
   /** Runs the command that checks the settings and restarts the agent, then waits until both hosts offer the OS. */
-  const restarted = async (line: string, os: string): Promise<void> => {
+  const restartAgent = async (line: string, os: string): Promise<void> => {
     expect(await hosts.run("h1", line)).toContain("the settings can be used");
     for (const pnode of HOSTS) {
-      const wish = {
+      const spec = {
         __version__: 1,
         mode: "create",
         name: "tried",
@@ -76,16 +76,16 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("guests under systemd", (
         disks: [{ size: 1024 }],
         nics: [{}],
       };
-      const tried = `muster jobs wait $(${curl("/2/instances?dry-run=1", wish, "POST")})`;
+      const tried = `muster jobs wait $(${curl("/2/instances?dry-run=1", spec, "POST")})`;
       await hosts.run("h1", `for _ in $(seq 100); do ${tried} && exit 0; sleep 0.2; done; exit 1`);
     }
   };
-  const note = (at: string): Promise<string> =>
+  const fetchNote = (at: string): Promise<string> =>
     hosts.run("h1", `curl -s --max-time 10 --retry 10 --retry-all-errors --retry-delay 1 --fail ${at}/note`);
 
   beforeAll(async () => {
-    const folder = await mkdtemp(join(tmpdir(), "muster-guest-"));
-    const { kernel, initrd, kernel_args } = await makeGuest(folder);
+    const directory = await mkdtemp(join(tmpdir(), "muster-guest-"));
+    const { kernel, initrd, kernel_args } = await makeGuest(directory);
     const systems = [
       { name: "small", kernel: "/srv/kernel", initrd: "/srv/initrd", kernel_args },
       { name: "box", image: "/srv/root.tar.gz", command: CONTAINER_COMMAND },
@@ -96,9 +96,9 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("guests under systemd", (
         image: "/srv/root.tar.gz",
         command: ["sh", "-c", "echo serves; exec httpd -f -p $PORT -h /etc"],
       },
-      ...(printedSetting("OS-DEFINITIONS", "systems") as object[]),
+      ...(documentedSetting("OS-DEFINITIONS", "systems") as object[]),
     ];
-    const archive = makeRootArchive(folder);
+    const archive = makeRootArchive(directory);
     hosts = await SystemdHosts.boot(HOSTS.length);
     await Promise.all(
       HOSTS.map(async (host) => {
@@ -122,7 +122,7 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("guests under systemd", (
         );
       }),
     );
-    await rm(folder, { recursive: true });
+    await rm(directory, { recursive: true });
     const [, joining = ""] = /^sudo (muster join .*)$/m.exec(await hosts.run("h1", "muster up")) ?? [];
     await hosts.run("h2", joining);
     await untilAlive(hosts, HOSTS.length);
@@ -206,35 +206,35 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("guests under systemd", (
   test("the manual's quick start creates, connects to and migrates a VM", async () => {
     const [restart, create, show, open, migrate] = commandsOf(printed("MACHINES", "muster config check"), 5);
     const key = "mkdir -p ~/.ssh; echo ssh-ed25519 AAAA ann >~/.ssh/id_ed25519.pub";
-    await restarted(restart, "debian");
+    await restartAgent(restart, "debian");
     await hosts.run("h1", `${key}\n${create}`);
-    await shown("vm1", "port");
-    const said = await hosts.run("h1", show);
-    expect(said).toContain("ssh_key=ssh-ed25519 AAAA ann");
-    const [, from = "", port] = /^host +(\S+)\nport +(\d+)$/m.exec(said) ?? expect.fail(said);
+    await instanceField("vm1", "port");
+    const output = await hosts.run("h1", show);
+    expect(output).toContain("ssh_key=ssh-ed25519 AAAA ann");
+    const [, from = "", port] = /^host +(\S+)\nport +(\d+)$/m.exec(output) ?? expect.fail(output);
     // httpd on port 22 substitutes for sshd.
     const serve = `{ ${AS_BY_DHCP}; echo kept >/note; httpd -p 22 -h /; } >/dev/null 2>&1`;
     await hosts.run("h1", inGuest(serve, "vm1", open));
-    expect(await note(`${from}:${port}`)).toBe("kept\n");
+    expect(await fetchNote(`${from}:${port}`)).toBe("kept\n");
     await hosts.run("h1", migrate);
-    const to = await shown("vm1", "host");
+    const to = await instanceField("vm1", "host");
     expect(to).not.toBe(from);
-    expect(await note(`${to}:${await shown("vm1", "port")}`)).toBe("kept\n");
+    expect(await fetchNote(`${to}:${await instanceField("vm1", "port")}`)).toBe("kept\n");
     const greeting = await hosts.run(
       "h1",
       `${mentioned("muster instances console vm1 --vnc 5900")} >/tmp/vnc 2>&1 & ${untilIn("/tmp/vnc", "viewer")}
        timeout 60 head -n 1 </dev/tcp/127.0.0.1/5900; wait $!`,
     );
     expect(greeting).toBe("RFB 003.008\n");
-    await hosts.run("h1", discard("vm1"));
+    await hosts.run("h1", forceDelete("vm1"));
   });
 
   test("a VM replicates its disk to a separate unit and live-migrates to the replica", async () => {
     const [allow, create, show, migrate] = commandsOf(printed("REPLICAS", "muster instances allow"), 4);
     await hosts.run("h1", `${allow}\n${create}`);
-    await shown("vm1", "replica .*, up to");
-    const said = await hosts.run("h1", show);
-    const [, replica = ""] = /^replica +on (h\d), up to date$/m.exec(said) ?? expect.fail(said);
+    await instanceField("vm1", "replica .*, up to");
+    const output = await hosts.run("h1", show);
+    const [, replica = ""] = /^replica +on (h\d), up to date$/m.exec(output) ?? expect.fail(output);
     const users = await hosts.run(replica, "ps -o uid= -p $(pgrep -f '^qemu.*replica-of-vm1')");
     expect(Number(users)).toBeGreaterThanOrEqual(0x70_00_00_00);
     await hosts.run("h1", inGuest("echo kept | dd of=/dev/vda conv=fsync", "vm1"));
@@ -274,17 +274,19 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("guests under systemd", (
 
   test("the manual's commands install a VM from an OS definition", async () => {
     const [restart, create] = commandsOf(printed("OS-DEFINITIONS", "muster config check"), 2);
-    await restarted(restart, "debootstrap+default");
+    await restartAgent(restart, "debootstrap+default");
     // Debian's OS definition downloads from the internet, so run it only as far as its parameter validation.
     await expect(hosts.run("h1", create.replace("ext4", "fat"))).rejects.toThrow("Invalid value 'fat'");
     await hosts.run("h1", `! muster instances show vm1 || muster instances delete vm1`);
     await hosts.run("h1", create.replace("debootstrap", "own"));
-    const disk = `find /var/lib/muster -path "*/${await shown("vm1", "uuid")}/disk-*"`;
-    expect(await hosts.run(await shown("vm1", "host"), `head -n 1 $(${disk})`)).toBe("0 vm1 default ext4\n");
-    await hosts.run("h1", discard("vm1"));
+    const disk = `find /var/lib/muster -path "*/${await instanceField("vm1", "uuid")}/disk-*"`;
+    expect(await hosts.run(await instanceField("vm1", "host"), `head -n 1 $(${disk})`)).toBe(
+      "0 vm1 default ext4\n",
+    );
+    await hosts.run("h1", forceDelete("vm1"));
   });
 
-  describe.skipIf(WITHOUT_CONTAINERS !== null)("a container", () => {
+  describe.skipIf(CONTAINER_SKIP_REASON !== null)("a container", () => {
     const page = (host: string): Promise<string> =>
       hosts.run(host, "curl -s --retry 30 --retry-all-errors --retry-delay 1 --fail 192.0.2.3/told");
     const expectOwnIds = async (host: string): Promise<void> => {
@@ -339,17 +341,17 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("guests under systemd", (
         printed("CONTAINERS", "muster config check"),
         5,
       );
-      await restarted(restart, "web");
+      await restartAgent(restart, "web");
       await hosts.run("h1", create);
-      await shown("web1", "port");
-      const said = await hosts.run("h1", show);
-      const [, from = "", port] = /^host +(\S+)\nport +(\d+)$/m.exec(said) ?? expect.fail(said);
-      expect(await note(`${from}:${port}`)).toBe("shipped\n");
+      await instanceField("web1", "port");
+      const output = await hosts.run("h1", show);
+      const [, from = "", port] = /^host +(\S+)\nport +(\d+)$/m.exec(output) ?? expect.fail(output);
+      expect(await fetchNote(`${from}:${port}`)).toBe("shipped\n");
       await hosts.run("h1", `${watch} >/tmp/web1 & ${untilIn("/tmp/web1", "serves")}; kill $!`);
       await hosts.run("h1", move);
-      const to = await shown("web1", "host");
+      const to = await instanceField("web1", "host");
       expect(to).not.toBe(from);
-      expect(await note(`${to}:${await shown("web1", "port")}`)).toBe("shipped\n");
+      expect(await fetchNote(`${to}:${await instanceField("web1", "port")}`)).toBe("shipped\n");
       await hosts.run("h1", "muster instances delete web1");
     });
 
@@ -363,16 +365,16 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("guests under systemd", (
     });
 
     test("does not start unless root has allowed containers", async () => {
-      await hosts.run("h2", `rm ${CONSENT}; muster instances stop box`);
+      await hosts.run("h2", `rm ${ALLOW_CONTAINERS_FILE}; muster instances stop box`);
       await expect(hosts.run("h2", "muster instances start box")).rejects.toThrow("root has not allowed");
-      await expect(hosts.run("h2", "muster config check")).rejects.toThrow(`touch ${CONSENT}`);
+      await expect(hosts.run("h2", "muster config check")).rejects.toThrow(`touch ${ALLOW_CONTAINERS_FILE}`);
       await hosts.run("h2", "muster instances delete box");
     });
   });
 
   test("stopping a VM's unit shuts it down with the power button", async () => {
     await hosts.run("h2", "systemctl stop muster 'muster-instance-*'; journalctl --sync");
-    const said = await hosts.run("h2", "journalctl --output=cat --all --identifier=sh");
-    expect(said).toContain("the button was pressed");
+    const output = await hosts.run("h2", "journalctl --output=cat --all --identifier=sh");
+    expect(output).toContain("the button was pressed");
   });
 });

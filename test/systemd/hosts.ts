@@ -11,7 +11,7 @@ const CACHE = "/var/tmp/muster-hosts";
 const BOOT_MS_MAX = 120_000;
 
 /** Returns why this machine cannot boot systemd test hosts, or null if it can. */
-export function whyNoHosts(): string | null {
+export function hostsSkipReason(): string | null {
   if (process.getuid?.() !== 0) return "only root can boot hosts";
   const needed = ["mmdebstrap", "systemd-nspawn", "dpkg-deb", "unshare", "ip"];
   const missing = needed.filter((program) => spawnSync("which", [program]).status !== 0);
@@ -49,8 +49,8 @@ export class SystemdHosts implements AsyncDisposable {
     const dir = await mkdtemp("/var/tmp/muster-hosts-");
     await symlink(tree, join(dir, "tree"));
     writeFileSync(join(dir, "cgroup"), readFileSync("/proc/self/cgroup"));
-    const apart = ["--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"];
-    const holder = spawn("unshare", [...apart, SCRIPT, "hold", dir, String(count)], {
+    const unshareFlags = ["--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"];
+    const holder = spawn("unshare", [...unshareFlags, SCRIPT, "hold", dir, String(count)], {
       stdio: ["ignore", "inherit", "inherit"],
     });
     const hosts = new SystemdHosts(dir, holder);
@@ -93,10 +93,10 @@ export class SystemdHosts implements AsyncDisposable {
   }
 
   /** Copies a file into a directory on the host. */
-  async put(host: string, file: string, folder: string): Promise<void> {
+  async put(host: string, file: string, directory: string): Promise<void> {
     const child = spawn(
       SCRIPT,
-      ["enter", this.#dir, host, "tee", join(folder, file.split("/").at(-1) ?? "")],
+      ["enter", this.#dir, host, "tee", join(directory, file.split("/").at(-1) ?? "")],
       {
         stdio: ["pipe", "ignore", "inherit"],
       },

@@ -5,7 +5,7 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { mentioned, printed } from "#test/support/manual.ts";
 
 import { SystemdHosts } from "./hosts.ts";
-import { builtPackage, renewAgent } from "./packaged.ts";
+import { builtPackage, reinstallAgentScript } from "./packaged.ts";
 
 // Tests instances under the installed package, each in its own systemd unit with its own user. Tests run in order.
 
@@ -69,7 +69,7 @@ describe.skipIf(deb === "")("an instance under systemd", () => {
     expect(before).toMatch(/^[1-9]\d*$/m);
     await hosts.run(
       "h1",
-      `${renewAgent(deb)}
+      `${reinstallAgentScript(deb)}
        ( ${until("web1", "running")} )`,
     );
     expect(await hosts.run("h1", PID)).toBe(before);
@@ -80,11 +80,11 @@ describe.skipIf(deb === "")("an instance under systemd", () => {
       "h1",
       `muster instances create look --system curious --memory 128M --vcpus 1 --param word='a "b" $c'`,
     );
-    const said = await hosts.run(
+    const output = await hosts.run(
       "h1",
       `for _ in $(seq 100); do cat $(find /var/lib/muster/persist/instances -name seen) 2>/dev/null </dev/null | grep . && exit 0; sleep 0.1; done; muster instances; exit 1`,
     );
-    const [user, word, ...rest] = said.split("\n");
+    const [user, word, ...rest] = output.split("\n");
     expect(Number(user)).toBeGreaterThan(0x70_00_00_00);
     expect(word).toBe('a "b" $c');
     expect(rest.join("\n")).toMatch(/No such file[^]*not permitted/);
@@ -106,19 +106,19 @@ describe.skipIf(deb === "")("an instance under systemd", () => {
   });
 
   test("is stopped when it fills the host's disk, while other instances keep running", async () => {
-    const folder = "/var/lib/muster/persist/instances";
+    const directory = "/var/lib/muster/persist/instances";
     await hosts.run(
       "h1",
-      `mount -t tmpfs -o size=100m small ${folder}; chown muster ${folder}; chmod 711 ${folder}; systemctl restart muster
+      `mount -t tmpfs -o size=100m small ${directory}; chown muster ${directory}; chmod 711 ${directory}; systemctl restart muster
        muster instances create hog --system hog --memory 128M --vcpus 1`,
     );
-    const shown = await hosts.run(
+    const details = await hosts.run(
       "h1",
       `( ${until("hog", "USER_down")} ); muster instances show hog; muster instances
-       muster instances delete hog; umount --lazy ${folder}; systemctl restart muster`,
+       muster instances delete hog; umount --lazy ${directory}; systemctl restart muster`,
     );
-    expect(shown).toMatch(/it took the last of its host's disk/);
-    expect(shown).toMatch(/^polite .* running/m);
+    expect(details).toMatch(/it took the last of its host's disk/);
+    expect(details).toMatch(/^polite .* running/m);
   });
 
   test("stops and starts after the root helper's socket was stopped, leaving no staged mount", async () => {
@@ -156,7 +156,7 @@ END
   });
 
   test("is denied a directory replaced after validation, and staging preserves submounts", async () => {
-    const said = await hosts.run(
+    const output = await hosts.run(
       "h1",
       `mkdir -p /srv/checked/disk; mount -t tmpfs disk /srv/checked/disk; touch /srv/checked/disk/kept
        identity=$(stat --format=%d:%i /srv/checked)
@@ -164,21 +164,24 @@ END
        pin; ls /srv/checked/disk
        mv /srv/checked /srv/moved; mkdir /srv/other; ln -s other /srv/checked; ! pin`,
     );
-    expect(said).toBe("pinned\nkept\n/srv/checked was replaced after it was checked\n");
+    expect(output).toBe("pinned\nkept\n/srv/checked was replaced after it was checked\n");
   });
 
   test("gets the quota tools from the package named in the manual", async () => {
-    const said = await hosts.run("h1", `${printed("INSTANCES", "apt-get install")}; dpkg --listfiles quota`);
-    for (const program of ["setquota", "quotacheck", "quotaon"]) expect(said).toContain(`bin/${program}\n`);
+    const output = await hosts.run(
+      "h1",
+      `${printed("INSTANCES", "apt-get install")}; dpkg --listfiles quota`,
+    );
+    for (const program of ["setquota", "quotacheck", "quotaon"]) expect(output).toContain(`bin/${program}\n`);
   });
 
   test("reports why it exited and leaves nothing behind when deleted", async () => {
     await hosts.run("h1", "muster instances create shop --system broken --memory 128M --vcpus 1");
-    const shown = await hosts.run(
+    const details = await hosts.run(
       "h1",
       `for _ in $(seq 100); do muster instances show shop | grep -A9 'last end' && exit 0; sleep 0.1; done; muster instances show shop; exit 1`,
     );
-    expect(shown).toMatch(/it ended with exit code 78[^]*no \/etc\/shop/);
+    expect(details).toMatch(/it ended with exit code 78[^]*no \/etc\/shop/);
     // Poll, because the crash-looping instance may be in the middle of printing its long line.
     await expect
       .poll(() => hosts.run("h1", "muster logs shop -n 1"), { timeout: 60_000, interval: 200 })

@@ -3,7 +3,7 @@ import { chmod, cp, mkdir, readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { promisify } from "node:util";
 
-import { Released, type ReleasedVersion } from "#test/support/released.ts";
+import { ReleasedAgent, type ReleasedVersion } from "#test/support/released.ts";
 
 const SERVICE = `[Unit]
 Description=muster agent
@@ -38,9 +38,9 @@ const RELEASED_FILES = {
 };
 
 /** Builds a Debian package of an earlier release, using the current package's file layout. */
-export async function packReleased(folder: string, version: ReleasedVersion = "0.1.0"): Promise<string> {
-  await using released = await Released.unpack(version);
-  const tree = join(folder, "old");
+export async function packReleased(directory: string, version: ReleasedVersion = "0.1.0"): Promise<string> {
+  await using released = await ReleasedAgent.unpack(version);
+  const tree = join(directory, "old");
   const lib = join(tree, "usr/lib/muster");
   await cp(released.dir, lib, { recursive: true });
   await cp(process.execPath, join(lib, "node"));
@@ -69,7 +69,7 @@ export async function packReleased(folder: string, version: ReleasedVersion = "0
         await writeFile(join(tree, directory, name), await readFile(source));
       }
   await chmod(lib, 0o755);
-  const deb = join(folder, `muster_${version}_amd64.deb`);
+  const deb = join(directory, `muster_${version}_amd64.deb`);
   await promisify(execFile)("dpkg-deb", ["--root-owner-group", "-Znone", "--build", tree, deb]);
   return deb;
 }

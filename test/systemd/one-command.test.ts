@@ -39,28 +39,28 @@ describe.skipIf(deb === "")("a database from `muster databases create`", () => {
   afterAll(() => hosts?.[Symbol.asyncDispose]());
 
   test("keeps accepting writes while the primary's host reboots", async () => {
-    const said = await hosts.run("h1", mentioned("muster up"));
-    adminPassword = /^user admin, password (\S+)/m.exec(said)?.[1] ?? "";
-    const joins = [...said.matchAll(/^sudo (muster join .*)$/gm)].map(([, join = ""]) => join);
+    const output = await hosts.run("h1", mentioned("muster up"));
+    adminPassword = /^user admin, password (\S+)/m.exec(output)?.[1] ?? "";
+    const joins = [...output.matchAll(/^sudo (muster join .*)$/gm)].map(([, join = ""]) => join);
     await Promise.all([hosts.run("h2", joins[0] ?? ""), hosts.run("h3", joins[1] ?? "")]);
     await untilAlive(hosts, 3);
 
-    const made = await hosts.run("h2", printed("START", "muster databases create"));
-    const [, master = ""] = /^writes +go to (h\d)$/m.exec(made) ?? [];
-    [, password = ""] = /^password +(\S+)$/m.exec(made) ?? [];
-    expect([master, password]).toEqual([expect.stringMatching(/^h\d$/), expect.stringMatching(/.{20}/)]);
+    const created = await hosts.run("h2", printed("START", "muster databases create"));
+    const [, primary = ""] = /^writes +go to (h\d)$/m.exec(created) ?? [];
+    [, password = ""] = /^password +(\S+)$/m.exec(created) ?? [];
+    expect([primary, password]).toEqual([expect.stringMatching(/^h\d$/), expect.stringMatching(/.{20}/)]);
     const user = await hosts.run(
-      master,
+      primary,
       "systemctl show --value --property=User muster-database-shop; ps -o user= -C redis-server",
     );
     expect(user).not.toMatch(/^(?:root|muster)$/m);
 
-    const client = NAMES.find((name) => name !== master) ?? "";
+    const client = NAMES.find((name) => name !== primary) ?? "";
     const setting = `PASSWORD='${password}'; ${WRITE}`;
     await hosts.run(client, `${setting}; for n in $(seq 20); do write $n; done`);
     expect(await hosts.run(client, printed("START", "redis-cli", { PASSWORD: password }))).toBe("1\n");
     await Promise.all([
-      hosts.reboot(master),
+      hosts.reboot(primary),
       hosts.run(client, `${setting}; for n in $(seq 21 40); do write $n; sleep 0.2; done`),
     ]);
     await untilAlive(hosts, 3);
@@ -68,7 +68,7 @@ describe.skipIf(deb === "")("a database from `muster databases create`", () => {
     expect(counted.trim().split("\n").at(-1)).toBe("42");
     const [, now = ""] =
       /^writes +go to (h\d)$/m.exec(await hosts.run(client, "muster databases show shop")) ?? [];
-    expect(now, "another host took the writes").not.toBe(master);
+    expect(now, "another host took the writes").not.toBe(primary);
   });
 
   test("resyncs to a wiped host that rejoins under its old uid, following the manual", async () => {
@@ -81,8 +81,8 @@ describe.skipIf(deb === "")("a database from `muster databases create`", () => {
     await hosts.run("h3", printed("OUTAGE", "systemctl stop muster"));
     await hosts.run("h1", "until muster members | grep '^h3 .*failed'; do sleep 0.2; done");
     const joining = printed("OUTAGE", "muster join", { "10.0.0.1": "10.88.0.1", "--uid 3": `--uid ${uid}` });
-    const said = await hosts.run("h3", `${joining} --admin-password-file - <<< '${adminPassword}'`);
-    expect(said).toContain(`this host is in the cluster as node ${uid}`);
+    const output = await hosts.run("h3", `${joining} --admin-password-file - <<< '${adminPassword}'`);
+    expect(output).toContain(`this host is in the cluster as node ${uid}`);
     await untilAlive(hosts, 3);
     const hasAll = `[ "$(redis-cli -h 10.88.0.3 -p 20000 --user shop --pass ${password} --no-auth-warning dbsize)" = 42 ]`;
     await hosts.run(

@@ -13,7 +13,7 @@ import { builtPackage } from "./packaged.ts";
 const deb = builtPackage();
 
 /** Shell script that waits until systemd has restarted the agent and it is ready. */
-const BACK = `
+const WAIT_FOR_RESTART = `
   until [ "$(systemctl show --value --property=NRestarts muster)" -ge 1 ] && systemctl --quiet is-active muster; do sleep 0.2; done
   muster status`;
 
@@ -32,8 +32,8 @@ describe.skipIf(deb === "")("Debian package", () => {
         await hosts.run(name, `cd /srv; ${installing}`);
       }),
     );
-    const said = await hosts.run("h1", printed("START", "muster up"));
-    const joins = [...said.matchAll(/^sudo (muster join .*)$/gm)].map(([, join = ""]) => join);
+    const output = await hosts.run("h1", printed("START", "muster up"));
+    const joins = [...output.matchAll(/^sudo (muster join .*)$/gm)].map(([, join = ""]) => join);
     expect(joins).toHaveLength(2);
     await Promise.all([hosts.run("h2", joins[0] ?? ""), hosts.run("h3", joins[1] ?? "")]);
     await untilAlive(hosts, 3);
@@ -41,17 +41,17 @@ describe.skipIf(deb === "")("Debian package", () => {
   });
 
   test("is ready when systemctl returns, and restarts after a kill or hang", async () => {
-    const said = await hosts.run("h1", `${printed("OPERATIONS", "muster agent --help")}\nmuster status`);
-    expect(said).toMatch(/--data-dir[^]*the settings can be used/);
+    const output = await hosts.run("h1", `${printed("OPERATIONS", "muster agent --help")}\nmuster status`);
+    expect(output).toMatch(/--data-dir[^]*the settings can be used/);
     const log = await hosts.run("h1", `journalctl --sync; ${mentioned("journalctl -u muster")}`);
     expect(log).toContain('"agent has stopped"');
     const [dropIn, quick] = ["/run/systemd/system/muster.service.d", "[Service]\\nWatchdogSec=6\\n"];
     await Promise.all([
-      hosts.run("h2", `systemctl kill --kill-who=main --signal=KILL muster; ${BACK}`),
+      hosts.run("h2", `systemctl kill --kill-who=main --signal=KILL muster; ${WAIT_FOR_RESTART}`),
       hosts.run(
         "h3",
         `mkdir ${dropIn}; printf '${quick}' > ${dropIn}/quick.conf; systemctl daemon-reload; systemctl restart muster
-         systemctl kill --kill-who=main --signal=STOP muster; ${BACK}
+         systemctl kill --kill-who=main --signal=STOP muster; ${WAIT_FOR_RESTART}
          rm -r ${dropIn}; systemctl daemon-reload`,
       ),
     ]);
@@ -59,14 +59,14 @@ describe.skipIf(deb === "")("Debian package", () => {
   });
 
   test("writes its compile cache while running, and starts with a truncated cache", async () => {
-    const kept = (size: string) => `find /var/cache/muster -type f -user muster -size ${size}`;
-    const isKept = `timeout 60 sh -c 'until ${kept("+500k")} | grep -q .; do sleep 0.1; done'`;
+    const findCached = (size: string) => `find /var/cache/muster -type f -user muster -size ${size}`;
+    const waitForCache = `timeout 60 sh -c 'until ${findCached("+500k")} | grep -q .; do sleep 0.1; done'`;
     await hosts.run(
       "h2",
-      `${isKept}; ${mentioned("systemctl stop muster")}
+      `${waitForCache}; ${mentioned("systemctl stop muster")}
        if systemctl --quiet is-active muster; then exit 1; fi
-       ${kept("+0")} -exec truncate --size 100 {} +
-       systemctl start muster; ${isKept}`,
+       ${findCached("+0")} -exec truncate --size 100 {} +
+       systemctl start muster; ${waitForCache}`,
     );
     await untilAlive(hosts, 3);
   });
@@ -79,7 +79,7 @@ describe.skipIf(deb === "")("Debian package", () => {
   });
 
   test("reports invalid settings and does not restart", async () => {
-    const said = await hosts.run(
+    const output = await hosts.run(
       "h2",
       `echo '{"log": {"level": "loud"}}' > /etc/muster/muster.json
        systemctl restart muster || true
@@ -87,7 +87,7 @@ describe.skipIf(deb === "")("Debian package", () => {
        ${mentioned("muster config check")} 2>&1 || true`,
     );
     for (const part of ["ActiveState=failed", "ExecMainStatus=78", "NRestarts=0", "log.level"])
-      expect(said).toContain(part);
+      expect(output).toContain(part);
     const log = await hosts.run("h2", `journalctl --sync; ${mentioned("journalctl -u muster -p warning")}`);
     expect(log).toContain("log.level");
   });
@@ -99,7 +99,7 @@ describe.skipIf(deb === "")("Debian package", () => {
       ganeti: { users: "/run/credentials/muster.service/users" },
       engines: [{ engine: "redis", name: "cache", work_dir: "/srv/cache", listen: "127.0.0.1:6379" }],
     };
-    const said = await hosts.run(
+    const output = await hosts.run(
       "h2",
       `mkdir -m 0700 /etc/secrets; cd /etc/secrets
        mv /var/lib/muster/api-*.pem .; echo 'jack {cleartext}choose-a-long-one write' > users
@@ -116,7 +116,7 @@ describe.skipIf(deb === "")("Debian package", () => {
       "LoadCredential=users:",
       "LoadCredential=api-key.pem:",
     ])
-      expect(said).toContain(line);
+      expect(output).toContain(line);
     await hosts.run(
       "h2",
       `mkdir -p /etc/systemd/system/muster.service.d
@@ -144,14 +144,14 @@ describe.skipIf(deb === "")("Debian package", () => {
   });
 
   test("loads a root-only certificate as described in the manual", async () => {
-    const said = await hosts.run(
+    const output = await hosts.run(
       "h1",
       `mkdir -m 0700 /etc/secrets; cp /var/lib/muster/api-*.pem /etc/secrets
        ${printed("OPERATIONS", "mkdir -p /etc/systemd")}
        muster config check; readlink /var/lib/muster/api-key.pem
        muster authority > /srv/ca.pem; curl -s --fail --cacert /srv/ca.pem https://10.88.0.1:9443/muster/v1/health/live`,
     );
-    expect(said).toContain("/run/credentials/muster.service/api-key.pem");
+    expect(output).toContain("/run/credentials/muster.service/api-key.pem");
     await untilAlive(hosts, 3);
   });
 

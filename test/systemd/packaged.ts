@@ -2,13 +2,13 @@ import { execFile } from "node:child_process";
 import { basename, join } from "node:path";
 import { promisify } from "node:util";
 
-import { baseSystem, whyNoHosts } from "./hosts.ts";
+import { baseSystem, hostsSkipReason } from "./hosts.ts";
 
 export const ROOT = new URL("../..", import.meta.url).pathname;
 
 /** Builds the package once for all tests unless MUSTER_TEST_DEB names one. Skips the tests if hosts cannot boot. */
 export default async function makePackage(): Promise<void> {
-  const reason = whyNoHosts();
+  const reason = hostsSkipReason();
   if (reason !== null) {
     process.stderr.write(`tests of the package are skipped: ${reason}\n`);
     delete process.env["MUSTER_TEST_DEB"];
@@ -29,7 +29,7 @@ export function builtPackage(): string {
 }
 
 /** Returns a script that kills and restarts the agent, then reinstalls it from the package in /srv. */
-export function renewAgent(deb: string): string {
+export function reinstallAgentScript(deb: string): string {
   return `
     systemctl kill --kill-who=main --signal=KILL muster
     until systemctl --quiet is-active muster; do sleep 0.1; done

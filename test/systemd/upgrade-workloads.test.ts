@@ -4,8 +4,8 @@ import { basename, join } from "node:path";
 
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
-import { makeRootArchive, WITHOUT_CONTAINERS } from "#test/support/container.ts";
-import { makeGuest, WITHOUT_GUESTS } from "#test/support/guest.ts";
+import { makeRootArchive, CONTAINER_SKIP_REASON } from "#test/support/container.ts";
+import { makeGuest, VM_SKIP_REASON } from "#test/support/guest.ts";
 
 import { SystemdHosts } from "./hosts.ts";
 import { packReleased } from "./old-package.ts";
@@ -31,7 +31,7 @@ const CURL =
 const redis = (command: string): string =>
   `for port in 7000 7001 7002; do redis-cli -e -p $port --user shop --pass a-long-secret --no-auth-warning ${command}; done`;
 
-describe.skipIf(deb === "" || (WITHOUT_GUESTS ?? WITHOUT_CONTAINERS) !== null)(
+describe.skipIf(deb === "" || (VM_SKIP_REASON ?? CONTAINER_SKIP_REASON) !== null)(
   "workloads after an upgrade from 0.3.0",
   () => {
     let hosts: SystemdHosts;

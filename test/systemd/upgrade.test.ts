@@ -4,7 +4,7 @@ import { basename, join } from "node:path";
 
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
-import { LEVEL_KNOWN } from "#shared/registry/level.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/level.ts";
 import { mentioned } from "#test/support/manual.ts";
 
 import { SystemdHosts } from "./hosts.ts";
@@ -29,7 +29,7 @@ done
 touch /srv/done`;
 
 /** Shell script that waits until the agent accepts writes and the local client has completed a new one. */
-const WRITES = `
+const WAIT_FOR_WRITES = `
   for _ in $(seq 300); do muster status 2>/dev/null | grep -q '^writes *yes' && break; sleep 0.2; done
   muster status
   before=$(wc -l </srv/written); while [ "$(wc -l </srv/written)" -le "$before" ]; do sleep 0.1; done`;
@@ -73,7 +73,7 @@ describe.skipIf(deb === "")("rolling upgrade from 0.1.0", () => {
   afterAll(() => hosts?.[Symbol.asyncDispose]());
 
   test("installing the package upgrades a host", async () => {
-    await hosts.run("h1", `${install}; ${WRITES}`);
+    await hosts.run("h1", `${install}; ${WAIT_FOR_WRITES}`);
   });
 
   test("a killed upgrade leaves the old agent working and succeeds on retry", async () => {
@@ -86,7 +86,7 @@ describe.skipIf(deb === "")("rolling upgrade from 0.1.0", () => {
        /usr/lib/muster/node /usr/lib/muster/main.js --version | grep -x 0.1.0
        ${CURL} --fail ${ZONES} >/dev/null
        dpkg --configure -a || true
-       ${install}; ${WRITES}`,
+       ${install}; ${WAIT_FOR_WRITES}`,
     );
   });
 
@@ -95,8 +95,8 @@ describe.skipIf(deb === "")("rolling upgrade from 0.1.0", () => {
       "h3",
       `dpkg --unpack /srv/${basename(deb)}
        systemctl kill --kill-who=main --signal=KILL muster
-       ${WRITES}
-       ${mentioned("dpkg --configure -a")}; ${WRITES}`,
+       ${WAIT_FOR_WRITES}
+       ${mentioned("dpkg --configure -a")}; ${WAIT_FOR_WRITES}`,
     );
   });
 
@@ -107,12 +107,12 @@ describe.skipIf(deb === "")("rolling upgrade from 0.1.0", () => {
       ),
     );
     const acknowledged = written.flatMap((text) => text.trim().split("\n"));
-    const answer = await hosts.run("h2", `${CURL} '${ZONES}?consistency=linearizable'`);
-    const { data } = JSON.parse(answer) as { readonly data: readonly { readonly name: string }[] };
+    const response = await hosts.run("h2", `${CURL} '${ZONES}?consistency=linearizable'`);
+    const { data } = JSON.parse(response) as { readonly data: readonly { readonly name: string }[] };
     const names = data.map(({ name }) => name);
     expect(new Set(names).size).toBe(names.length);
     expect(acknowledged.filter((zone) => !names.includes(zone))).toEqual([]);
     expect(acknowledged.length).toBeGreaterThan(10);
-    await hosts.run("h1", `until muster status | grep -E '^level +${LEVEL_KNOWN}$'; do sleep 0.2; done`);
+    await hosts.run("h1", `until muster status | grep -E '^level +${SUPPORTED_LEVEL}$'; do sleep 0.2; done`);
   });
 });

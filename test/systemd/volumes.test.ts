@@ -18,29 +18,31 @@ const VOLUME_BYTES = 64 * 1024 * 1024;
 describe.skipIf(deb === "" || !existsSync("/dev/loop-control"))(
   "LVM volumes with the installed package",
   () => {
-    let folder: string;
+    let directory: string;
     /** Loop device paths, which are the same inside the test host. */
     const devices: string[] = [];
     let hosts: SystemdHosts;
     /** Runs a storage job through the Ganeti API and returns its result. */
-    const job = async (path: string, method = "GET"): Promise<unknown> => {
-      const said = await hosts.run(
+    const runStorageJob = async (path: string, method = "GET"): Promise<unknown> => {
+      const output = await hosts.run(
         "h1",
         `curl="curl -s --unix-socket /run/muster/muster.sock http://muster/2"
        id=$($curl/nodes/h1/storage${path} -X ${method})
        until $curl/jobs/$id | grep -E '"status": ?"(success|error)"'; do sleep 0.1; done`,
       );
-      return (JSON.parse(said) as { readonly opresult: unknown }).opresult;
+      return (JSON.parse(output) as { readonly opresult: unknown }).opresult;
     };
-    const groups = () => job("?storage_type=lvm-vg\\&output_fields=name,free");
+    const groups = () => runStorageJob("?storage_type=lvm-vg\\&output_fields=name,free");
 
     beforeAll(async () => {
-      folder = mkdtempSync("/var/tmp/muster-volumes-");
+      directory = mkdtempSync("/var/tmp/muster-volumes-");
       for (const name of ["one", "two"]) {
-        writeFileSync(join(folder, name), "");
-        truncateSync(join(folder, name), VOLUME_BYTES);
-        const made = execFileSync("losetup", ["--find", "--show", join(folder, name)], { encoding: "utf8" });
-        devices.push(made.trim());
+        writeFileSync(join(directory, name), "");
+        truncateSync(join(directory, name), VOLUME_BYTES);
+        const loopDevice = execFileSync("losetup", ["--find", "--show", join(directory, name)], {
+          encoding: "utf8",
+        });
+        devices.push(loopDevice.trim());
       }
       hosts = await SystemdHosts.boot(1);
       await hosts.put("h1", deb, "/srv");
@@ -55,13 +57,13 @@ describe.skipIf(deb === "" || !existsSync("/dev/loop-control"))(
     afterAll(async () => {
       await hosts?.[Symbol.asyncDispose]();
       for (const device of devices) execFileSync("losetup", ["--detach", device]);
-      rmSync(folder, { recursive: true });
+      rmSync(directory, { recursive: true });
     });
 
     test("can be listed and marked non-allocatable", async () => {
       expect(await groups()).toEqual([[["guests", 120]]]);
-      await job(`/modify?storage_type=lvm-pv\\&name=${devices[0]}\\&allocatable=0`, "PUT");
-      const volumes = await job("?storage_type=lvm-pv\\&output_fields=name,allocatable");
+      await runStorageJob(`/modify?storage_type=lvm-pv\\&name=${devices[0]}\\&allocatable=0`, "PUT");
+      const volumes = await runStorageJob("?storage_type=lvm-pv\\&output_fields=name,allocatable");
       expect(volumes).toEqual([devices.map((name, i) => [name, i === 1])]);
     });
 
@@ -80,19 +82,19 @@ describe.skipIf(deb === "" || !existsSync("/dev/loop-control"))(
         `/modify?storage_type=lvm-pv\\&name=${devices[0]}\\&allocatable=1`,
         "/repair?storage_type=lvm-vg\\&name=guests",
       ])
-        expect(JSON.stringify(await job(path, "PUT"))).toContain(allow);
+        expect(JSON.stringify(await runStorageJob(path, "PUT"))).toContain(allow);
       await hosts.run("h1", allow);
     });
 
     test("are repaired when a disk is lost", async () => {
       await hosts.run("h1", `rm ${devices[1]}`);
-      await job("/repair?storage_type=lvm-vg\\&name=guests", "PUT");
+      await runStorageJob("/repair?storage_type=lvm-vg\\&name=guests", "PUT");
       expect(await groups()).toEqual([[["guests", 60]]]);
     });
 
     test("report LVM's error message on failure", async () => {
-      const said = await job("/repair?storage_type=lvm-vg\\&name=none-such", "PUT");
-      expect(JSON.stringify(said)).toContain(`Volume group \\"none-such\\" not found`);
+      const output = await runStorageJob("/repair?storage_type=lvm-vg\\&name=none-such", "PUT");
+      expect(JSON.stringify(output)).toContain(`Volume group \\"none-such\\" not found`);
     });
   },
 );

@@ -2,8 +2,8 @@ import type { Command } from "commander";
 import { expect, test } from "vitest";
 
 import { musterCommand } from "#agent/cli/program.ts";
-import { NOT_RUN } from "#test/support/manual-not-run.ts";
-import { blocksIn, mentionedIn, PAGES, scriptsIn, textOf, withoutComment } from "#test/support/manual.ts";
+import { UNTESTED_COMMANDS } from "#test/support/manual-not-run.ts";
+import { blocksIn, mentionedIn, PAGES, scriptsIn, readPage, withoutComment } from "#test/support/manual.ts";
 import { read, repositoryFiles } from "#test/tidy/files.ts";
 
 const documents = repositoryFiles().filter((path) => path.endsWith(".md"));
@@ -27,7 +27,7 @@ function commandsIn(page: string): readonly (readonly string[])[] {
 }
 
 /** Returns an error message, or null if the CLI has the command and all its flags. */
-function complaint(words: readonly string[]): string | null {
+function validateCommand(words: readonly string[]): string | null {
   let command: Command = musterCommand();
   let rest = [...words];
   for (;;) {
@@ -57,14 +57,14 @@ test("the CLI has every documented command and flag", () => {
   );
   expect(named.length).toBeGreaterThan(80);
   const wrong = named.flatMap(({ document, words }) => {
-    const found = complaint(words);
+    const found = validateCommand(words);
     return found === null ? [] : [`${document}: muster ${words.join(" ")}: ${found}`];
   });
   expect(wrong).toEqual([]);
 });
 
 test.each(["zoness", "zones make x", "members --jsno"])("detects the invalid command: muster %s", (line) => {
-  expect(complaint(line.split(" "))).not.toBeNull();
+  expect(validateCommand(line.split(" "))).not.toBeNull();
 });
 
 const tests = repositoryFiles()
@@ -72,21 +72,21 @@ const tests = repositoryFiles()
   .map(read)
   .join("\n")
   .replaceAll(/^\s*\/\/.*$/gm, "");
-const taken = [...tests.matchAll(/\bprinted\(\s*"([^"]+)",\s*"([^"]+)"/g)];
-const typed = [...tests.matchAll(/\bmentioned\(\s*"([^"]+)"/g)].map(([, command]) => command);
-const excused = NOT_RUN.flatMap(({ commands }) => commands);
+const testedScripts = [...tests.matchAll(/\bprinted\(\s*"([^"]+)",\s*"([^"]+)"/g)];
+const testedInline = [...tests.matchAll(/\bmentioned\(\s*"([^"]+)"/g)].map(([, command]) => command);
+const exempt = UNTESTED_COMMANDS.flatMap(({ commands }) => commands);
 
 /** Returns the page's scripts and inline commands that no test runs. */
-function leftOut(page: string, text: string): readonly string[] {
-  const beginnings = taken.flatMap(([, from, beginning = ""]) => (from === page ? [beginning] : []));
+function untestedCommands(page: string, text: string): readonly string[] {
+  const beginnings = testedScripts.flatMap(([, from, beginning = ""]) => (from === page ? [beginning] : []));
   return [
     ...scriptsIn(text).filter((script) => !beginnings.some((one) => script.startsWith(one))),
-    ...mentionedIn(text).filter((command) => !typed.includes(command) && !excused.includes(command)),
+    ...mentionedIn(text).filter((command) => !testedInline.includes(command) && !exempt.includes(command)),
   ];
 }
 
 test.each(PAGES)("a test runs each command of %s (see test/support/manual.ts)", (page) => {
-  expect(leftOut(page, textOf(page))).toEqual([]);
+  expect(untestedCommands(page, readPage(page))).toEqual([]);
 });
 
 test.each([
@@ -96,13 +96,13 @@ test.each([
   "| to look | ``a `b` c``, `muster zones` |",
   "Run `systemctl mask muster`.",
 ])("detects an untested command in %j", (text) => {
-  expect(leftOut("START", text)).toHaveLength(1);
+  expect(untestedCommands("START", text)).toHaveLength(1);
 });
 
 test("every exempt command is documented and not run by a test", () => {
-  const all = PAGES.map(textOf).flatMap((text) => [
+  const all = PAGES.map(readPage).flatMap((text) => [
     ...blocksIn(text).flatMap((block) => block.split("\n").map(withoutComment)),
     ...mentionedIn(text),
   ]);
-  expect(excused.filter((command) => !all.includes(command) || typed.includes(command))).toEqual([]);
+  expect(exempt.filter((command) => !all.includes(command) || testedInline.includes(command))).toEqual([]);
 });

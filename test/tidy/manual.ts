@@ -1,7 +1,7 @@
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 
-import { allowedFor, defaultOf } from "#agent/config/help.ts";
+import { describeAllowedValues, defaultOf } from "#agent/config/help.ts";
 import { SETTINGS, type SettingKey } from "#agent/config/schema.ts";
 import {
   EVENT_STREAMS_MAX,
@@ -96,13 +96,13 @@ export function withTable(page: string, head: string, rows: Rows): string {
 }
 
 function settingRow(key: SettingKey): readonly string[] {
-  const { about, fallback } = SETTINGS[key];
-  const shown = defaultOf(key);
+  const { description, fallback } = SETTINGS[key];
+  const defaultText = defaultOf(key);
   const isValue = fallback !== undefined && String(fallback) !== "";
   return [
     `\`${key}\``,
-    isValue ? `\`${shown}\`` : shown,
-    [about, allowedFor(key)].filter(Boolean).join("; "),
+    isValue ? `\`${defaultText}\`` : defaultText,
+    [description, describeAllowedValues(key)].filter(Boolean).join("; "),
   ];
 }
 

@@ -1,6 +1,6 @@
 import type { Part } from "#test/bench/page.ts";
 import { readParts } from "#test/bench/report.ts";
-import { short } from "#test/bench/statistics.ts";
+import { formatFigure } from "#test/bench/statistics.ts";
 
 // Selects the benchmark results shown in docs/MEASURED.md.
 
@@ -8,17 +8,17 @@ import { short } from "#test/bench/statistics.ts";
 const MACHINES = { A: "2 × AMD EPYC", B: "2 × Intel(R) Xeon(R) Processor @ 2.00GHz" };
 
 /** Selects a benchmark result by label and unit, and optionally by a substring of its chapter title. */
-type Chosen = readonly [what: string, unit: string, chapter?: string];
+type FigureSelector = readonly [what: string, unit: string, chapter?: string];
 type Row = readonly [
   text: string,
   part: string,
-  own: Chosen,
-  other?: readonly [name: string, figure: Chosen],
+  own: FigureSelector,
+  other?: readonly [name: string, figure: FigureSelector],
 ];
 
 const MUSTER = "muster (PUT over HTTP/1.1)";
 const ETCD = "etcd (put over gRPC)";
-const GUARDED_ETCD = "etcd, members encrypted, with a login";
+const SECURED_ETCD = "etcd, members encrypted, with a login";
 const MANY = "50 clients";
 
 const ROWS: readonly Row[] = [
@@ -47,7 +47,7 @@ const ROWS: readonly Row[] = [
     "the same",
     "commit",
     [`${MUSTER}, 64 clients`, "writes/s"],
-    ["etcd with encryption and a login", [`${GUARDED_ETCD}, 64 clients`, "writes/s"]],
+    ["etcd with encryption and a login", [`${SECURED_ETCD}, 64 clients`, "writes/s"]],
   ],
   ["32 clients read a list of 1,000 nodes", "reads", ["1000 nodes", "req/s"]],
   ["a job that sets a tag, until it has succeeded", "jobs", ["1 client, p50", "ms"]],
@@ -137,14 +137,14 @@ export function measuredRows(): readonly (readonly string[])[] {
     const [letter] = Object.entries(MACHINES).find(([, is]) => part?.machine.startsWith(is)) ?? [];
     if (part === undefined || letter === undefined)
       throw new Error(`${name} was not measured on a machine that the page names`);
-    const compared = other === undefined ? "" : `${other[0]}: ${shown(part, other[1])}`;
-    return [text, shown(part, own), compared, `[${name}](results/bench.md#${name}), ${letter}`];
+    const compared = other === undefined ? "" : `${other[0]}: ${formatCell(part, other[1])}`;
+    return [text, formatCell(part, own), compared, `[${name}](results/bench.md#${name}), ${letter}`];
   });
 }
 
-function shown({ part, figures }: Part, [what, unit, chapter = ""]: Chosen): string {
+function formatCell({ part, figures }: Part, [what, unit, chapter = ""]: FigureSelector): string {
   const [, , value] =
     figures.find((one) => one[0].includes(chapter) && one[1] === what && one[3] === unit) ?? [];
   if (typeof value !== "number") throw new Error(`${part} has no figure: ${what}, ${unit}`);
-  return `${short(value)} ${unit}`;
+  return `${formatFigure(value)} ${unit}`;
 }

@@ -10,12 +10,12 @@ import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 import { ROOT } from "#test/tidy/files.ts";
 
 /** The system's Node, which users get outside npm and which may be too old for the agent. */
-const MACHINE_NODE = "/usr/bin/node";
-const version = spawnSync(MACHINE_NODE, ["--version"], { encoding: "utf8" }).stdout?.trim().slice(1) ?? "";
+const SYSTEM_NODE = "/usr/bin/node";
+const version = spawnSync(SYSTEM_NODE, ["--version"], { encoding: "utf8" }).stdout?.trim().slice(1) ?? "";
 const isOld = version !== "" && nodeComplaint(version) !== null;
 
 test.skipIf(!isOld)("an outdated system Node delegates to the one installed by npm", () => {
-  const run = spawnSync(MACHINE_NODE, [join(ROOT, "agent/muster.js"), "--version"], { encoding: "utf8" });
+  const run = spawnSync(SYSTEM_NODE, [join(ROOT, "agent/muster.js"), "--version"], { encoding: "utf8" });
   expect(run).toMatchObject({ status: 0, stdout: `${SOFTWARE_VERSION}\n`, stderr: "" });
 });
 
@@ -25,7 +25,7 @@ test.skipIf(!isOld)("an outdated system Node without a replacement prints one er
     await copyFile(join(ROOT, "agent", name), join(dir.path, name));
   await writeFile(join(dir.path, "package.json"), '{"type": "module"}');
   for (const verb of ["dev", "agent"]) {
-    const run = spawnSync(MACHINE_NODE, [join(dir.path, "muster.js"), verb], { encoding: "utf8" });
+    const run = spawnSync(SYSTEM_NODE, [join(dir.path, "muster.js"), verb], { encoding: "utf8" });
     expect(run).toMatchObject({ status: 1, stdout: "", stderr: `${nodeComplaint(version)}\n` });
   }
 });

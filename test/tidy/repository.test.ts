@@ -19,7 +19,7 @@ const manifest = JSON.parse(read("package.json")) as {
 };
 
 /** Returns every match of the pattern as `file:line`. */
-function findings(paths: readonly string[], pattern: RegExp): string[] {
+function findMatches(paths: readonly string[], pattern: RegExp): string[] {
   return paths.flatMap((path) =>
     read(path)
       .split("\n")
@@ -66,14 +66,14 @@ describe("package.json", () => {
 
 describe("sources", () => {
   test("no import uses a parent directory path", () => {
-    expect(findings(sources, /(?:from|import)\s*\(?\s*["']\.[^"']*\.\.\//)).toEqual([]);
+    expect(findMatches(sources, /(?:from|import)\s*\(?\s*["']\.[^"']*\.\.\//)).toEqual([]);
   });
 
   test("contain no to-do markers and no focused, pending or expected-to-fail tests", () => {
     // The brackets keep the pattern from matching this file.
-    expect(findings(sources, /\b(?:TOD[O]|FIXM[E]|XX[X]|HAC[K])\b/)).toEqual([]);
+    expect(findMatches(sources, /\b(?:TOD[O]|FIXM[E]|XX[X]|HAC[K])\b/)).toEqual([]);
     const tests = sources.filter((path) => path.startsWith("test/"));
-    expect(findings(tests, /\b(?:test|it|describe)\.(?:only|todo|fails)\b/)).toEqual([]);
+    expect(findMatches(tests, /\b(?:test|it|describe)\.(?:only|todo|fails)\b/)).toEqual([]);
   });
 
   test("no private key and no cloud token is in the repository", () => {
@@ -81,24 +81,25 @@ describe("sources", () => {
     // The exempt test contains a throwaway private key for its own server.
     const harmless = ["test/unit/agent/bootstrap/discovery/resolve-peer.test.ts"];
     const others = files.filter((path) => !harmless.includes(path));
-    expect(findings(others, secrets)).toEqual([]);
+    expect(findMatches(others, secrets)).toEqual([]);
   });
 
   test("contain no paths from a developer's machine", () => {
     const homes = /[/]home[/]\w|[/]root[/]|[/]work[/]/;
-    expect(findings(files, homes)).toEqual([]);
+    expect(findMatches(files, homes)).toEqual([]);
   });
 
   test("child processes do not inherit the agent's environment", () => {
     const parts = sources.filter((path) => /^agent\/(?!cli|privileged|programs).*\.ts$/.test(path));
-    expect(findings(parts, /\bexecFile\b/)).toEqual([]);
+    expect(findMatches(parts, /\bexecFile\b/)).toEqual([]);
     const starts = parts.flatMap((path) =>
       read(path)
         .split(/(?<![.#\w])spawn\(/)
         .slice(1),
     );
     expect(starts.length).toBeGreaterThan(0);
-    for (const start of starts) expect(start.slice(0, start.indexOf("});"))).toMatch(/\benv: variables/);
+    for (const start of starts)
+      expect(start.slice(0, start.indexOf("});"))).toMatch(/\benv: childEnvironment/);
   });
 
   test("entry point scripts are executable", () => {

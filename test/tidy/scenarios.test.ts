@@ -7,10 +7,10 @@ import { read, ROOT } from "#test/tidy/files.ts";
 
 // Checks that etcd-scenarios.md, which maps etcd's Raft scenarios to muster's tests, names existing tests.
 
-const FOLDER = "test/unit/shared/consensus";
+const DIRECTORY = "test/unit/shared/consensus";
 
 interface Row {
-  readonly theirs: string;
+  readonly scenario: string;
   /** The test file that covers the etcd scenario, or null if the scenario does not apply. */
   readonly file: string | null;
   /** Titles of the tests that cover the etcd scenario. */
@@ -26,13 +26,13 @@ function rowsOf(document: string): Row[] {
     .filter((line) => line.startsWith("| "))
     .slice(1)
     .map((line) => {
-      const [theirs = "", here = "", what = ""] = line
+      const [scenario = "", here = "", what = ""] = line
         .split("|")
         .slice(1)
         .map((cell) => cell.trim());
       const file = /^`([\w.-]+)`$/.exec(here)?.[1] ?? null;
       const tests = [...what.matchAll(/"([^"]+)"/g)].map(([, title = ""]) => title);
-      return { theirs, file, tests, why: file === null && here === "–" ? what : "" };
+      return { scenario, file, tests, why: file === null && here === "–" ? what : "" };
     });
 }
 
@@ -41,23 +41,23 @@ function titlesIn(source: string): Set<string> {
   return new Set([...source.matchAll(/(?<!describe)\(\s*"([^"]+)",\s*\(/g)].map(([, title = ""]) => title));
 }
 
-function complaints(rows: readonly Row[]): string[] {
-  return rows.flatMap(({ theirs, file, tests, why }) => {
-    if (file === null) return why === "" ? [`${theirs}: neither a test nor a reason`] : [];
-    if (!existsSync(join(ROOT, FOLDER, file))) return [`${theirs}: there is no file ${file}`];
-    if (tests.length === 0) return [`${theirs}: names no test of ${file}`];
-    const titles = titlesIn(read(`${FOLDER}/${file}`));
+function validateRows(rows: readonly Row[]): string[] {
+  return rows.flatMap(({ scenario, file, tests, why }) => {
+    if (file === null) return why === "" ? [`${scenario}: neither a test nor a reason`] : [];
+    if (!existsSync(join(ROOT, DIRECTORY, file))) return [`${scenario}: there is no file ${file}`];
+    if (tests.length === 0) return [`${scenario}: names no test of ${file}`];
+    const titles = titlesIn(read(`${DIRECTORY}/${file}`));
     return tests.filter((title) => !titles.has(title)).map((title) => `${file}: there is no test "${title}"`);
   });
 }
 
 describe("etcd scenario table", () => {
-  const document = read(`${FOLDER}/etcd-scenarios.md`);
+  const document = read(`${DIRECTORY}/etcd-scenarios.md`);
   const rows = rowsOf(document);
 
   test("every scenario names an existing test or a reason", () => {
     expect(rows.length).toBeGreaterThan(40);
-    expect(complaints(rows)).toEqual([]);
+    expect(validateRows(rows)).toEqual([]);
   });
 
   test("references every edge-case test file", () => {
@@ -78,8 +78,8 @@ describe("etcd scenario table", () => {
     { what: "nothing", row: "| x |  |  |" },
     { what: "no reason", row: "| x | – |  |" },
   ])("detects a row with $what", ({ row }) => {
-    const planted = `| etcd | here | test |\n|---|---|---|\n${row}\n`;
-    expect(rowsOf(planted)).toHaveLength(1);
-    expect(complaints(rowsOf(planted))).toHaveLength(1);
+    const table = `| etcd | here | test |\n|---|---|---|\n${row}\n`;
+    expect(rowsOf(table)).toHaveLength(1);
+    expect(validateRows(rowsOf(table))).toHaveLength(1);
   });
 });

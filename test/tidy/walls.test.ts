@@ -11,7 +11,7 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
 const ROOT = new URL("../..", import.meta.url).pathname;
 
-const BREACHES: readonly (readonly [file: string, imported: string])[] = [
+const FORBIDDEN_IMPORTS: readonly (readonly [file: string, imported: string])[] = [
   ["shared/lib/a.ts", "#shared/model/hardware.ts"],
   ["shared/lib/b.ts", "node:crypto"],
   ["shared/lib/c.ts", "typebox"],
@@ -112,7 +112,7 @@ const BREACHES: readonly (readonly [file: string, imported: string])[] = [
   ["agent/explain-failure.ts", "../shared/lib/ids.ts"],
 ];
 
-const LAWFUL: readonly (readonly [file: string, imported: string])[] = [
+const ALLOWED_IMPORTS: readonly (readonly [file: string, imported: string])[] = [
   ["shared/lib/lawful.ts", "./order.ts"],
   ["shared/consensus/lawful.ts", "#shared/lib/ids.ts"],
   ["shared/registry/lawful.ts", "#shared/model/hardware.ts"],
@@ -174,80 +174,81 @@ const MISTAKES: readonly (readonly [file: string, rule: string, code: string])[]
   ],
 ];
 
-interface Complaint {
+interface Diagnostic {
   readonly filename: string;
   readonly code: string;
   readonly help: string;
 }
 
 const { WALLS } = (await import(join(ROOT, "oxlint.config.ts"))) as { WALLS: Record<string, unknown> };
-const house = mkdtempSync(join(tmpdir(), "muster-walls-"));
-afterAll(() => rmSync(house, { recursive: true }));
+const projectDir = mkdtempSync(join(tmpdir(), "muster-walls-"));
+afterAll(() => rmSync(projectDir, { recursive: true }));
 
-let complaints: readonly Complaint[] = [];
+let diagnostics: readonly Diagnostic[] = [];
 
-function plant(file: string, code: string): void {
-  mkdirSync(dirname(join(house, file)), { recursive: true });
-  writeFileSync(join(house, file), `${code}\n`);
+function writeSource(file: string, code: string): void {
+  mkdirSync(dirname(join(projectDir, file)), { recursive: true });
+  writeFileSync(join(projectDir, file), `${code}\n`);
 }
 
-function lint(...options: string[]): readonly Complaint[] {
+function lint(...options: string[]): readonly Diagnostic[] {
   const oxlint = join(ROOT, "node_modules/.bin/oxlint");
-  const { stdout } = spawnSync(oxlint, [...options, "-f", "json"], { cwd: house, encoding: "utf8" });
-  return (JSON.parse(stdout) as { diagnostics: Complaint[] }).diagnostics;
+  const { stdout } = spawnSync(oxlint, [...options, "-f", "json"], { cwd: projectDir, encoding: "utf8" });
+  return (JSON.parse(stdout) as { diagnostics: Diagnostic[] }).diagnostics;
 }
 
-function rulesBrokenIn(file: string, found = complaints): string[] {
+function rulesBrokenIn(file: string, found = diagnostics): string[] {
   return found.filter(({ filename }) => filename === file).map(({ code }) => code);
 }
 
 const REFUSED = expect.stringContaining("no-restricted-imports") as string;
 
 /** Generous linter timeout, to allow for a loaded machine. */
-const LINT_MS_MAX = 120_000;
+const LINT_TIMEOUT_MS = 120_000;
 
 beforeAll(() => {
   for (const file of ["oxlint.config.ts", "tsconfig.json", "package.json"])
-    copyFileSync(join(ROOT, file), join(house, file));
-  symlinkSync(join(ROOT, "node_modules"), join(house, "node_modules"));
-  for (const [file, imported] of [...BREACHES, ...LAWFUL]) plant(file, `import "${imported}";`);
-  for (const [file, , code] of MISTAKES) plant(file, code);
+    copyFileSync(join(ROOT, file), join(projectDir, file));
+  symlinkSync(join(ROOT, "node_modules"), join(projectDir, "node_modules"));
+  for (const [file, imported] of [...FORBIDDEN_IMPORTS, ...ALLOWED_IMPORTS])
+    writeSource(file, `import "${imported}";`);
+  for (const [file, , code] of MISTAKES) writeSource(file, code);
   // Each layered subdirectory has its own rule, and importing the composition root violates every one.
   for (const row of Object.keys(WALLS)) {
     if (row.split("/").length === 3 && !row.endsWith(".ts"))
-      plant(`${row}/breach.ts`, 'import "#agent/agent.ts";');
+      writeSource(`${row}/breach.ts`, 'import "#agent/agent.ts";');
   }
-  plant("shared/lib/order.ts", "export {};");
-  complaints = lint("--type-aware", ".");
-}, LINT_MS_MAX);
+  writeSource("shared/lib/order.ts", "export {};");
+  diagnostics = lint("--type-aware", ".");
+}, LINT_TIMEOUT_MS);
 
 describe("forbidden imports", () => {
-  test.each(BREACHES)("%s may not import %s", (file) => {
+  test.each(FORBIDDEN_IMPORTS)("%s may not import %s", (file) => {
     expect(rulesBrokenIn(file)).toContainEqual(REFUSED);
   });
 
   test("the cases cover every boundary rule", () => {
-    const heard = complaints.map(({ help }) => help);
+    const helpTexts = diagnostics.map(({ help }) => help);
     for (const row of Object.keys(WALLS)) {
-      expect(heard, row).toContainEqual(expect.stringContaining(`${row} may import`));
+      expect(helpTexts, row).toContainEqual(expect.stringContaining(`${row} may import`));
     }
   });
 });
 
 describe("allowed imports", () => {
-  test.each(LAWFUL)("%s may import %s", (file) => {
+  test.each(ALLOWED_IMPORTS)("%s may import %s", (file) => {
     expect(rulesBrokenIn(file)).not.toContainEqual(REFUSED);
   });
 });
 
 test("a layered directory may import only lower layers", () => {
-  plant(
+  writeSource(
     "order.config.ts",
     `import { inOrder, overridesOf, WALLS } from "./oxlint.config.ts";
      const walls = inOrder("agent/ordered", ["upper", "middle", "lower"], WALLS["agent/registry"]);
      export default { overrides: overridesOf(walls) };`,
   );
-  for (const [file, imported] of ORDERED) plant(file, `import "${imported}";`);
+  for (const [file, imported] of ORDERED) writeSource(file, `import "${imported}";`);
   const found = lint("-c", "order.config.ts", "agent/ordered");
   for (const [file, imported, may] of ORDERED) {
     expect(rulesBrokenIn(file, found).length === 0, `${file} imports ${imported}`).toBe(may);

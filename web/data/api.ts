@@ -3,15 +3,15 @@ import type { NewSession, Session } from "#shared/contract/dashboard.ts";
 import { Store } from "./store.ts";
 
 export const NATIVE = "/muster/v1";
-const TOKEN = "muster.session";
+const TOKEN_STORAGE_KEY = "muster.session";
 /** Request timeout. Exceeds every long poll that the dashboard makes. */
-const ANSWER_MS_MAX = 60_000;
+const RESPONSE_MS_MAX = 60_000;
 
 /** Selects the dashboard's top-level screen. */
-export const stage = new Store<"asking" | "unreachable" | "first-run" | "login" | "inside">("asking");
+export const appStage = new Store<"asking" | "unreachable" | "first-run" | "login" | "inside">("asking");
 
 /** A failed API request, with a user-facing message. `status` is 0 if there was no response. */
-export class Refused extends Error {
+export class ApiError extends Error {
   readonly status: number;
   /** The invalid request field, if the error names one. */
   readonly field: string | undefined;
@@ -24,27 +24,27 @@ export class Refused extends Error {
 }
 
 /** Template tag that builds a URL path, percent-encoding the interpolated values. */
-export function path(fixed: TemplateStringsArray, ...steps: readonly (string | number)[]): string {
-  return String.raw({ raw: fixed }, ...steps.map(encodeURIComponent));
+export function path(fixed: TemplateStringsArray, ...segments: readonly (string | number)[]): string {
+  return String.raw({ raw: fixed }, ...segments.map(encodeURIComponent));
 }
 
 /** Sends an API request with the session token. Rejects with `ApiError` unless the response is a success. */
 export async function send(method: string, url: string, body?: unknown, signal?: AbortSignal) {
-  const answer = await fetch(url, {
+  const response = await fetch(url, {
     method,
     headers: {
-      "x-muster-session": localStorage.getItem(TOKEN) ?? "none",
+      "x-muster-session": localStorage.getItem(TOKEN_STORAGE_KEY) ?? "none",
       ...(body !== undefined && { "content-type": "application/json" }),
     },
     body: body === undefined ? null : JSON.stringify(body),
-    signal: signal ?? AbortSignal.timeout(ANSWER_MS_MAX),
+    signal: signal ?? AbortSignal.timeout(RESPONSE_MS_MAX),
   }).catch(() => {
-    const doubt = method === "GET" ? "" : "; it may have done what was asked";
-    throw new Refused(0, `the agent does not answer${doubt}`);
+    const caveat = method === "GET" ? "" : "; it may have done what was asked";
+    throw new ApiError(0, `the agent does not answer${caveat}`);
   });
-  if (answer.ok) return answer;
-  if (answer.status === 401 && stage.value === "inside") stage.set("login");
-  throw refusalOf(answer.status, (await answer.json().catch(() => ({}))) as ErrorBody);
+  if (response.ok) return response;
+  if (response.status === 401 && appStage.value === "inside") appStage.set("login");
+  throw toApiError(response.status, (await response.json().catch(() => ({}))) as ErrorBody);
 }
 
 export async function call<T = unknown>(method: string, url: string, body?: unknown): Promise<T> {
@@ -61,37 +61,37 @@ export interface ErrorBody {
   readonly message?: string;
 }
 
-export function refusalOf(
+export function toApiError(
   status: number,
   { error, error_details, description, explain, message }: ErrorBody,
 ) {
   const text = error?.details || error?.message || description || explain || message;
-  return new Refused(status, text ?? `the agent answers with ${status}`, error_details?.field);
+  return new ApiError(status, text ?? `the agent answers with ${status}`, error_details?.field);
 }
 
 export function messageOf(error: unknown): string {
   return error instanceof Error ? error.message : String(error);
 }
 
-export async function findStage(): Promise<void> {
+export async function detectAppStage(): Promise<void> {
   try {
     const { user } = await call<Session>("GET", `${NATIVE}/session`);
-    stage.set(user === null ? "first-run" : "inside");
+    appStage.set(user === null ? "first-run" : "inside");
   } catch (error) {
-    stage.set(error instanceof Refused && error.status === 401 ? "login" : "unreachable");
+    appStage.set(error instanceof ApiError && error.status === 401 ? "login" : "unreachable");
   }
 }
 
 export async function logIn(username: string, password: string): Promise<void> {
   const { token } = await call<NewSession>("POST", `${NATIVE}/session`, { username, password });
-  localStorage.setItem(TOKEN, token);
-  stage.set("inside");
+  localStorage.setItem(TOKEN_STORAGE_KEY, token);
+  appStage.set("inside");
 }
 
 /** Logs out. Discarding the token makes the session unusable even if the logout request fails. */
 export async function logOut(): Promise<void> {
-  const told = call("DELETE", `${NATIVE}/session`).catch(() => null);
-  localStorage.removeItem(TOKEN);
-  await told;
-  stage.set("login");
+  const request = call("DELETE", `${NATIVE}/session`).catch(() => null);
+  localStorage.removeItem(TOKEN_STORAGE_KEY);
+  await request;
+  appStage.set("login");
 }

@@ -1,11 +1,11 @@
 import { useEffect, useState } from "preact/hooks";
 
-import { call, messageOf, refusalOf, Refused, type ErrorBody } from "./api.ts";
-import { news } from "./live.ts";
-import { hear, want, whileShown } from "./tabs.ts";
+import { call, messageOf, toApiError, ApiError, type ErrorBody } from "./api.ts";
+import { changedTopics } from "./live.ts";
+import { onBroadcast, watchPath, whileVisible } from "./tabs.ts";
 
 /** The state of an API query. Both fields are null while loading; after a failure, `value` keeps the last result. */
-export interface Read<T> {
+export interface QueryResult<T> {
   readonly value: T | null;
   readonly error: string | null;
 }
@@ -14,21 +14,25 @@ export interface Read<T> {
  * Subscribes, over the event stream, to an API path whose response changes independently of the registry. The agent
  * decides which paths can be watched and when it polls them.
  */
-export function useWatched<T>(url: string | null): Read<T> {
-  const [read, setRead] = useState<Read<T> & { url: string | null }>({ url, value: null, error: null });
+export function useWatched<T>(url: string | null): QueryResult<T> {
+  const [read, setRead] = useState<QueryResult<T> & { url: string | null }>({
+    url,
+    value: null,
+    error: null,
+  });
   useEffect(() => {
     if (url === null) return undefined;
-    return whileShown((over) => {
-      hear(over, (message) => {
-        if (message.type !== "answer" || message.answer.url !== url) return;
-        const { status, body } = message.answer;
+    return whileVisible((signal) => {
+      onBroadcast(signal, (message) => {
+        if (message.type !== "answer" || message.response.url !== url) return;
+        const { status, body } = message.response;
         const next =
           status === 200
             ? { value: body as T, error: null }
-            : { error: refusalOf(status, body as ErrorBody).message };
+            : { error: toApiError(status, body as ErrorBody).message };
         setRead((last) => ({ url, value: last.url === url ? last.value : null, ...next }));
       });
-      want(url, over);
+      watchPath(url, signal);
     });
   }, [url]);
   return read.url === url ? read : { value: null, error: null };
@@ -38,8 +42,12 @@ export function useWatched<T>(url: string | null): Read<T> {
  * Fetches an API path and refetches it when one of `topics` changes. After a transient failure, retries on the next
  * stream heartbeat or change. At most one request is in flight.
  */
-export function useRead<T>(url: string | null, topics: readonly string[]): Read<T> {
-  const [read, setRead] = useState<Read<T> & { url: string | null }>({ url, value: null, error: null });
+export function useQuery<T>(url: string | null, topics: readonly string[]): QueryResult<T> {
+  const [read, setRead] = useState<QueryResult<T> & { url: string | null }>({
+    url,
+    value: null,
+    error: null,
+  });
   useEffect(() => {
     if (url === null) return undefined;
     const state = { isOver: false, isBusy: false, isStale: false, hasFailed: false };
@@ -53,7 +61,7 @@ export function useRead<T>(url: string | null, topics: readonly string[]): Read<
         const next = await call<T>("GET", url).then(
           (value) => ({ value, error: null }),
           (error: unknown) => {
-            state.hasFailed = error instanceof Refused && (error.status === 0 || error.status >= 500);
+            state.hasFailed = error instanceof ApiError && (error.status === 0 || error.status >= 500);
             return { error: messageOf(error) };
           },
         );
@@ -62,8 +70,8 @@ export function useRead<T>(url: string | null, topics: readonly string[]): Read<
       state.isBusy = false;
     };
     void load();
-    const stop = news.listen(() => {
-      if (state.hasFailed || news.value.some((topic) => topic === "all" || topics.includes(topic)))
+    const stop = changedTopics.listen(() => {
+      if (state.hasFailed || changedTopics.value.some((topic) => topic === "all" || topics.includes(topic)))
         void load();
     });
     return () => {

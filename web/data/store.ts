@@ -26,11 +26,11 @@ export class Store<T> {
 }
 
 export function useStore<T>(store: Store<T>): T {
-  const [, show] = useState({ value: store.value });
+  const [, setState] = useState({ value: store.value });
   useLayoutEffect(() => {
-    const follow = (): void => show({ value: store.value });
-    follow();
-    return store.listen(follow);
+    const sync = (): void => setState({ value: store.value });
+    sync();
+    return store.listen(sync);
   }, [store]);
   return store.value;
 }

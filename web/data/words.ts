@@ -1,4 +1,4 @@
-import type { LiveHost, Picture } from "#shared/contract/dashboard.ts";
+import type { LiveHost, LiveSnapshot } from "#shared/contract/dashboard.ts";
 
 /** A semantic UI colour. `lead` marks the cluster leader or a database primary. */
 export type Tone = "good" | "warn" | "bad" | "lead" | "quiet" | "busy";
@@ -11,7 +11,7 @@ export function count(n: number, thing: string, things = `${thing}s`): string {
   return `${n.toLocaleString("en")} ${n === 1 ? thing : things}`;
 }
 
-export function capital(text: string): string {
+export function capitalize(text: string): string {
   return text.charAt(0).toUpperCase() + text.slice(1);
 }
 
@@ -33,19 +33,19 @@ export function duration(ms: number): string {
   return ms < 172_800_000 ? `${Math.floor(ms / 3_600_000)} h` : `${Math.floor(ms / 86_400_000)} days`;
 }
 
-export function listOf(names: readonly string[]): string {
+export function formatList(names: readonly string[]): string {
   const shown = names.length > 5 ? [...names.slice(0, 4), `${names.length - 4} more`] : names;
   return new Intl.ListFormat("en-GB").format(shown);
 }
 
-export function stateOf({ liveness, out_of_service }: LiveHost): { tone: Tone; text: string } {
+export function hostStateOf({ liveness, out_of_service }: LiveHost): { tone: Tone; text: string } {
   if (liveness === "suspect") return { tone: "warn", text: "Not answering" };
   if (liveness === "dead") return { tone: "bad", text: "Down" };
   if (liveness === "left") return { tone: "bad", text: "Stopped" };
   if (liveness !== "alive") return { tone: "quiet", text: "Not heard from" };
   return out_of_service === null
     ? { tone: "good", text: "Up" }
-    : { tone: "warn", text: capital(out_of_service) };
+    : { tone: "warn", text: capitalize(out_of_service) };
 }
 
 export function memoryUsed({ total_memory: total, free_memory: free }: LiveHost): number | null {
@@ -53,36 +53,41 @@ export function memoryUsed({ total_memory: total, free_memory: free }: LiveHost)
 }
 
 /** Summarizes cluster health as a headline and a plain-language description of the quorum. */
-export function verdictOf({ hosts, voters, quorum, leader, issues, more }: Picture) {
-  const silent = hosts.filter(({ liveness }) => liveness !== "alive").map(({ name }) => name);
-  const answering = voters.filter((name) => !silent.includes(name)).length;
+export function summarizeHealth({ hosts, voters, quorum, leader, issues, more }: LiveSnapshot) {
+  const unresponsive = hosts.filter(({ liveness }) => liveness !== "alive").map(({ name }) => name);
+  const reachable = voters.filter((name) => !unresponsive.includes(name)).length;
   const needed = Math.floor(voters.length / 2) + 1;
-  const votes = `${answering} of ${count(voters.length, "voter")} ${answering === 1 ? "answers" : "answer"}`;
-  const say = (tone: Tone, title: string, text: string) => ({ tone, title, text });
-  if (answering < needed || issues.some(({ kind }) => kind === "majority_lost")) {
+  const votes = `${reachable} of ${count(voters.length, "voter")} ${reachable === 1 ? "answers" : "answer"}`;
+  const summary = (tone: Tone, title: string, text: string) => ({ tone, title, text });
+  if (reachable < needed || issues.some(({ kind }) => kind === "majority_lost")) {
     const text = `${votes}, and a majority takes ${needed}. Nothing can be changed until there is one.`;
-    return say("bad", "The cluster has no majority", text);
+    return summary("bad", "The cluster has no majority", text);
   }
-  const spare = answering - needed;
+  const spare = reachable - needed;
   const margin =
     voters.length === 1
       ? "With three hosts, the cluster would survive the loss of one."
       : spare === 0
         ? "If one more is lost, nothing can be changed."
         : `The cluster survives the loss of ${spare === 1 ? "any one" : `any ${spare}`}.`;
-  const led = quorum && leader !== null;
-  const text = `${votes}, and ${led ? `${leader} leads` : "they are electing a leader"}. ${margin}`;
+  const hasLeader = quorum && leader !== null;
+  const text = `${votes}, and ${hasLeader ? `${leader} leads` : "they are electing a leader"}. ${margin}`;
   const tone = issues.some(({ severity }) => severity === "critical") ? "bad" : "warn";
-  if (silent.length > NAMED_MAX) {
+  if (unresponsive.length > NAMED_MAX) {
     const [zone, ...others] = new Set(
       hosts.flatMap((host) => (host.liveness === "alive" ? [] : [host.zone])),
     );
     const where = zone && others.length === 0 ? ` in ${zone}` : "";
-    return say(tone, `${count(silent.length, "host")}${where} do not answer`, text);
+    return summary(tone, `${count(unresponsive.length, "host")}${where} do not answer`, text);
   }
-  if (silent.length > 0)
-    return say(tone, `${listOf(silent)} ${silent.length === 1 ? "does" : "do"} not answer`, text);
-  const wrong = issues.length + more;
-  if (wrong > 0) return say(tone, `${count(wrong, "thing needs", "things need")} attention`, text);
-  return led ? say("good", "All is well", text) : say("warn", "No host leads right now", text);
+  if (unresponsive.length > 0)
+    return summary(
+      tone,
+      `${formatList(unresponsive)} ${unresponsive.length === 1 ? "does" : "do"} not answer`,
+      text,
+    );
+  const issueCount = issues.length + more;
+  if (issueCount > 0)
+    return summary(tone, `${count(issueCount, "thing needs", "things need")} attention`, text);
+  return hasLeader ? summary("good", "All is well", text) : summary("warn", "No host leads right now", text);
 }

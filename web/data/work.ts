@@ -1,10 +1,10 @@
 import type { Job } from "#shared/contract/jobs.ts";
 
-import { call, messageOf, NATIVE, path, stage } from "./api.ts";
-import { news } from "./live.ts";
+import { call, messageOf, NATIVE, path, appStage } from "./api.ts";
+import { changedTopics } from "./live.ts";
 import { Store } from "./store.ts";
 
-const GOOD_NEWS_MS = 6000;
+const SUCCESS_NOTICE_MS = 6000;
 const NOTICES_MAX = 4;
 
 interface Notice {
@@ -25,23 +25,23 @@ export function dismiss(id: number): void {
 export function notify(tone: Notice["tone"], text: string): number {
   const id = (lastId += 1);
   notices.set([...notices.value, { id, tone, text }].slice(-NOTICES_MAX));
-  if (tone === "good") setTimeout(() => dismiss(id), GOOD_NEWS_MS);
+  if (tone === "good") setTimeout(() => dismiss(id), SUCCESS_NOTICE_MS);
   return id;
 }
 
 /** Notifies the user of an action's outcome. If the API returned a job, waits for it to finish first. */
-export async function follow(answer: unknown, label: string, done: string): Promise<void> {
+export async function notifyOutcome(response: unknown, label: string, done: string): Promise<void> {
   // Ganeti's API returns the job id as a bare number.
-  const job = Number(answer instanceof Object && "job" in answer ? answer.job : (answer ?? NaN));
+  const job = Number(response instanceof Object && "job" in response ? response.job : (response ?? NaN));
   if (!Number.isInteger(job)) return void notify("good", done);
   const busy = notify("busy", `${label}…`);
   try {
-    const { status, operations } = await endOf(job);
+    const { status, operations } = await waitForJob(job);
     const why = operations.find(({ error }) => error !== null)?.error?.message ?? "the job was canceled";
     if (status === "success") notify("good", done);
     else notify("bad", `${label} has failed: ${why}`);
   } catch (error) {
-    if (stage.value === "inside") notify("bad", `Job ${job} may still run: ${messageOf(error)}`);
+    if (appStage.value === "inside") notify("bad", `Job ${job} may still run: ${messageOf(error)}`);
   }
   dismiss(busy);
 }
@@ -50,11 +50,11 @@ export function hasEnded({ status }: Pick<Job, "status">): boolean {
   return status === "success" || status === "error" || status === "canceled";
 }
 
-export async function endOf(id: number): Promise<Job> {
+export async function waitForJob(id: number): Promise<Job> {
   for (;;) {
     const next = Promise.withResolvers<void>();
-    const stop = news.listen(() => {
-      if (news.value.includes("jobs") || news.value.includes("all")) next.resolve();
+    const stop = changedTopics.listen(() => {
+      if (changedTopics.value.includes("jobs") || changedTopics.value.includes("all")) next.resolve();
     });
     try {
       const job = await call<Job>("GET", NATIVE + path`/jobs/${id}`);

@@ -2,41 +2,41 @@ import { useState } from "preact/hooks";
 
 import type { JoinTokenList, NewJoinToken } from "#shared/contract/native.ts";
 import { call, NATIVE, path } from "#web/data/api.ts";
-import { useRead } from "#web/data/read.ts";
-import { capital } from "#web/data/words.ts";
-import { Action, useMay } from "#web/parts/action.tsx";
+import { useQuery } from "#web/data/read.ts";
+import { capitalize } from "#web/data/words.ts";
+import { Action, useHasRole } from "#web/parts/action.tsx";
 import { Card, Item, Page } from "#web/parts/frame.tsx";
-import { Badge, Copy, HostLink, When } from "#web/parts/marks.tsx";
+import { Badge, CopyableText, HostLink, RelativeTime } from "#web/parts/marks.tsx";
 
 const TOKENS = `${NATIVE}/tokens`;
 
 export function AddHosts() {
-  const [made, setMade] = useState<NewJoinToken | null>(null);
-  const isAdmin = useMay("admin");
-  const tokens = useRead<JoinTokenList>(isAdmin ? TOKENS : null, ["tokens", "members"]).value?.tokens ?? [];
-  const joined = tokens.find(({ id }) => id === made?.id)?.used_by?.name;
-  const make = async () => setMade(await call<NewJoinToken>("POST", TOKENS, {}));
-  const command = `sudo muster join ${made?.token}`;
+  const [created, setCreated] = useState<NewJoinToken | null>(null);
+  const isAdmin = useHasRole("admin");
+  const tokens = useQuery<JoinTokenList>(isAdmin ? TOKENS : null, ["tokens", "members"]).value?.tokens ?? [];
+  const joined = tokens.find(({ id }) => id === created?.id)?.used_by?.name;
+  const createToken = async () => setCreated(await call<NewJoinToken>("POST", TOKENS, {}));
+  const command = `sudo muster join ${created?.token}`;
   return (
     <Page title="Add hosts" under={["Overview", ""]} about="A host needs the package and one command.">
       <ol class="card steps">
         <li>
           <h2>Install muster on the new host</h2>
-          <Copy text="sudo apt install ./muster_*.deb" what="the install command" />
+          <CopyableText text="sudo apt install ./muster_*.deb" what="the install command" />
         </li>
         <li>
           <h2>Run the join command there</h2>
           <p class="muted">
             It lets one host in, within a day, and is shown only now. Keep it as secret as a password.
           </p>
-          {made !== null && !joined && (
-            <Copy text={command} shown={`${command.slice(0, 44)}…`} what="the join command" />
+          {created !== null && !joined && (
+            <CopyableText text={command} shown={`${command.slice(0, 44)}…`} what="the join command" />
           )}
           <Action
-            label={made === null ? "Make a join command" : "Make another"}
-            {...(made === null && { kind: "primary" })}
+            label={created === null ? "Make a join command" : "Make another"}
+            {...(created === null && { kind: "primary" })}
             needs="admin"
-            run={make}
+            run={createToken}
             done="The join command is ready"
           />
           {!isAdmin && <p class="note quiet">Only an administrator can make one.</p>}
@@ -50,7 +50,7 @@ export function AddHosts() {
               </p>
             ) : (
               <p class="muted">
-                {made === null ? "It appears here as soon as it has joined." : "Waiting for the host…"}
+                {created === null ? "It appears here as soon as it has joined." : "Waiting for the host…"}
               </p>
             )}
           </div>
@@ -67,11 +67,11 @@ export function AddHosts() {
                   title={used_by?.name ? `Used by ${used_by.name}` : note || "Not used"}
                   about={
                     <>
-                      Made by {created_by}, <When ms={created_at_ms} />
+                      Made by {created_by}, <RelativeTime ms={created_at_ms} />
                     </>
                   }
                 >
-                  <Badge tone={state === "valid" ? "good" : "quiet"}>{capital(state)}</Badge>
+                  <Badge tone={state === "valid" ? "good" : "quiet"}>{capitalize(state)}</Badge>
                   {state === "valid" && (
                     <Action
                       label="Revoke"

@@ -2,25 +2,25 @@ import { useState } from "preact/hooks";
 
 import type { AuditEntry } from "#shared/contract/audit.ts";
 import { NATIVE, path } from "#web/data/api.ts";
-import { useRead } from "#web/data/read.ts";
-import { capital } from "#web/data/words.ts";
-import { useMay } from "#web/parts/action.tsx";
+import { useQuery } from "#web/data/read.ts";
+import { capitalize } from "#web/data/words.ts";
+import { useHasRole } from "#web/parts/action.tsx";
 import { Card, Empty, Item, Loaded, Page } from "#web/parts/frame.tsx";
 
 const SHOWN_MAX = 200;
 
 export function Audit() {
   const [about, setAbout] = useState("");
-  const may = useMay("operator");
+  const canRead = useHasRole("operator");
   const url = NATIVE + path`/audit?limit=${SHOWN_MAX}` + (about === "" ? "" : path`&about=${about}`);
-  const read = useRead<{ entries: AuditEntry[] }>(may ? url : null, ["audit"]);
+  const read = useQuery<{ entries: AuditEntry[] }>(canRead ? url : null, ["audit"]);
   const dayOf = ({ at_ms }: AuditEntry) => new Date(at_ms).toLocaleDateString([], { dateStyle: "full" });
   return (
     <Page
       title="Audit"
       about="Who changed what, and through which host."
       actions={
-        may && (
+        canRead && (
           <input
             type="search"
             aria-label="Search the audit"
@@ -30,7 +30,7 @@ export function Audit() {
         )
       }
     >
-      {may ? (
+      {canRead ? (
         <Loaded read={read}>
           {({ entries }) =>
             entries.length === 0 ? (
@@ -60,7 +60,7 @@ export function Audit() {
 }
 
 function Entry({ at_ms, user, host, request, action, objects }: AuditEntry) {
-  const what = capital(action.replace(/^OP_/, "").replaceAll(/[._]/g, " ").toLowerCase());
+  const what = capitalize(action.replace(/^OP_/, "").replaceAll(/[._]/g, " ").toLowerCase());
   return (
     <Item
       title={

@@ -1,18 +1,18 @@
 import type { BackupList } from "#shared/contract/databases.ts";
 import type { AgentStatus } from "#shared/contract/native.ts";
 import { NATIVE, send } from "#web/data/api.ts";
-import { useRead, useWatched } from "#web/data/read.ts";
-import { bytes, capital, count, listOf } from "#web/data/words.ts";
+import { useQuery, useWatched } from "#web/data/read.ts";
+import { bytes, capitalize, count, formatList } from "#web/data/words.ts";
 import { Action } from "#web/parts/action.tsx";
 import { Card, Empty, Item, Loaded, Page } from "#web/parts/frame.tsx";
 import { backUp } from "#web/parts/issues.tsx";
-import { When } from "#web/parts/marks.tsx";
+import { RelativeTime } from "#web/parts/marks.tsx";
 
 const SHOWN_MAX = 10;
 
 export function Backups() {
   const status = useWatched<AgentStatus>(`${NATIVE}/status`);
-  const read = useRead<BackupList>(`${NATIVE}/databases/backups`, ["jobs"]);
+  const read = useQuery<BackupList>(`${NATIVE}/databases/backups`, ["jobs"]);
   return (
     <Page title="Backups" about="Of the cluster's own records, and of the data of each database.">
       <Card
@@ -34,13 +34,13 @@ export function Backups() {
                 own backups.{" "}
                 {backups?.last_success_ms ? (
                   <>
-                    That of {agent.name} was last complete <When ms={backups.last_success_ms} />.
+                    That of {agent.name} was last complete <RelativeTime ms={backups.last_success_ms} />.
                   </>
                 ) : (
                   `${agent.name} has none yet.`
                 )}
               </p>
-              {backups?.failure && <p class="note bad">{capital(backups.failure)}</p>}
+              {backups?.failure && <p class="note bad">{capitalize(backups.failure)}</p>}
             </>
           )}
         </Loaded>
@@ -48,7 +48,7 @@ export function Backups() {
       <Loaded read={read}>
         {({ backups, late, not_reached }) => (
           <>
-            <NotReached hosts={not_reached} />
+            <UnreachableHostsNote hosts={not_reached} />
             {late.map(({ replicaset, name, error }) => (
               <p key={replicaset} class="note warn">
                 The backup of {name ?? replicaset} is overdue{error === null ? "." : `: ${error}`}
@@ -62,7 +62,7 @@ export function Backups() {
             <div class="column">
               {[...Map.groupBy(backups, ({ replicaset }) => replicaset)].map(([id, own]) => {
                 const name = own[0]?.called;
-                const again = name && (
+                const backupButton = name && (
                   <Action
                     label="Back up now"
                     needs="operator"
@@ -76,7 +76,7 @@ export function Backups() {
                     title={name ?? id}
                     aside={
                       <>
-                        {count(own.length, "backup")} {again}
+                        {count(own.length, "backup")} {backupButton}
                       </>
                     }
                   >
@@ -92,9 +92,11 @@ export function Backups() {
   );
 }
 
-export function NotReached({ hosts = [] }: { readonly hosts: readonly string[] | undefined }) {
+export function UnreachableHostsNote({ hosts = [] }: { readonly hosts: readonly string[] | undefined }) {
   if (hosts.length === 0) return null;
-  return <p class="note warn">No answer from {listOf(hosts)}: backups that lie only there are left out.</p>;
+  return (
+    <p class="note warn">No answer from {formatList(hosts)}: backups that lie only there are left out.</p>
+  );
 }
 
 export function BackupItems({ backups }: Pick<BackupList, "backups">) {
@@ -106,7 +108,7 @@ export function BackupItems({ backups }: Pick<BackupList, "backups">) {
           key={id}
           title={
             <span>
-              <When ms={at_ms} />, on {host}
+              <RelativeTime ms={at_ms} />, on {host}
             </span>
           }
           about={id}
@@ -120,11 +122,11 @@ export function BackupItems({ backups }: Pick<BackupList, "backups">) {
 
 /** Downloads the registry backup with `fetch`, because a plain link would not send the session token. */
 async function download(): Promise<void> {
-  const answer = await send("GET", `${NATIVE}/backup`);
+  const response = await send("GET", `${NATIVE}/backup`);
   const link = document.createElement("a");
   link.download =
-    /filename="(.+?)"/.exec(answer.headers.get("content-disposition") ?? "")?.[1] ?? "registry.backup";
-  link.href = URL.createObjectURL(await answer.blob());
+    /filename="(.+?)"/.exec(response.headers.get("content-disposition") ?? "")?.[1] ?? "registry.backup";
+  link.href = URL.createObjectURL(await response.blob());
   link.click();
   URL.revokeObjectURL(link.href);
 }

@@ -1,14 +1,14 @@
 import { useState } from "preact/hooks";
 
-import type { FrozenVersion, VersionDiff } from "#shared/contract/orchestrator.ts";
-import { useRead } from "#web/data/read.ts";
-import { capital, count, listOf } from "#web/data/words.ts";
-import { Action, risky } from "#web/parts/action.tsx";
-import { Card, Facts, Item, Loaded, Page } from "#web/parts/frame.tsx";
-import { Badge, When } from "#web/parts/marks.tsx";
+import type { ConfigurationVersion, VersionDiff } from "#shared/contract/orchestrator.ts";
+import { useQuery } from "#web/data/read.ts";
+import { capitalize, count, formatList } from "#web/data/words.ts";
+import { Action, withLossPreview } from "#web/parts/action.tsx";
+import { Card, DefinitionList, Item, Loaded, Page } from "#web/parts/frame.tsx";
+import { Badge, RelativeTime } from "#web/parts/marks.tsx";
 
 const API = "/api/v1";
-const STAGED = [
+const CONFIG_TOPICS = [
   "zones",
   "weights",
   "nodes",
@@ -26,21 +26,21 @@ const KINDS: Readonly<Record<string, string>> = {
   shardings: "Sharding",
   weights: "Distances between zones",
 };
-const VERSIONS_AT_ONCE = 5;
+const VERSIONS_PER_PAGE = 5;
 
-type Content = Pick<FrozenVersion, "zones" | "nodes" | "replicasets">;
+type Content = Pick<ConfigurationVersion, "zones" | "nodes" | "replicasets">;
 
 function useData<T>(url: string | null, topics: readonly string[]) {
-  const { value, error } = useRead<{ data: T }>(url && API + url, topics);
+  const { value, error } = useQuery<{ data: T }>(url && API + url, topics);
   return { value: value?.data ?? null, error };
 }
 
 function useVersion(version: number) {
-  return useData<FrozenVersion>(version > 0 ? `/version/${version}?logins=masked` : null, []);
+  return useData<ConfigurationVersion>(version > 0 ? `/version/${version}?logins=masked` : null, []);
 }
 
 export function Configuration() {
-  const read = useData<VersionDiff>("/version/diff", STAGED);
+  const read = useData<VersionDiff>("/version/diff", CONFIG_TOPICS);
   return (
     <Page
       title="Configuration"
@@ -52,12 +52,12 @@ export function Configuration() {
 }
 
 function Versions({ version, changes, warnings = [] }: VersionDiff) {
-  const [shown, setShown] = useState(VERSIONS_AT_ONCE);
+  const [shown, setShown] = useState(VERSIONS_PER_PAGE);
   const applied = useVersion(version).value;
   const staged = {
-    zones: useData<Content["zones"]>("/zone", STAGED).value ?? [],
-    nodes: useData<Content["nodes"]>("/registry/node?logins=masked", STAGED).value ?? {},
-    replicasets: useData<Content["replicasets"]>("/replicaset?logins=masked", STAGED).value ?? {},
+    zones: useData<Content["zones"]>("/zone", CONFIG_TOPICS).value ?? [],
+    nodes: useData<Content["nodes"]>("/registry/node?logins=masked", CONFIG_TOPICS).value ?? {},
+    replicasets: useData<Content["replicasets"]>("/replicaset?logins=masked", CONFIG_TOPICS).value ?? {},
   };
   const apply = changes.length > 0 && (
     <Action
@@ -65,7 +65,7 @@ function Versions({ version, changes, warnings = [] }: VersionDiff) {
       kind="primary"
       needs="admin"
       ask={`Apply ${count(changes.length, "change")} as version ${version + 1}?`}
-      {...risky(() => ({ method: "POST", path: `${API}/version` }))}
+      {...withLossPreview(() => ({ method: "POST", path: `${API}/version` }))}
       done="The changes are applied"
     >
       <p>All databases follow the new version.</p>
@@ -101,13 +101,13 @@ function Versions({ version, changes, warnings = [] }: VersionDiff) {
                 title={`${KINDS[what] ?? what} ${nameIn(staged, what, id) ?? (applied && nameIn(applied, what, id)) ?? id}`}
                 about={fields.join(", ")}
               >
-                <Badge tone="quiet">{capital(op)}</Badge>
+                <Badge tone="quiet">{capitalize(op)}</Badge>
               </Item>
             ))}
           </ul>
           {warnings.map((text) => (
             <p key={text} class="note warn">
-              {capital(text)}
+              {capitalize(text)}
             </p>
           ))}
         </Card>
@@ -117,7 +117,7 @@ function Versions({ version, changes, warnings = [] }: VersionDiff) {
           title="Versions"
           aside={
             shown < version && (
-              <button type="button" onClick={() => setShown(shown + VERSIONS_AT_ONCE)}>
+              <button type="button" onClick={() => setShown(shown + VERSIONS_PER_PAGE)}>
                 Show older
               </button>
             )
@@ -147,14 +147,14 @@ function Summary({ zones, nodes, replicasets }: Content) {
     return (
       <div key={id}>
         {copies[0]?.name}{" "}
-        <span class="muted">on {listOf(copies.map(({ hostname }) => hostname).toSorted())}</span>
+        <span class="muted">on {formatList(copies.map(({ hostname }) => hostname).toSorted())}</span>
       </div>
     );
   });
   return (
-    <Facts
+    <DefinitionList
       of={{
-        Zones: listOf(zones.map(({ name }) => name)) || "None",
+        Zones: formatList(zones.map(({ name }) => name)) || "None",
         Nodes: String(Object.keys(nodes).length),
         "Replica sets": sets.length > 0 ? sets : "None",
       }}
@@ -166,7 +166,7 @@ function Version({ version, isApplied }: { readonly version: number; readonly is
   const { value, error } = useVersion(version);
   const about = value && (
     <>
-      <When ms={value.created_at_ms} /> · {count(value.zones.length, "zone")},{" "}
+      <RelativeTime ms={value.created_at_ms} /> · {count(value.zones.length, "zone")},{" "}
       {count(Object.keys(value.replicasets).length, "replica set")}
       {value.restores !== undefined && ` · brings back version ${value.restores}`}
     </>
@@ -179,7 +179,7 @@ function Version({ version, isApplied }: { readonly version: number; readonly is
           label="Roll back"
           needs="admin"
           ask={`Roll back to version ${version}?`}
-          {...risky(() => ({ method: "POST", path: `${API}/version/${version}/rollback` }))}
+          {...withLossPreview(() => ({ method: "POST", path: `${API}/version/${version}/rollback` }))}
           done={`Version ${version} is back`}
         >
           <p>

@@ -1,20 +1,20 @@
 import type { BackupList, DatabaseAccess } from "#shared/contract/databases.ts";
 import { call, NATIVE, path } from "#web/data/api.ts";
-import { usePicture } from "#web/data/live.ts";
-import { useRead, useWatched } from "#web/data/read.ts";
-import { bytes, capital, count, UNKNOWN, type Tone } from "#web/data/words.ts";
-import { Action, risky } from "#web/parts/action.tsx";
+import { useSnapshot } from "#web/data/live.ts";
+import { useQuery, useWatched } from "#web/data/read.ts";
+import { bytes, capitalize, count, UNKNOWN, type Tone } from "#web/data/words.ts";
+import { Action, withLossPreview } from "#web/parts/action.tsx";
 import { Field } from "#web/parts/field.tsx";
-import { Card, Facts, Loaded, Page } from "#web/parts/frame.tsx";
+import { Card, DefinitionList, Loaded, Page } from "#web/parts/frame.tsx";
 import { backUp, Issues } from "#web/parts/issues.tsx";
 import { Log } from "#web/parts/log.tsx";
-import { Badge, Copy, HostLink, Stat, When } from "#web/parts/marks.tsx";
+import { Badge, CopyableText, HostLink, Stat, RelativeTime } from "#web/parts/marks.tsx";
 
-import { BackupItems, NotReached } from "./backups.tsx";
+import { BackupItems, UnreachableHostsNote } from "./backups.tsx";
 
 type Node = DatabaseAccess["nodes"][number];
 
-const UNDER = ["Databases", "databases"] as const;
+const PARENT_PAGE = ["Databases", "databases"] as const;
 const STATES: Readonly<Record<Node["state"], readonly [Tone, string]>> = {
   writes: ["lead", "Takes writes"],
   follows: ["good", "Follows"],
@@ -25,37 +25,37 @@ const STATES: Readonly<Record<Node["state"], readonly [Tone, string]>> = {
 
 export function Database({ name }: { readonly name: string }) {
   const read = useWatched<DatabaseAccess>(NATIVE + path`/databases/sets/${name}`);
-  const backups = useRead<BackupList>(`${NATIVE}/databases/backups`, ["jobs"]);
-  const { issues } = usePicture();
+  const backups = useQuery<BackupList>(`${NATIVE}/databases/backups`, ["jobs"]);
+  const { issues } = useSnapshot();
   const set = read.value;
   if (set === null) {
     return (
-      <Page title={name} under={UNDER}>
+      <Page title={name} under={PARENT_PAGE}>
         <Loaded read={read}>{() => null}</Loaded>
       </Page>
     );
   }
   const writer = set.nodes.find(({ takes_writes }) => takes_writes);
   const others = set.nodes.filter((node) => node !== writer);
-  const well = set.nodes.filter(({ state }) => state === "writes" || state === "follows").length;
-  const tone = writer === undefined ? "bad" : well < set.nodes.length ? "warn" : "good";
+  const healthy = set.nodes.filter(({ state }) => state === "writes" || state === "follows").length;
+  const tone = writer === undefined ? "bad" : healthy < set.nodes.length ? "warn" : "good";
   const own = issues.filter(
     ({ kind, subject }) => kind.startsWith("database_") && subject.split(/[ :]/)[0] === set.name,
   );
   return (
     <Page
       title={set.name}
-      under={UNDER}
+      under={PARENT_PAGE}
       badge={<Badge tone={tone}>{{ bad: "No writes", warn: "Degraded", good: "Serving" }[tone]}</Badge>}
-      about={`${capital(set.engine ?? "database")} ${writer?.version ?? ""} · ${set.promise === "safe" ? "Writes are answered once a majority has them" : "Writes are answered at once"}`}
+      about={`${capitalize(set.engine ?? "database")} ${writer?.version ?? ""} · ${set.promise === "safe" ? "Writes are answered once a majority has them" : "Writes are answered at once"}`}
       actions={<Actions {...set} />}
     >
-      {read.error !== null && <p class="note warn">{capital(read.error)}</p>}
+      {read.error !== null && <p class="note warn">{capitalize(read.error)}</p>}
       <Issues issues={own} />
       <section class="card stats" aria-label="Figures">
         <Stat
           label="Copies in step"
-          value={`${well} of ${set.copies ?? set.nodes.length}`}
+          value={`${healthy} of ${set.copies ?? set.nodes.length}`}
           about={writer ? `${writer.host} takes the writes` : "nobody takes the writes"}
         />
         <Stat label="Data" value={bytes(writer?.data_bytes)} about="in each copy" />
@@ -66,7 +66,7 @@ export function Database({ name }: { readonly name: string }) {
         />
         <Stat
           label="Last backup"
-          value={set.backup?.newest_ms ? <When ms={set.backup.newest_ms} /> : "None"}
+          value={set.backup?.newest_ms ? <RelativeTime ms={set.backup.newest_ms} /> : "None"}
           about={set.backup === null ? "none are scheduled" : set.backup.late ? "overdue" : "on schedule"}
         />
       </section>
@@ -89,7 +89,7 @@ export function Database({ name }: { readonly name: string }) {
           <Loaded read={backups}>
             {(all) => (
               <>
-                <NotReached hosts={all.not_reached} />
+                <UnreachableHostsNote hosts={all.not_reached} />
                 <BackupItems
                   backups={all.backups.filter((one) => one.replicaset === set.replicaset).slice(0, 5)}
                 />
@@ -117,7 +117,11 @@ function Actions({ name, replicaset, nodes, copies }: DatabaseAccess) {
         label="Scale"
         needs="operator"
         ask={`Change the number of copies of ${name}`}
-        {...risky((filled) => ({ method: "POST", path: url, body: { copies: Number(filled("copies")) } }))}
+        {...withLossPreview((filled) => ({
+          method: "POST",
+          path: url,
+          body: { copies: Number(filled("copies")) },
+        }))}
         done={`${name} is scaled`}
       >
         <Field
@@ -169,7 +173,7 @@ function Replica({ set, node }: { readonly set: DatabaseAccess; readonly node: N
           </Action>
         )}
       </div>
-      {(error ?? warning) && <p class="muted small">{capital(error ?? warning ?? "")}</p>}
+      {(error ?? warning) && <p class="muted small">{capitalize(error ?? warning ?? "")}</p>}
     </div>
   );
 }
@@ -180,10 +184,10 @@ function Connect({ urls, sentinels, password, port, read_port, user }: DatabaseA
     <Card title="Connect" aside={port !== null && "Every host leads to the copy that takes writes"}>
       <div class="stack tight">
         {urls.slice(0, 3).map((url, at) => (
-          <Copy key={url} text={url} shown={masked(url)} what={`connection string ${at + 1}`} />
+          <CopyableText key={url} text={url} shown={masked(url)} what={`connection string ${at + 1}`} />
         ))}
       </div>
-      <Facts
+      <DefinitionList
         of={{
           User: user,
           Password: password === null ? null : "Is copied with the string",

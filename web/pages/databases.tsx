@@ -1,15 +1,15 @@
 import type { DatabaseList } from "#shared/contract/databases.ts";
 import { call, NATIVE } from "#web/data/api.ts";
-import { usePicture } from "#web/data/live.ts";
+import { useSnapshot } from "#web/data/live.ts";
 import { linkTo } from "#web/data/place.ts";
 import { useWatched } from "#web/data/read.ts";
-import { bytes, capital, count } from "#web/data/words.ts";
+import { bytes, capitalize, count } from "#web/data/words.ts";
 import { Action } from "#web/parts/action.tsx";
-import { Choice, Field, type Filled } from "#web/parts/field.tsx";
+import { SelectField, Field, type FormValues } from "#web/parts/field.tsx";
 import { Empty, Loaded, Page } from "#web/parts/frame.tsx";
 import { Badge } from "#web/parts/marks.tsx";
 
-type Copy = DatabaseList["databases"][number];
+type DatabaseNode = DatabaseList["databases"][number];
 
 export function Databases() {
   const read = useWatched<DatabaseList>(`${NATIVE}/databases`);
@@ -22,7 +22,7 @@ export function Databases() {
       <Loaded read={read}>
         {({ databases }) => {
           const sets = [...Map.groupBy(databases, ({ replicaset }) => replicaset)];
-          const loose = databases.filter(({ replicaset }) => replicaset === null).length;
+          const unassigned = databases.filter(({ replicaset }) => replicaset === null).length;
           if (databases.length === 0)
             return (
               <Empty icon="database" title="No databases yet">
@@ -34,10 +34,10 @@ export function Databases() {
               <div class="tiles">
                 {sets.map(([id, copies]) => id !== null && <Tile key={id} id={id} copies={copies} />)}
               </div>
-              {loose > 0 && (
+              {unassigned > 0 && (
                 <p class="note quiet">
-                  {count(loose, "database is", "databases are")} in no replica set; <code>muster nodes</code>{" "}
-                  lists them.
+                  {count(unassigned, "database is", "databases are")} in no replica set;{" "}
+                  <code>muster nodes</code> lists them.
                 </p>
               )}
             </>
@@ -48,11 +48,11 @@ export function Databases() {
   );
 }
 
-function Tile({ id, copies }: { readonly id: string; readonly copies: readonly Copy[] }) {
+function Tile({ id, copies }: { readonly id: string; readonly copies: readonly DatabaseNode[] }) {
   const writer = copies.find(({ takes_writes }) => takes_writes === true);
   const { called, name, engine = "", version } = writer ?? copies[0] ?? {};
-  const isWhole = copies.every(({ takes_writes, error }) => takes_writes !== null && error === null);
-  const tone = writer === undefined ? "bad" : isWhole ? "good" : "warn";
+  const isHealthy = copies.every(({ takes_writes, error }) => takes_writes !== null && error === null);
+  const tone = writer === undefined ? "bad" : isHealthy ? "good" : "warn";
   return (
     <a class={`tile ${tone}`} href={linkTo("databases", called ?? id)}>
       <div class="row">
@@ -60,7 +60,7 @@ function Tile({ id, copies }: { readonly id: string; readonly copies: readonly C
         <Badge tone={tone}>{{ bad: "No writes", warn: "Degraded", good: "Serving" }[tone]}</Badge>
       </div>
       <p class="muted small">
-        {capital(engine)} {version} · {bytes(writer?.data_bytes)}
+        {capitalize(engine)} {version} · {bytes(writer?.data_bytes)}
       </p>
       <div class="row chips">
         {copies.map(({ uuid, host, takes_writes }) => (
@@ -75,8 +75,8 @@ function Tile({ id, copies }: { readonly id: string; readonly copies: readonly C
 }
 
 function Create() {
-  const { hosts } = usePicture();
-  const create = (filled: Filled) =>
+  const { hosts } = useSnapshot();
+  const create = (filled: FormValues) =>
     call("POST", `${NATIVE}/databases`, {
       name: filled("name"),
       engine: filled("engine"),
@@ -93,11 +93,11 @@ function Create() {
       done="The database is ready"
     >
       <Field label="Name" name="name" hint="What its applications call it." />
-      <Choice label="Engine" name="engine" hint="It has to be installed on the hosts.">
+      <SelectField label="Engine" name="engine" hint="It has to be installed on the hosts.">
         <option value="redis">Redis</option>
         <option value="valkey">Valkey</option>
         <option value="tarantool">Tarantool</option>
-      </Choice>
+      </SelectField>
       <Field
         label="Copies"
         name="copies"
@@ -106,10 +106,10 @@ function Create() {
         max={hosts.length}
         defaultValue={String(Math.min(3, hosts.length))}
       />
-      <Choice label="A write is answered" name="promise">
+      <SelectField label="A write is answered" name="promise">
         <option value="fast">At once (fast)</option>
         <option value="safe">Once a majority of the copies has it (safe)</option>
-      </Choice>
+      </SelectField>
     </Action>
   );
 }

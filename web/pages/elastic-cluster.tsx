@@ -1,15 +1,15 @@
 import type { Sizes } from "#shared/contract/dashboard.ts";
 import { NATIVE, path } from "#web/data/api.ts";
 import { linkTo } from "#web/data/place.ts";
-import { useRead, useWatched } from "#web/data/read.ts";
-import { capital, count, type Tone } from "#web/data/words.ts";
-import { Action, risky } from "#web/parts/action.tsx";
-import { Curve } from "#web/parts/curve.tsx";
-import { Field, type Filled } from "#web/parts/field.tsx";
+import { useQuery, useWatched } from "#web/data/read.ts";
+import { capitalize, count, type Tone } from "#web/data/words.ts";
+import { Action, withLossPreview } from "#web/parts/action.tsx";
+import { TimeSeriesChart } from "#web/parts/curve.tsx";
+import { Field, type FormValues } from "#web/parts/field.tsx";
 import { Card, Item, Loaded, Page } from "#web/parts/frame.tsx";
 import { Badge } from "#web/parts/marks.tsx";
 
-export const ELASTIC = ["elasticClusters", "elasticNodes", "policies"];
+export const ELASTIC_TOPICS = ["elasticClusters", "elasticNodes", "policies"];
 const API = "/clustering/v1";
 const TONES: Readonly<Record<string, Tone>> = {
   ACTIVE: "good",
@@ -41,7 +41,7 @@ interface Binding {
 }
 
 export function ElasticBadge({ status }: { readonly status: string }) {
-  return <Badge tone={TONES[status] ?? "busy"}>{capital(status.toLowerCase())}</Badge>;
+  return <Badge tone={TONES[status] ?? "busy"}>{capitalize(status.toLowerCase())}</Badge>;
 }
 
 export function limitsOf({ min_size: least, max_size: most }: Elastic): string {
@@ -49,15 +49,18 @@ export function limitsOf({ min_size: least, max_size: most }: Elastic): string {
 }
 
 export function ElasticCluster({ id }: { readonly id: string }) {
-  const read = useRead<{ cluster: Elastic }>(API + path`/clusters/${id}`, ELASTIC);
+  const read = useQuery<{ cluster: Elastic }>(API + path`/clusters/${id}`, ELASTIC_TOPICS);
   const sizes = useWatched<Sizes>(NATIVE + path`/elastic-clusters/${id}/sizes`);
-  const nodes = useRead<{ nodes: (Named & { physical_id: string | null })[] }>(
+  const nodes = useQuery<{ nodes: (Named & { physical_id: string | null })[] }>(
     API + path`/nodes?cluster_id=${id}`,
-    ELASTIC,
+    ELASTIC_TOPICS,
   );
-  const policies = useRead<{ cluster_policies: Binding[] }>(API + path`/clusters/${id}/policies`, ELASTIC);
+  const policies = useQuery<{ cluster_policies: Binding[] }>(
+    API + path`/clusters/${id}/policies`,
+    ELASTIC_TOPICS,
+  );
   const one = read.value?.cluster;
-  const resize = (filled: Filled) => ({
+  const resize = (filled: FormValues) => ({
     method: "POST",
     path: API + path`/clusters/${id}/actions`,
     body: { resize: { adjustment_type: "EXACT_CAPACITY", number: Number(filled("size")), strict: true } },
@@ -75,7 +78,7 @@ export function ElasticCluster({ id }: { readonly id: string }) {
             kind="primary"
             needs="operator"
             ask={`Resize ${one.name}`}
-            {...risky(resize)}
+            {...withLossPreview(resize)}
             done={`${one.name} is being resized`}
           >
             <Field
@@ -99,7 +102,7 @@ export function ElasticCluster({ id }: { readonly id: string }) {
             <section class="card" aria-label="Size over time">
               <Loaded read={sizes}>
                 {(all) => (
-                  <Curve
+                  <TimeSeriesChart
                     label="Nodes"
                     atMs={all.at_ms}
                     values={all.nodes}

@@ -1,18 +1,18 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 
-import type { BootstrapAnswer, BootstrapStep, RecoveryOutline } from "#shared/contract/bootstrap.ts";
-import { call, findStage, logIn, messageOf, Refused } from "#web/data/api.ts";
-import { capital, listOf } from "#web/data/words.ts";
-import { Field, filledIn, type Filled } from "#web/parts/field.tsx";
-import { Copy } from "#web/parts/marks.tsx";
+import type { BootstrapResponse, BootstrapStep, RecoveryOutline } from "#shared/contract/bootstrap.ts";
+import { call, detectAppStage, logIn, messageOf, ApiError } from "#web/data/api.ts";
+import { capitalize, formatList } from "#web/data/words.ts";
+import { Field, readForm, type FormValues } from "#web/parts/field.tsx";
+import { CopyableText } from "#web/parts/marks.tsx";
 
-import { Door } from "./login.tsx";
+import { PreLoginLayout } from "./login.tsx";
 
 const BOOTSTRAP = "/v1/bootstrap";
 /** Delay after the last keystroke before the agent validates the form. */
-const PAUSE_MS = 500;
+const VALIDATION_DEBOUNCE_MS = 500;
 
-const WAYS = {
+const BOOTSTRAP_ACTIONS = {
   create_cluster: {
     name: "Create",
     about: "Start a new cluster with this host.",
@@ -29,102 +29,104 @@ const WAYS = {
     submit: "Recover the cluster",
   },
 } as const;
-type Way = keyof typeof WAYS;
+type BootstrapAction = keyof typeof BOOTSTRAP_ACTIONS;
 
 /** Form fields are named after the corresponding API request fields. */
 const [NAME, USER, PASSWORD] = ["cluster.name", "credentials.username", "credentials.password"];
 const [TOKEN, FILE, ZONE] = ["credentials.token", "recovery_filename", "node.identity.rack_id"];
 
-type Finding =
+type Validation =
   | { readonly is: "open" | "checking" }
   | { readonly is: "good"; readonly plan: RecoveryOutline | null }
   | { readonly is: "bad"; readonly text: string; readonly field: string | undefined };
 
 /** The setup screen of an agent that is not in a cluster yet. */
 export function FirstRun() {
-  const [way, setWay] = useState<Way>("create_cluster");
+  const [way, setWay] = useState<BootstrapAction>("create_cluster");
   const [refusal, setRefusal] = useState<string | null>(null);
   useEffect(() => {
     // Validate an empty request to find out whether this browser is allowed to bootstrap the host.
     call("POST", `${BOOTSTRAP}/validate/create_cluster`, {}).catch((error: unknown) => {
-      if (error instanceof Refused && error.status === 403) setRefusal(error.message);
+      if (error instanceof ApiError && error.status === 403) setRefusal(error.message);
     });
   }, []);
   return (
-    <Door title="Welcome to muster" about={`${location.hostname} is in no cluster yet.`}>
+    <PreLoginLayout title="Welcome to muster" about={`${location.hostname} is in no cluster yet.`}>
       {refusal === null ? (
         <>
           <div class="segments" role="radiogroup" aria-label="What to do">
-            {(Object.keys(WAYS) as Way[]).map((one) => (
+            {(Object.keys(BOOTSTRAP_ACTIONS) as BootstrapAction[]).map((one) => (
               <label key={one}>
                 <input type="radio" name="way" checked={one === way} onChange={() => setWay(one)} />
-                {WAYS[one].name}
+                {BOOTSTRAP_ACTIONS[one].name}
               </label>
             ))}
           </div>
-          <p class="muted">{WAYS[way].about}</p>
-          <Wish key={way} way={way} />
+          <p class="muted">{BOOTSTRAP_ACTIONS[way].about}</p>
+          <BootstrapForm key={way} way={way} />
         </>
       ) : (
         <>
-          <p class="note warn">{capital(refusal)}.</p>
+          <p class="note warn">{capitalize(refusal)}.</p>
           <p>Create a cluster on the host itself, then reload this page:</p>
-          <Copy text="sudo muster up" what="the command" />
+          <CopyableText text="sudo muster up" what="the command" />
         </>
       )}
-    </Door>
+    </PreLoginLayout>
   );
 }
 
-function Wish({ way }: { readonly way: Way }) {
-  const [finding, setFinding] = useState<Finding>({ is: "open" });
+function BootstrapForm({ way }: { readonly way: BootstrapAction }) {
+  const [finding, setFinding] = useState<Validation>({ is: "open" });
   const [steps, setSteps] = useState<readonly BootstrapStep[] | null>(null);
   /** Timer id of the latest validation, used to ignore responses to older ones. */
   const timer = useRef(0);
-  const forget = (): void => {
+  const cancelValidation = (): void => {
     clearTimeout(timer.current);
     timer.current = 0;
   };
-  useEffect(() => forget, []);
+  useEffect(() => cancelValidation, []);
 
   const check = (form: HTMLFormElement): void => {
-    forget();
-    const filled = filledIn(form);
+    cancelValidation();
+    const filled = readForm(form);
     setFinding({ is: "checking" });
-    const rehearse = async (): Promise<void> => {
+    const validate = async (): Promise<void> => {
       const url = `${BOOTSTRAP}/validate/${way}`;
       const found = await call<RecoveryOutline | null>("POST", url, bodyOf(way, filled)).then(
-        (plan): Finding => ({ is: "good", plan }),
-        findingOf,
+        (plan): Validation => ({ is: "good", plan }),
+        failedValidation,
       );
       // Do not show an error for a field that is still empty.
       const isEarly = found.is === "bad" && fieldIn(form, found.field)?.value === "";
       if (timer.current === own) setFinding(isEarly ? { is: "open" } : found);
     };
-    const own = window.setTimeout(() => void rehearse(), PAUSE_MS);
+    const own = window.setTimeout(() => void validate(), VALIDATION_DEBOUNCE_MS);
     timer.current = own;
   };
 
-  const start = async (filled: Filled): Promise<void> => {
-    forget();
+  const start = async (filled: FormValues): Promise<void> => {
+    cancelValidation();
     setSteps([]);
     try {
       await call("POST", `${BOOTSTRAP}/${way}`, bodyOf(way, filled));
-      await untilMember(setSteps);
-      await (way === "create_cluster" ? logIn(filled(USER), filled(PASSWORD)).catch(findStage) : findStage());
+      await waitUntilMember(setSteps);
+      await (way === "create_cluster"
+        ? logIn(filled(USER), filled(PASSWORD)).catch(detectAppStage)
+        : detectAppStage());
     } catch (error) {
-      setFinding(findingOf(error));
+      setFinding(failedValidation(error));
     }
     setSteps(null);
   };
 
-  const atFault =
+  const isFieldError =
     finding.is === "bad" && [NAME, USER, PASSWORD, TOKEN, FILE, ZONE].includes(finding.field ?? "");
   const field = (name: string) => ({
     name,
     fault:
       finding.is === "bad" && finding.field === name
-        ? capital(finding.text.replace(`${name}:`, "it"))
+        ? capitalize(finding.text.replace(`${name}:`, "it"))
         : undefined,
   });
   return (
@@ -133,7 +135,7 @@ function Wish({ way }: { readonly way: Way }) {
       onInput={(event) => check(event.currentTarget)}
       onSubmit={(event) => {
         event.preventDefault();
-        if (steps === null) void start(filledIn(event.currentTarget));
+        if (steps === null) void start(readForm(event.currentTarget));
       }}
     >
       {way === "create_cluster" && (
@@ -162,21 +164,27 @@ function Wish({ way }: { readonly way: Way }) {
       )}
       <div role="status">
         {steps === null ? (
-          <Found finding={finding} isAtField={atFault} />
+          <ValidationNote finding={finding} isAtField={isFieldError} />
         ) : (
           <p class="note busy">Working… {steps.map(({ name }) => name.replace("_", " ")).join(", ")}</p>
         )}
       </div>
       <button class="primary" aria-disabled={steps !== null}>
-        {WAYS[way].submit}
+        {BOOTSTRAP_ACTIONS[way].submit}
       </button>
     </form>
   );
 }
 
-function Found({ finding, isAtField }: { readonly finding: Finding; readonly isAtField: boolean }) {
+function ValidationNote({
+  finding,
+  isAtField,
+}: {
+  readonly finding: Validation;
+  readonly isAtField: boolean;
+}) {
   if (finding.is === "bad")
-    return <p class="note bad">{isAtField ? "Correct the marked field." : capital(finding.text)}</p>;
+    return <p class="note bad">{isAtField ? "Correct the marked field." : capitalize(finding.text)}</p>;
   if (finding.is !== "good")
     return (
       <p class="note quiet">{finding.is === "open" ? "The agent checks this as you type." : "Checking…"}</p>
@@ -187,10 +195,10 @@ function Found({ finding, isAtField }: { readonly finding: Finding; readonly isA
     <div class="note warn stack">
       <p>
         {chosen.cluster_name} comes back as it was on {new Date(chosen.time).toLocaleString()}.
-        {rejoin.length > 0 && ` ${listOf(rejoin.map(({ name }) => name))} must join again.`}
+        {rejoin.length > 0 && ` ${formatList(rejoin.map(({ name }) => name))} must join again.`}
       </p>
       {losses.map((loss) => (
-        <p key={loss}>{capital(loss)}</p>
+        <p key={loss}>{capitalize(loss)}</p>
       ))}
     </div>
   );
@@ -200,11 +208,11 @@ function fieldIn(form: HTMLFormElement, name = ""): HTMLInputElement | null {
   return form.elements.namedItem(name) as HTMLInputElement | null;
 }
 
-function findingOf(error: unknown): Finding {
-  return { is: "bad", text: messageOf(error), field: error instanceof Refused ? error.field : undefined };
+function failedValidation(error: unknown): Validation {
+  return { is: "bad", text: messageOf(error), field: error instanceof ApiError ? error.field : undefined };
 }
 
-function bodyOf(way: Way, filled: Filled): object {
+function bodyOf(way: BootstrapAction, filled: FormValues): object {
   if (way === "recover_cluster") return { recovery_filename: filled(FILE) };
   const node = filled(ZONE) === "" ? {} : { node: { identity: { rack_id: filled(ZONE) } } };
   if (way === "join_cluster")
@@ -217,16 +225,16 @@ function bodyOf(way: Way, filled: Filled): object {
 }
 
 /** Polls until the host is a cluster member. Rejects with the reason if the bootstrap fails. */
-async function untilMember(onSteps: (steps: readonly BootstrapStep[]) => void): Promise<void> {
+async function waitUntilMember(onSteps: (steps: readonly BootstrapStep[]) => void): Promise<void> {
   for (let query = ""; ;) {
-    const answer = await call<BootstrapAnswer>("GET", BOOTSTRAP + query).catch((error: unknown) => {
+    const response = await call<BootstrapResponse>("GET", BOOTSTRAP + query).catch((error: unknown) => {
       // These errors mean success: a member requires authentication, and may have a new certificate that the browser
       // does not trust.
-      if (error instanceof Refused && (error.status === 401 || error.status === 0)) return null;
+      if (error instanceof ApiError && (error.status === 401 || error.status === 0)) return null;
       throw error;
     });
-    if (answer === null) return;
-    const { state, steps = [], error_details, error_code, reason } = answer.bootstrap_status;
+    if (response === null) return;
+    const { state, steps = [], error_details, error_code, reason } = response.bootstrap_status;
     if (state === "completed") return;
     if (state === "error" || state === "idle")
       throw new Error(error_details?.message ?? error_code ?? reason);

@@ -1,41 +1,41 @@
 import type { Curves, HostChanges, LiveHost, RoundTrips } from "#shared/contract/dashboard.ts";
-import type { Host as HostAnswer } from "#shared/contract/native.ts";
+import type { Host as HostResponse } from "#shared/contract/native.ts";
 import { call, NATIVE, path } from "#web/data/api.ts";
-import { usePicture } from "#web/data/live.ts";
+import { useSnapshot } from "#web/data/live.ts";
 import { linkTo } from "#web/data/place.ts";
 import { useWatched } from "#web/data/read.ts";
-import { bytes, capital, count, duration, percent, stateOf, UNKNOWN } from "#web/data/words.ts";
-import { Action, risky } from "#web/parts/action.tsx";
-import { Curve } from "#web/parts/curve.tsx";
-import { Card, Facts, Item, Loaded, Page } from "#web/parts/frame.tsx";
+import { bytes, capitalize, count, duration, percent, hostStateOf, UNKNOWN } from "#web/data/words.ts";
+import { Action, withLossPreview } from "#web/parts/action.tsx";
+import { TimeSeriesChart } from "#web/parts/curve.tsx";
+import { Card, DefinitionList, Item, Loaded, Page } from "#web/parts/frame.tsx";
 import { Icon } from "#web/parts/icon.tsx";
 import { Issues, setRole } from "#web/parts/issues.tsx";
 import { Log } from "#web/parts/log.tsx";
-import { Badge, Meter, When } from "#web/parts/marks.tsx";
+import { Badge, Meter, RelativeTime } from "#web/parts/marks.tsx";
 
-type HostFacts = NonNullable<HostAnswer["facts"]>;
+type HostFacts = NonNullable<HostResponse["facts"]>;
 
 /** Round-trip times at or above this are highlighted as slow. */
 const SLOW_MS = 50;
-const UNDER = ["Overview", ""] as const;
+const PARENT_PAGE = ["Overview", ""] as const;
 
 export function Host({ name }: { readonly name: string }) {
-  const host = usePicture().hosts.find((one) => one.name === name);
+  const host = useSnapshot().hosts.find((one) => one.name === name);
   if (host === undefined)
-    return <Page title={name} under={UNDER} about="No host of this cluster has this name." />;
+    return <Page title={name} under={PARENT_PAGE} about="No host of this cluster has this name." />;
   return <Member host={host} />;
 }
 
 function Member({ host }: { readonly host: LiveHost }) {
   const { name, role, address, zone } = host;
   const url = NATIVE + path`/hosts/${name}`;
-  const { issues, host: asked } = usePicture();
-  const read = useWatched<HostAnswer>(url);
+  const { issues, host: servingHost } = useSnapshot();
+  const read = useWatched<HostResponse>(url);
   const isUp = host.liveness === "alive";
   const curves = useWatched<Curves>(isUp ? `${url}/curves` : null);
   const trips = useWatched<RoundTrips>(`${url}/round-trips`);
   const changes = useWatched<HostChanges>(`${url}/changes`).value?.changes ?? [];
-  const { tone, text } = stateOf(host);
+  const { tone, text } = hostStateOf(host);
   const programs = [
     { kind: "agent", name } as const,
     ...host.databases.map((one) => ({ kind: "database", name: one.name }) as const),
@@ -44,9 +44,9 @@ function Member({ host }: { readonly host: LiveHost }) {
   return (
     <Page
       title={name}
-      under={UNDER}
+      under={PARENT_PAGE}
       badge={<Badge tone={tone}>{text}</Badge>}
-      about={[capital(role), address, zone, `muster ${host.software_version}`].filter(Boolean).join(" · ")}
+      about={[capitalize(role), address, zone, `muster ${host.software_version}`].filter(Boolean).join(" · ")}
       actions={<Actions {...host} />}
     >
       <Issues issues={issues.filter(({ hosts }) => hosts.includes(name))} />
@@ -55,15 +55,27 @@ function Member({ host }: { readonly host: LiveHost }) {
           <Loaded read={curves}>
             {({ at_ms, load, memory_used, disk_used }) => (
               <>
-                <Curve
+                <TimeSeriesChart
                   label="Load"
                   atMs={at_ms}
                   values={load}
                   top={host.cores ?? 1}
                   format={(n) => n.toFixed(1)}
                 />
-                <Curve label="Memory in use" atMs={at_ms} values={memory_used} top={1} format={percent} />
-                <Curve label="Fullest disk" atMs={at_ms} values={disk_used} top={1} format={percent} />
+                <TimeSeriesChart
+                  label="Memory in use"
+                  atMs={at_ms}
+                  values={memory_used}
+                  top={1}
+                  format={percent}
+                />
+                <TimeSeriesChart
+                  label="Fullest disk"
+                  atMs={at_ms}
+                  values={disk_used}
+                  top={1}
+                  format={percent}
+                />
               </>
             )}
           </Loaded>
@@ -73,7 +85,7 @@ function Member({ host }: { readonly host: LiveHost }) {
         {({ facts, clock_offset_ms: offset }) => (
           <div class="columns">
             <div class="column">
-              <Running {...host} />
+              <Workloads {...host} />
               {facts && <Hardware facts={facts} changes={changes} isUp={isUp} />}
             </div>
             <div class="column">
@@ -82,10 +94,12 @@ function Member({ host }: { readonly host: LiveHost }) {
                 <p class="muted">
                   {CLOCK[String(facts?.live.clock.synchronized)] ??
                     "The host does not tell whether its clock is synchronized."}
-                  {name !== asked && offset !== null && ` It ${compared(offset)} that of ${asked}.`}
+                  {name !== servingHost &&
+                    offset !== null &&
+                    ` It ${describeClockOffset(offset)} that of ${servingHost}.`}
                 </p>
                 <Loaded read={trips}>
-                  {(all) => all.hosts.length > 1 && <Matrix {...all} own={name} />}
+                  {(all) => all.hosts.length > 1 && <RoundTripMatrix {...all} own={name} />}
                 </Loaded>
               </Card>
             </div>
@@ -97,7 +111,7 @@ function Member({ host }: { readonly host: LiveHost }) {
   );
 }
 
-function compared(offsetMs: number): string {
+function describeClockOffset(offsetMs: number): string {
   if (Math.abs(offsetMs) < 1) return "agrees with";
   return `is ${duration(Math.abs(offsetMs))} ${offsetMs < 0 ? "behind" : "ahead of"}`;
 }
@@ -115,7 +129,7 @@ function Actions({ name, role, liveness, out_of_service }: LiveHost) {
         kind="danger"
         needs="admin"
         ask={`Remove ${name} for good?`}
-        {...risky(() => ({ method: "DELETE", path: NATIVE + path`/members/${name}` }))}
+        {...withLossPreview(() => ({ method: "DELETE", path: NATIVE + path`/members/${name}` }))}
         done={`${name} is removed`}
       >
         <p>Do this only if it will not come back. It cannot be undone.</p>
@@ -156,7 +170,7 @@ function Actions({ name, role, liveness, out_of_service }: LiveHost) {
   );
 }
 
-function Running({ databases, instances }: LiveHost) {
+function Workloads({ databases, instances }: LiveHost) {
   return (
     <Card title="What runs here">
       {databases.length + instances.length === 0 && <p class="muted">No database and no instance.</p>}
@@ -205,7 +219,7 @@ function Hardware({
       title="Hardware"
       aside={isUp ? `Up for ${duration(facts.live.uptime_s * 1000)}` : "As it last said"}
     >
-      <Facts
+      <DefinitionList
         of={{
           Processor: [count(cpu.cores, "core"), cpu.model ?? cpu.architecture].join(" · "),
           Memory: bytes(memory_total),
@@ -221,7 +235,7 @@ function Hardware({
       />
       {changes.toReversed().map(({ at_ms, what, from, to }) => (
         <p key={`${at_ms} ${what}`} class="note quiet">
-          The {what} changed from {from} to {to}, <When ms={at_ms} />.
+          The {what} changed from {from} to {to}, <RelativeTime ms={at_ms} />.
         </p>
       ))}
     </Card>
@@ -231,21 +245,21 @@ function Hardware({
 function Storage({ live }: HostFacts) {
   return (
     <Card title="Storage">
-      {live.storage.map(({ kind, path: folder, size, free, filesystem }) => (
+      {live.storage.map(({ kind, path: directory, size, free, filesystem }) => (
         <div key={kind}>
           <Meter
-            label={capital(kind)}
+            label={capitalize(kind)}
             share={size && free !== null ? 1 - free / size : null}
             text={`${bytes(free)} free of ${bytes(size)}`}
           />
-          <p class="muted small under">{[folder, filesystem].filter(Boolean).join(" · ")}</p>
+          <p class="muted small under">{[directory, filesystem].filter(Boolean).join(" · ")}</p>
         </div>
       ))}
     </Card>
   );
 }
 
-function Matrix({ hosts, rtt_ms, own }: RoundTrips & { readonly own: string }) {
+function RoundTripMatrix({ hosts, rtt_ms, own }: RoundTrips & { readonly own: string }) {
   return (
     <div class="scrolls" role="group" aria-label="Round trips" tabIndex={0}>
       <table class="matrix">

@@ -1,13 +1,13 @@
 import type { GanetiInstance, UsageOfInstance } from "#shared/contract/instances.ts";
 import { call, NATIVE, path } from "#web/data/api.ts";
-import { usePicture } from "#web/data/live.ts";
+import { useSnapshot } from "#web/data/live.ts";
 import { useWatched } from "#web/data/read.ts";
-import { bytes, capital, count, UNKNOWN, type Tone } from "#web/data/words.ts";
-import { Action, risky } from "#web/parts/action.tsx";
+import { bytes, capitalize, count, UNKNOWN, type Tone } from "#web/data/words.ts";
+import { Action, withLossPreview } from "#web/parts/action.tsx";
 import { Console } from "#web/parts/console.tsx";
-import { Card, Facts, Loaded, Page } from "#web/parts/frame.tsx";
+import { Card, DefinitionList, Loaded, Page } from "#web/parts/frame.tsx";
 import { Issues } from "#web/parts/issues.tsx";
-import { Badge, HostLink, Stat, When } from "#web/parts/marks.tsx";
+import { Badge, HostLink, Stat, RelativeTime } from "#web/parts/marks.tsx";
 
 const MIB = 2 ** 20;
 
@@ -34,7 +34,7 @@ export function Instance({ called }: { readonly called: string }) {
   const read = useWatched<GanetiInstance>(url);
   const name = read.value?.name ?? called;
   const usage = useWatched<UsageOfInstance>(NATIVE + path`/instances/${name}/usage`).value?.usage;
-  const issues = usePicture().issues.filter(
+  const issues = useSnapshot().issues.filter(
     ({ kind, subject }) => kind.startsWith("instance_") && subject === name,
   );
   const actions =
@@ -44,7 +44,7 @@ export function Instance({ called }: { readonly called: string }) {
           label="Restart"
           needs="operator"
           ask={`Restart ${name}?`}
-          {...risky(() => ({ method: "POST", path: `${url}/reboot` }))}
+          {...withLossPreview(() => ({ method: "POST", path: `${url}/reboot` }))}
           done={`${name} is restarted`}
         />
         <Action
@@ -52,7 +52,7 @@ export function Instance({ called }: { readonly called: string }) {
           kind="danger"
           needs="operator"
           ask={`Stop ${name}?`}
-          {...risky(() => ({ method: "PUT", path: `${url}/shutdown` }))}
+          {...withLossPreview(() => ({ method: "PUT", path: `${url}/shutdown` }))}
           done={`${name} is stopped`}
         />
       </>
@@ -74,7 +74,7 @@ export function Instance({ called }: { readonly called: string }) {
     >
       <Issues issues={issues} />
       <Loaded read={read}>
-        {({ beparams, pnode, snodes = [], os, port, tags, trouble, last_end, ...more }) => (
+        {({ beparams, pnode, snodes = [], os, port, tags, trouble: problem, last_end, ...more }) => (
           <>
             <section class="card stats" aria-label="What it uses">
               <Stat
@@ -103,7 +103,7 @@ export function Instance({ called }: { readonly called: string }) {
               />
             </section>
             <Card title="Where and what">
-              <Facts
+              <DefinitionList
                 of={{
                   Host: pnode && <HostLink name={pnode} />,
                   Replica: snodes[0] && <HostLink name={snodes[0]} />,
@@ -111,10 +111,10 @@ export function Instance({ called }: { readonly called: string }) {
                   Addresses: more["nic.ips"].filter(Boolean).join(", "),
                   Port: port,
                   Tags: tags.join(", "),
-                  Trouble: trouble,
+                  Trouble: problem,
                   "Last end": last_end && (
                     <>
-                      {capital(last_end.reason)}, <When ms={last_end.time * 1000} />
+                      {capitalize(last_end.reason)}, <RelativeTime ms={last_end.time * 1000} />
                     </>
                   ),
                 }}

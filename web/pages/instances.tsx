@@ -1,16 +1,17 @@
 import type { GanetiInstance } from "#shared/contract/instances.ts";
 import { linkTo } from "#web/data/place.ts";
-import { useRead, useWatched } from "#web/data/read.ts";
+import { useQuery, useWatched } from "#web/data/read.ts";
 import { bytes, count } from "#web/data/words.ts";
 import { Card, Empty, Item, Loaded, Page } from "#web/parts/frame.tsx";
 import { HostLink, Meter } from "#web/parts/marks.tsx";
 
-import { ELASTIC, ElasticBadge, limitsOf, type Elastic } from "./elastic-cluster.tsx";
+import { ELASTIC_TOPICS, ElasticBadge, limitsOf, type Elastic } from "./elastic-cluster.tsx";
 import { InstanceBadge } from "./instance.tsx";
 
 export function Instances() {
   const read = useWatched<GanetiInstance[]>("/2/instances?bulk=1");
-  const clusters = useRead<{ clusters: Elastic[] }>("/clustering/v1/clusters", ELASTIC).value?.clusters ?? [];
+  const clusters =
+    useQuery<{ clusters: Elastic[] }>("/clustering/v1/clusters", ELASTIC_TOPICS).value?.clusters ?? [];
   return (
     <Page
       title="Instances"

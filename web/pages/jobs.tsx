@@ -1,14 +1,14 @@
 import type { ComponentChildren } from "preact";
 
-import type { Job as JobAnswer, JobHead } from "#shared/contract/jobs.ts";
+import type { Job as JobResponse, JobHead } from "#shared/contract/jobs.ts";
 import { call, NATIVE, path } from "#web/data/api.ts";
 import { linkTo } from "#web/data/place.ts";
-import { useRead } from "#web/data/read.ts";
-import { capital, duration, percent, type Tone } from "#web/data/words.ts";
+import { useQuery } from "#web/data/read.ts";
+import { capitalize, duration, percent, type Tone } from "#web/data/words.ts";
 import { hasEnded } from "#web/data/work.ts";
 import { Action } from "#web/parts/action.tsx";
 import { Card, Empty, Loaded, Page } from "#web/parts/frame.tsx";
-import { Badge, Output, When } from "#web/parts/marks.tsx";
+import { Badge, Output, RelativeTime } from "#web/parts/marks.tsx";
 
 const SHOWN_MAX = 50;
 const STATES: Readonly<Record<JobHead["status"], readonly [Tone, string]>> = {
@@ -35,11 +35,11 @@ function titleOf({ summary: [first = "job", ...more] }: JobHead): string {
   const words = first.replace(/^[\w.]+/, (name) =>
     name.replace(/^OP_/, "").replaceAll(/[._]/g, " ").toLowerCase(),
   );
-  return capital(words) + (more.length > 0 ? ` and ${more.length} more` : "");
+  return capitalize(words) + (more.length > 0 ? ` and ${more.length} more` : "");
 }
 
 export function Jobs() {
-  const read = useRead<{ jobs: JobHead[] }>(`${NATIVE}/jobs`, ["jobs"]);
+  const read = useQuery<{ jobs: JobHead[] }>(`${NATIVE}/jobs`, ["jobs"]);
   return (
     <Page title="Jobs" about="Work that goes on in the background, the newest first.">
       <Loaded read={read}>
@@ -57,7 +57,7 @@ export function Jobs() {
                   title: <a href={linkTo("jobs", job.id)}>{titleOf(job)}</a>,
                   about: (
                     <>
-                      {job.by} · <When ms={job.received_at_ms} />
+                      {job.by} · <RelativeTime ms={job.received_at_ms} />
                     </>
                   ),
                   fromMs: job.received_at_ms,
@@ -74,7 +74,7 @@ export function Jobs() {
 
 export function Job({ id }: { readonly id: string }) {
   const url = NATIVE + path`/jobs/${id}`;
-  const read = useRead<JobAnswer>(url, ["jobs"]);
+  const read = useQuery<JobResponse>(url, ["jobs"]);
   const job = read.value;
   return (
     <Page
@@ -84,7 +84,7 @@ export function Job({ id }: { readonly id: string }) {
       about={
         job && (
           <>
-            Job {job.id}, by {job.by}, <When ms={job.received_at_ms} />
+            Job {job.id}, by {job.by}, <RelativeTime ms={job.received_at_ms} />
           </>
         )
       }
@@ -109,14 +109,14 @@ export function Job({ id }: { readonly id: string }) {
               ({ error }, at) =>
                 error && (
                   <p key={at} class="note bad">
-                    {capital(error.message)}
+                    {capitalize(error.message)}
                   </p>
                 ),
             )}
             {times.length > 0 && (
               <Timeline
                 spans={times.map(({ text, host, began_at_ms, ended_at_ms, error }) => ({
-                  title: capital(text),
+                  title: capitalize(text),
                   about: error?.message ?? host,
                   fromMs: began_at_ms,
                   toMs: ended_at_ms,

@@ -1,16 +1,16 @@
 import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
 
-import { logIn, messageOf, Refused } from "#web/data/api.ts";
-import { capital } from "#web/data/words.ts";
+import { logIn, messageOf, ApiError } from "#web/data/api.ts";
+import { capitalize } from "#web/data/words.ts";
 import logo from "#web/icon.svg";
-import { Field, filledIn } from "#web/parts/field.tsx";
+import { Field, readForm } from "#web/parts/field.tsx";
 
 /**
  * Layout of all screens shown before login. Over plain HTTP it hides the form, because the browser would not store the
  * session cookie.
  */
-export function Door(props: {
+export function PreLoginLayout(props: {
   readonly title: string;
   readonly about: string;
   readonly children: ComponentChildren;
@@ -33,20 +33,20 @@ export function Door(props: {
 }
 
 export function Login() {
-  const [fault, setFault] = useState<string | null>(null);
+  const [errorText, setErrorText] = useState<string | null>(null);
   const [isBusy, setBusy] = useState(false);
   const submit = async (form: HTMLFormElement): Promise<void> => {
-    const filled = filledIn(form);
+    const filled = readForm(form);
     setBusy(true);
-    setFault(null);
+    setErrorText(null);
     await logIn(filled("username"), filled("password")).catch((error: unknown) => {
-      const isWrong = error instanceof Refused && error.status === 401;
-      setFault(isWrong ? "The name or the password is wrong." : capital(messageOf(error)));
+      const isWrong = error instanceof ApiError && error.status === 401;
+      setErrorText(isWrong ? "The name or the password is wrong." : capitalize(messageOf(error)));
     });
     setBusy(false);
   };
   return (
-    <Door title="Log in to muster" about={location.host}>
+    <PreLoginLayout title="Log in to muster" about={location.host}>
       <form
         class="stack"
         onSubmit={(event) => {
@@ -56,15 +56,15 @@ export function Login() {
       >
         <Field label="User" name="username" autocomplete="username" autofocus />
         <Field label="Password" name="password" type="password" autocomplete="current-password" />
-        {fault !== null && (
+        {errorText !== null && (
           <p class="note bad" role="alert">
-            {fault}
+            {errorText}
           </p>
         )}
         <button class="primary" aria-disabled={isBusy}>
           Log in
         </button>
       </form>
-    </Door>
+    </PreLoginLayout>
   );
 }

@@ -1,10 +1,19 @@
 import { useEffect, useState } from "preact/hooks";
 
-import type { LiveHost, Picture } from "#shared/contract/dashboard.ts";
-import { usePicture } from "#web/data/live.ts";
+import type { LiveHost, LiveSnapshot } from "#shared/contract/dashboard.ts";
+import { useSnapshot } from "#web/data/live.ts";
 import { linkTo } from "#web/data/place.ts";
-import { bytes, capital, count, memoryUsed, percent, stateOf, UNKNOWN, verdictOf } from "#web/data/words.ts";
-import { useMay } from "#web/parts/action.tsx";
+import {
+  bytes,
+  capitalize,
+  count,
+  memoryUsed,
+  percent,
+  hostStateOf,
+  UNKNOWN,
+  summarizeHealth,
+} from "#web/data/words.ts";
+import { useHasRole } from "#web/parts/action.tsx";
 import { HostMap, MapLegend } from "#web/parts/host-map.tsx";
 import { Icon } from "#web/parts/icon.tsx";
 import { Issues } from "#web/parts/issues.tsx";
@@ -15,10 +24,10 @@ const TILES_MAX = 24;
 const CHIPS_MAX = 4;
 
 export function Overview() {
-  const now = usePicture();
-  const { tone, title, text } = verdictOf(now);
+  const now = useSnapshot();
+  const { tone, title, text } = summarizeHealth(now);
   useEffect(() => void (document.title = `${title} · ${now.cluster}`), [title, now.cluster]);
-  const isCrowd = now.hosts.length > TILES_MAX;
+  const isLargeCluster = now.hosts.length > TILES_MAX;
   return (
     <>
       <header class={`verdict ${tone}`}>
@@ -29,17 +38,17 @@ export function Overview() {
           <h1 id="title">{title}</h1>
           <p class="muted">{text}</p>
         </div>
-        {useMay("admin") && (
+        {useHasRole("admin") && (
           <a class="button" href={linkTo("add-hosts")}>
             <Icon name="plus" /> Add hosts
           </a>
         )}
       </header>
-      <div class={isCrowd ? "column crowd" : "column"}>
+      <div class={isLargeCluster ? "column crowd" : "column"}>
         <Issues issues={now.issues} more={now.more} />
         <div class="column">
           <Totals hosts={now.hosts} />
-          {isCrowd ? <Crowd {...now} /> : <Zones hosts={now.hosts} />}
+          {isLargeCluster ? <LargeClusterHosts {...now} /> : <Zones hosts={now.hosts} />}
         </div>
       </div>
     </>
@@ -75,11 +84,11 @@ function Zones({ hosts: all }: { readonly hosts: readonly LiveHost[] }) {
 }
 
 /** Shows a large cluster's hosts as a searchable grid, switching to tiles when few enough match. */
-function Crowd({ hosts, issues }: Picture) {
+function LargeClusterHosts({ hosts, issues }: LiveSnapshot) {
   const [search, setSearch] = useState("");
   const words = search.toLowerCase().split(" ").filter(Boolean);
   // Count only single-host issues: an issue with several hosts also lists healthy ones.
-  const troubled = new Set(issues.flatMap((issue) => (issue.hosts.length === 1 ? issue.hosts : [])));
+  const hostsWithIssues = new Set(issues.flatMap((issue) => (issue.hosts.length === 1 ? issue.hosts : [])));
   const found = hosts.filter((host) => {
     const { name, address, zone, role, databases, instances } = host;
     const known = [
@@ -87,8 +96,8 @@ function Crowd({ hosts, issues }: Picture) {
       address,
       zone,
       role,
-      stateOf(host).text,
-      troubled.has(name) ? "needs attention" : "",
+      hostStateOf(host).text,
+      hostsWithIssues.has(name) ? "needs attention" : "",
       ...databases.map((one) => one.name),
       ...instances,
     ];
@@ -113,7 +122,7 @@ function Crowd({ hosts, issues }: Picture) {
       {isMap ? (
         <div class="card maps">
           {zonesOf(found).map(([zone, own]) => (
-            <HostMap key={zone} zone={zone} hosts={own} troubled={troubled} />
+            <HostMap key={zone} zone={zone} hosts={own} hostsWithIssues={hostsWithIssues} />
           ))}
         </div>
       ) : (
@@ -158,7 +167,7 @@ function Totals({ hosts }: { readonly hosts: readonly LiveHost[] }) {
 
 function Tile(host: LiveHost) {
   const { name, role, address, load, cores, databases, instances } = host;
-  const { tone, text } = stateOf(host);
+  const { tone, text } = hostStateOf(host);
   // Hide the stale metrics of an unresponsive host.
   const live = (value: number | null) => (host.liveness === "alive" ? value : null);
   const hidden = Math.max(0, databases.length - CHIPS_MAX);
@@ -169,7 +178,7 @@ function Tile(host: LiveHost) {
         <Badge tone={tone}>{text}</Badge>
       </div>
       <p class="muted small">
-        <span class={role === "leader" ? "leads" : ""}>{capital(role)}</span> · {address}
+        <span class={role === "leader" ? "leads" : ""}>{capitalize(role)}</span> · {address}
       </p>
       <div class="meters">
         <Meter

@@ -52,7 +52,7 @@ function Group(props: {
       title={title}
       aside={
         <>
-          {all.filter(({ up }) => up).length} of {all.length} up {cluster && <Switch {...cluster} />}
+          {all.filter(({ up }) => up).length} of {all.length} up {cluster && <EnableToggle {...cluster} />}
         </>
       }
     >
@@ -72,7 +72,7 @@ function Group(props: {
   );
 }
 
-function Switch({ id, name, disabled }: ServiceCluster) {
+function EnableToggle({ id, name, disabled }: ServiceCluster) {
   const change = (patch: object) => call("PATCH", `${NATIVE}/service-clusters/${id}`, patch);
   if (disabled)
     return (

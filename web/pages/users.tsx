@@ -1,12 +1,12 @@
 import type { LoginTokenList } from "#shared/contract/login-tokens.ts";
 import type { User } from "#shared/contract/users.ts";
 import { call, NATIVE, path } from "#web/data/api.ts";
-import { usePicture } from "#web/data/live.ts";
-import { useRead } from "#web/data/read.ts";
+import { useSnapshot } from "#web/data/live.ts";
+import { useQuery } from "#web/data/read.ts";
 import { Action } from "#web/parts/action.tsx";
-import { Choice, Field, type Filled } from "#web/parts/field.tsx";
+import { SelectField, Field, type FormValues } from "#web/parts/field.tsx";
 import { Card, Item, Loaded, Page } from "#web/parts/frame.tsx";
-import { Badge, When } from "#web/parts/marks.tsx";
+import { Badge, RelativeTime } from "#web/parts/marks.tsx";
 
 const USERS = "/v1/users";
 const TOKENS = `${NATIVE}/login-tokens`;
@@ -17,9 +17,9 @@ const ROLES = [
 ] as const;
 
 export function Users() {
-  const read = useRead<User[]>(USERS, ["users"]);
-  const tokens = useRead<LoginTokenList>(TOKENS, ["users", "loginTokens"]).value?.tokens ?? [];
-  const add = (filled: Filled) =>
+  const read = useQuery<User[]>(USERS, ["users"]);
+  const tokens = useQuery<LoginTokenList>(TOKENS, ["users", "loginTokens"]).value?.tokens ?? [];
+  const add = (filled: FormValues) =>
     call("POST", USERS, { email: filled("name"), password: filled("password"), role: filled("role") });
   return (
     <Page
@@ -49,7 +49,7 @@ export function Users() {
                 <Card key={role} title={`${name}s`} aside={may}>
                   <ul class="list">
                     {own.map((user) => (
-                      <One key={user.uid} {...user} />
+                      <UserItem key={user.uid} {...user} />
                     ))}
                   </ul>
                 </Card>
@@ -67,7 +67,7 @@ export function Users() {
                 title={note}
                 about={
                   <>
-                    Logs in as {user} · expires <When ms={expires_at_ms} />
+                    Logs in as {user} · expires <RelativeTime ms={expires_at_ms} />
                   </>
                 }
               >
@@ -92,20 +92,20 @@ function RoleChoice({ chosen }: { readonly chosen: string }) {
   // Preselect the role by sorting it first: `selected` would reset the user's choice on every live update.
   const roles = ROLES.toSorted(([a], [b]) => Number(b === chosen) - Number(a === chosen));
   return (
-    <Choice label="Role" name="role">
+    <SelectField label="Role" name="role">
       {roles.map(([role, name, may]) => (
         <option key={role} value={role}>
           {name}: {may.toLowerCase()}
         </option>
       ))}
-    </Choice>
+    </SelectField>
   );
 }
 
-function One({ uid, email, role, password_issue_date }: User) {
-  const isSelf = usePicture().user.name === email;
+function UserItem({ uid, email, role, password_issue_date }: User) {
+  const isSelf = useSnapshot().user.name === email;
   const url = `${USERS}/${uid}`;
-  const change = (filled: Filled) =>
+  const change = (filled: FormValues) =>
     call("PUT", url, {
       role: filled("role"),
       ...(filled("password") !== "" && { password: filled("password") }),
@@ -119,7 +119,7 @@ function One({ uid, email, role, password_issue_date }: User) {
       }
       about={
         <>
-          Password set <When ms={Date.parse(password_issue_date)} />
+          Password set <RelativeTime ms={Date.parse(password_issue_date)} />
         </>
       }
     >

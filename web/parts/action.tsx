@@ -2,11 +2,11 @@ import type { ComponentChildren } from "preact";
 import { useId, useLayoutEffect, useRef, useState } from "preact/hooks";
 
 import { call, messageOf } from "#web/data/api.ts";
-import { usePicture } from "#web/data/live.ts";
-import { capital } from "#web/data/words.ts";
-import { follow, notify } from "#web/data/work.ts";
+import { useSnapshot } from "#web/data/live.ts";
+import { capitalize } from "#web/data/words.ts";
+import { notifyOutcome, notify } from "#web/data/work.ts";
 
-import { filledIn, type Filled } from "./field.tsx";
+import { readForm, type FormValues } from "./field.tsx";
 import { LossList, useForecast, type ApiRequest } from "./losses.tsx";
 
 type Role = "admin" | "operator";
@@ -22,15 +22,17 @@ interface Props {
   readonly ask?: string;
   readonly children?: ComponentChildren;
   /** Performs the action and returns the API response. */
-  readonly run: (filled: Filled) => Promise<unknown>;
+  readonly run: (filled: FormValues) => Promise<unknown>;
   /** The requests of `run` that can lose data. The dialog shows their dry run. */
-  readonly preview?: (filled: Filled) => readonly ApiRequest[];
+  readonly preview?: (filled: FormValues) => readonly ApiRequest[];
   /** Message shown on success. */
   readonly done: string;
 }
 
 /** Builds the `run` and `preview` props for an action that is a single request without a query string. */
-export function risky(request: (filled: Filled) => ApiRequest): Required<Pick<Props, "run" | "preview">> {
+export function withLossPreview(
+  request: (filled: FormValues) => ApiRequest,
+): Required<Pick<Props, "run" | "preview">> {
   return {
     preview: (filled) => [request(filled)],
     run: (filled) => {
@@ -40,8 +42,8 @@ export function risky(request: (filled: Filled) => ApiRequest): Required<Pick<Pr
   };
 }
 
-export function useMay(needs: Role): boolean {
-  const { role } = usePicture().user;
+export function useHasRole(needs: Role): boolean {
+  const { role } = useSnapshot().user;
   return role === "admin" || role === needs;
 }
 
@@ -49,14 +51,14 @@ export function useMay(needs: Role): boolean {
 export function Action(props: Props) {
   const { label, needs, kind, ask, run, done } = props;
   const [state, setState] = useState<"idle" | "asking" | "busy">("idle");
-  if (!useMay(needs)) return null;
+  if (!useHasRole(needs)) return null;
   const start = async (): Promise<void> => {
     if (state !== "idle") return;
     if (ask !== undefined) return setState("asking");
     setState("busy");
     await run(() => "").then(
-      (answer) => follow(answer, label, done),
-      (error: unknown) => notify("bad", capital(messageOf(error))),
+      (response) => notifyOutcome(response, label, done),
+      (error: unknown) => notify("bad", capitalize(messageOf(error))),
     );
     setState("idle");
   };
@@ -71,12 +73,12 @@ export function Action(props: Props) {
       >
         {label}
       </button>
-      {state === "asking" && <Question {...props} onClose={() => setState("idle")} />}
+      {state === "asking" && <ConfirmDialog {...props} onClose={() => setState("idle")} />}
     </>
   );
 }
 
-function Question({
+function ConfirmDialog({
   label,
   kind,
   ask,
@@ -89,13 +91,13 @@ function Question({
   const dialog = useRef<HTMLDialogElement>(null);
   const id = useId();
   const [isBusy, setBusy] = useState(false);
-  const [fault, setFault] = useState<string | null>(null);
-  const [input, setInput] = useState<{ readonly filled: Filled } | null>(null);
+  const [errorText, setErrorText] = useState<string | null>(null);
+  const [input, setInput] = useState<{ readonly filled: FormValues } | null>(null);
   const forecast = useForecast(preview === undefined ? [] : input && preview(input.filled));
   const isWaiting = isBusy || forecast === null;
   useLayoutEffect(() => {
     const form = dialog.current?.querySelector("form");
-    if (form) setInput({ filled: filledIn(form) });
+    if (form) setInput({ filled: readForm(form) });
     // The focus skips the dialog's text, so make it the accessible description for screen readers.
     dialog.current?.querySelector("h2 + p")?.setAttribute("id", `${id}-text`);
     dialog.current?.showModal();
@@ -103,11 +105,11 @@ function Question({
   const submit = async (form: HTMLFormElement): Promise<void> => {
     setBusy(true);
     try {
-      void follow(await run(filledIn(form)), label, done);
+      void notifyOutcome(await run(readForm(form)), label, done);
       dialog.current?.close();
     } catch (error) {
       // The dialog may have been closed or unmounted during the request; show a notification in that case.
-      if (dialog.current?.open) setFault(capital(messageOf(error)));
+      if (dialog.current?.open) setErrorText(capitalize(messageOf(error)));
       else notify("bad", `${label} has failed: ${messageOf(error)}`);
     }
     setBusy(false);
@@ -116,7 +118,7 @@ function Question({
     <dialog ref={dialog} aria-labelledby={id} aria-describedby={`${id}-text`} onClose={onClose}>
       <form
         class="stack"
-        onInput={({ currentTarget }) => preview && setInput({ filled: filledIn(currentTarget) })}
+        onInput={({ currentTarget }) => preview && setInput({ filled: readForm(currentTarget) })}
         onSubmit={(event) => {
           event.preventDefault();
           if (!isWaiting) void submit(event.currentTarget);
@@ -129,9 +131,9 @@ function Question({
             <LossList forecast={forecast} />
           </div>
         )}
-        {fault !== null && (
+        {errorText !== null && (
           <p class="note bad" role="alert">
-            {fault}
+            {errorText}
           </p>
         )}
         <div class="row end">

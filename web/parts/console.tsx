@@ -2,20 +2,20 @@ import type { ComponentChildren } from "preact";
 import { useEffect, useId, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 
 import { messageOf } from "#web/data/api.ts";
-import { capital } from "#web/data/words.ts";
+import { capitalize } from "#web/data/words.ts";
 import { notify } from "#web/data/work.ts";
-import { sentFor } from "#web/terminal/keys.ts";
-import { Screen, type Line } from "#web/terminal/screen.ts";
+import { keySequenceFor } from "#web/terminal/keys.ts";
+import { TerminalEmulator, type Line } from "#web/terminal/screen.ts";
 import { ConsoleSession } from "#web/terminal/session.ts";
 
-import { useMay } from "./action.tsx";
+import { useHasRole } from "./action.tsx";
 import { Card } from "./frame.tsx";
 import { Output } from "./marks.tsx";
 
 /** Shows a VM's serial console, or the output of any other instance. */
 export function Console({ instance }: { readonly instance: string }) {
   const [isOpen, setOpen] = useState(false);
-  if (!useMay("admin")) return null;
+  if (!useHasRole("admin")) return null;
   const toggle = (
     <button type="button" onClick={() => setOpen(!isOpen)}>
       {isOpen ? "Close console" : "Open console"}
@@ -37,19 +37,19 @@ function Terminal({ instance }: { readonly instance: string }) {
   const [lines, setLines] = useState<readonly Line[]>([]);
   const [ended, setEnded] = useState<string | null>(null);
   useEffect(() => {
-    const over = new AbortController();
+    const abort = new AbortController();
     const read = async (): Promise<string> => {
       const opened = await ConsoleSession.open(instance);
-      const screen = new Screen(opened);
+      const screen = new TerminalEmulator(opened);
       setSession(opened);
       setLines(screen.lines());
       return opened.read((text) => {
         screen.write(text);
         setLines(screen.lines());
-      }, over.signal);
+      }, abort.signal);
     };
     read().then(setEnded, (error: unknown) => setEnded(messageOf(error)));
-    return () => over.abort();
+    return () => abort.abort();
   }, [instance]);
 
   const isBlank = session?.isSerial !== true && lines.every(({ runs }) => runs.length === 0);
@@ -65,7 +65,7 @@ function Terminal({ instance }: { readonly instance: string }) {
       {session?.isSerial ? <Keyboard session={ended === null ? session : null}>{output}</Keyboard> : output}
       {ended !== null && (
         <p class="note warn" role="alert">
-          {capital(ended)}
+          {capitalize(ended)}
         </p>
       )}
     </>
@@ -94,7 +94,7 @@ function Keyboard(props: {
     void props.session
       ?.type(text)
       .catch((error: unknown) => notify("bad", `Not all keys have arrived: ${messageOf(error)}`));
-  const takeText = (from: HTMLTextAreaElement): void => {
+  const sendText = (from: HTMLTextAreaElement): void => {
     type(from.value.replaceAll("\n", "\r"));
     from.value = "";
   };
@@ -116,13 +116,13 @@ function Keyboard(props: {
         autocorrect="off"
         spellcheck={false}
         onKeyDown={(event) => {
-          const sent = event.isComposing || props.session === null ? null : sentFor(event);
+          const sent = event.isComposing || props.session === null ? null : keySequenceFor(event);
           if (sent === null) return;
           event.preventDefault();
           type(sent);
         }}
-        onInput={(event) => event.isComposing || takeText(event.currentTarget)}
-        onCompositionEnd={(event) => takeText(event.currentTarget)}
+        onInput={(event) => event.isComposing || sendText(event.currentTarget)}
+        onCompositionEnd={(event) => sendText(event.currentTarget)}
       />
       <p id={hint} class="muted small" hidden={props.session === null}>
         Enter brings a prompt. Keys go to the machine, Tab and Ctrl+C too; Shift+Tab leaves.

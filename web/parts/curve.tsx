@@ -20,14 +20,14 @@ interface Props {
   readonly stepped?: boolean;
 }
 
-const clock = (s: number): string =>
+const formatTime = (s: number): string =>
   new Date(s * 1000).toLocaleTimeString([], { hour: "2-digit", minute: "2-digit", hourCycle: "h23" });
 
 /** A time series chart, captioned with the latest value or the one under the pointer. */
-export function Curve({ label, atMs, values, format, top, stepped = false }: Props) {
+export function TimeSeriesChart({ label, atMs, values, format, top, stepped = false }: Props) {
   const box = useRef<HTMLDivElement>(null);
   const plot = useRef<uPlot>(null);
-  const [pointed, setPointed] = useState<number | null>(null);
+  const [hovered, setHovered] = useState<number | null>(null);
 
   useLayoutEffect(() => {
     const element = box.current as HTMLDivElement;
@@ -55,7 +55,7 @@ export function Curve({ label, atMs, values, format, top, stepped = false }: Pro
           space: 72,
           incrs: TICKS_S,
           grid: { show: false },
-          values: (_plot, all) => all.map(clock),
+          values: (_plot, all) => all.map(formatTime),
         },
         {
           ...axis,
@@ -66,19 +66,19 @@ export function Curve({ label, atMs, values, format, top, stepped = false }: Pro
         },
       ],
       series: [{}, { ...line, ...(steps && { paths: steps }) }],
-      hooks: { setCursor: [({ cursor }) => setPointed(cursor.idx ?? null)] },
+      hooks: { setCursor: [({ cursor }) => setHovered(cursor.idx ?? null)] },
     };
-    const made = new uPlot(options, [[], []], element);
-    plot.current = made;
-    const sizes = new ResizeObserver(() => made.setSize({ width: element.clientWidth, height: HEIGHT }));
+    const chart = new uPlot(options, [[], []], element);
+    plot.current = chart;
+    const sizes = new ResizeObserver(() => chart.setSize({ width: element.clientWidth, height: HEIGHT }));
     sizes.observe(element);
     const scheme = matchMedia("(prefers-color-scheme: dark)");
-    const redraw = (): void => made.redraw();
+    const redraw = (): void => chart.redraw();
     scheme.addEventListener("change", redraw);
     return () => {
       scheme.removeEventListener("change", redraw);
       sizes.disconnect();
-      made.destroy();
+      chart.destroy();
     };
   }, [top]);
   useLayoutEffect(
@@ -89,15 +89,15 @@ export function Curve({ label, atMs, values, format, top, stepped = false }: Pro
   const known = values.filter((value) => value !== null);
   const range =
     known.length === 0 ? "not known" : `${format(Math.min(...known))} to ${format(Math.max(...known))}`;
-  const shown = values.at(pointed ?? -1) ?? null;
+  const displayed = values.at(hovered ?? -1) ?? null;
   return (
     <figure class="curve">
       <figcaption class="stat">
         <span class="muted small">
           {label}
-          {pointed !== null && ` at ${clock((atMs[pointed] ?? 0) / 1000)}`}
+          {hovered !== null && ` at ${formatTime((atMs[hovered] ?? 0) / 1000)}`}
         </span>
-        <b>{shown === null ? UNKNOWN : format(shown)}</b>
+        <b>{displayed === null ? UNKNOWN : format(displayed)}</b>
       </figcaption>
       <div ref={box} role="img" aria-label={`${label} over time: ${range}`} />
     </figure>

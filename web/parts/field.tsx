@@ -2,9 +2,9 @@ import type { ComponentChildren, ComponentProps } from "preact";
 import { useId } from "preact/hooks";
 
 /** Looks up a form field's value by name. */
-export type Filled = (name: string) => string;
+export type FormValues = (name: string) => string;
 
-export function filledIn(form: HTMLFormElement): Filled {
+export function readForm(form: HTMLFormElement): FormValues {
   const data = new FormData(form);
   return (name) => {
     const value = data.get(name);
@@ -50,7 +50,12 @@ export function Field(
   );
 }
 
-export function Choice({ label, name, hint, children }: Labelled & { readonly children: ComponentChildren }) {
+export function SelectField({
+  label,
+  name,
+  hint,
+  children,
+}: Labelled & { readonly children: ComponentChildren }) {
   const id = useId();
   return (
     <div class="field">

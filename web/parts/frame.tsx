@@ -2,17 +2,17 @@ import type { ComponentChildren } from "preact";
 import { useEffect } from "preact/hooks";
 
 import { linkTo } from "#web/data/place.ts";
-import type { Read } from "#web/data/read.ts";
-import { capital } from "#web/data/words.ts";
+import type { QueryResult } from "#web/data/read.ts";
+import { capitalize } from "#web/data/words.ts";
 
 import { Icon, type IconName } from "./icon.tsx";
 
-interface Filled {
+interface WithChildren {
   readonly children?: ComponentChildren;
 }
 
 export function Page(
-  props: Filled & {
+  props: WithChildren & {
     readonly title: string;
     /** The parent page's name and route, for the breadcrumb. */
     readonly under?: readonly [string, string];
@@ -45,7 +45,7 @@ export function Page(
   );
 }
 
-export function Card(props: Filled & { readonly title: string; readonly aside?: ComponentChildren }) {
+export function Card(props: WithChildren & { readonly title: string; readonly aside?: ComponentChildren }) {
   return (
     <section class="card">
       <header>
@@ -61,7 +61,7 @@ export function Empty({
   icon,
   title,
   children,
-}: Filled & { readonly icon: IconName; readonly title: string }) {
+}: WithChildren & { readonly icon: IconName; readonly title: string }) {
   return (
     <div class="empty">
       <Icon name={icon} />
@@ -73,14 +73,14 @@ export function Empty({
 
 /** Renders a query's result once loaded, and the error if loading or refreshing failed. */
 export function Loaded<T>(props: {
-  readonly read: Read<T>;
+  readonly read: QueryResult<T>;
   readonly children: (value: T) => ComponentChildren;
 }) {
   const { value, error } = props.read;
   if (value === null && error === null) return <div class="waiting" aria-busy="true" />;
   return (
     <>
-      {error !== null && <p class="note warn">{capital(error)}</p>}
+      {error !== null && <p class="note warn">{capitalize(error)}</p>}
       {value !== null && props.children(value)}
     </>
   );
@@ -88,7 +88,7 @@ export function Loaded<T>(props: {
 
 /** A list row with a title, a description and trailing content. */
 export function Item(
-  props: Filled & { readonly title: ComponentChildren; readonly about?: ComponentChildren },
+  props: WithChildren & { readonly title: ComponentChildren; readonly about?: ComponentChildren },
 ) {
   return (
     <li>
@@ -101,7 +101,7 @@ export function Item(
   );
 }
 
-export function Facts({ of }: { readonly of: Readonly<Record<string, ComponentChildren>> }) {
+export function DefinitionList({ of }: { readonly of: Readonly<Record<string, ComponentChildren>> }) {
   return (
     <dl class="facts">
       {Object.entries(of).map(

@@ -2,7 +2,7 @@ import { useState } from "preact/hooks";
 
 import type { LiveHost } from "#shared/contract/dashboard.ts";
 import { linkTo } from "#web/data/place.ts";
-import { count, memoryUsed, percent, stateOf, type Tone } from "#web/data/words.ts";
+import { count, memoryUsed, percent, hostStateOf, type Tone } from "#web/data/words.ts";
 
 import { Badge } from "./marks.tsx";
 
@@ -18,12 +18,12 @@ interface Cell {
   readonly votes: boolean;
 }
 
-function cellOf(host: LiveHost, troubled: ReadonlySet<string>): Cell {
-  const state = stateOf(host);
-  const isTroubled = state.tone === "good" && troubled.has(host.name);
+function cellOf(host: LiveHost, hostsWithIssues: ReadonlySet<string>): Cell {
+  const state = hostStateOf(host);
+  const hasIssue = state.tone === "good" && hostsWithIssues.has(host.name);
   return {
     name: host.name,
-    ...(isTroubled ? { tone: "warn", text: "Needs attention" } : state),
+    ...(hasIssue ? { tone: "warn", text: "Needs attention" } : state),
     memory: host.liveness === "alive" ? memoryUsed(host) : null,
     votes: host.role === "leader" || host.role === "voter",
   };
@@ -36,11 +36,11 @@ function cellOf(host: LiveHost, troubled: ReadonlySet<string>): Cell {
 export function HostMap(props: {
   readonly zone: string;
   readonly hosts: readonly LiveHost[];
-  readonly troubled: ReadonlySet<string>;
+  readonly hostsWithIssues: ReadonlySet<string>;
 }) {
   const [chosen, choose] = useState(0);
-  const cells = props.hosts.map((host) => cellOf(host, props.troubled));
-  const unwell = WORST_FIRST.flatMap((tone) => cells.filter((cell) => cell.tone === tone));
+  const cells = props.hosts.map((host) => cellOf(host, props.hostsWithIssues));
+  const unhealthy = WORST_FIRST.flatMap((tone) => cells.filter((cell) => cell.tone === tone));
   const up = props.hosts.filter(({ liveness }) => liveness === "alive").length;
   return (
     <section class="map">
@@ -65,17 +65,17 @@ export function HostMap(props: {
           />
         ))}
       </div>
-      {unwell.length > 0 && (
+      {unhealthy.length > 0 && (
         <div class="row">
-          {unwell.slice(0, NAMED_MAX).map(({ name, tone, text }) => (
+          {unhealthy.slice(0, NAMED_MAX).map(({ name, tone, text }) => (
             <a key={name} href={linkTo("hosts", name)}>
               <Badge tone={tone}>
                 {name} · {text}
               </Badge>
             </a>
           ))}
-          {unwell.length > NAMED_MAX && (
-            <span class="muted small">and {count(unwell.length - NAMED_MAX, "other")}</span>
+          {unhealthy.length > NAMED_MAX && (
+            <span class="muted small">and {count(unhealthy.length - NAMED_MAX, "other")}</span>
           )}
         </div>
       )}
@@ -86,16 +86,16 @@ export function HostMap(props: {
 function moveFocus(event: KeyboardEvent): void {
   const cells = [...(event.currentTarget as HTMLElement).children] as HTMLElement[];
   const at = cells.indexOf(event.target as HTMLElement);
-  const across = cells.filter(({ offsetTop }) => offsetTop === cells[0]?.offsetTop).length;
-  const places: Readonly<Record<string, number>> = {
+  const columns = cells.filter(({ offsetTop }) => offsetTop === cells[0]?.offsetTop).length;
+  const indexByKey: Readonly<Record<string, number>> = {
     ArrowLeft: at - 1,
     ArrowRight: at + 1,
-    ArrowUp: at - across,
-    ArrowDown: at + across,
+    ArrowUp: at - columns,
+    ArrowDown: at + columns,
     Home: 0,
     End: cells.length - 1,
   };
-  const to = places[event.key];
+  const to = indexByKey[event.key];
   // Leave Alt+arrow to the browser's history navigation.
   if (to === undefined || event.altKey || event.metaKey) return;
   event.preventDefault();
@@ -110,9 +110,9 @@ export function MapLegend() {
         "good votes": "Votes",
         warn: "Needs attention",
         bad: "Down",
-      }).map(([look, text]) => (
-        <li key={look} class="row">
-          <i class={look} />
+      }).map(([className, text]) => (
+        <li key={className} class="row">
+          <i class={className} />
           {text}
         </li>
       ))}

@@ -2,19 +2,19 @@ import { useId, useState } from "preact/hooks";
 
 import type { Issue } from "#shared/contract/issues.ts";
 import { call, NATIVE, path } from "#web/data/api.ts";
-import { linkTo, place } from "#web/data/place.ts";
+import { linkTo, currentRoute } from "#web/data/place.ts";
 import { useStore } from "#web/data/store.ts";
 import { count } from "#web/data/words.ts";
-import { endOf } from "#web/data/work.ts";
+import { waitForJob } from "#web/data/work.ts";
 
 import { Action } from "./action.tsx";
-import { Badge, Copy, When } from "./marks.tsx";
+import { Badge, CopyableText, RelativeTime } from "./marks.tsx";
 
 /**
  * Issues of one kind are collapsed above this count, so that a hundred unresponsive hosts cannot hide a database
  * without a primary.
  */
-const ALIKE_MAX = 2;
+const ISSUES_PER_KIND_MAX = 2;
 
 /** Lists issues, each with the command that fixes it, and a button if the API can apply the fix. */
 export function Issues({ issues, more = 0 }: { readonly issues: readonly Issue[]; readonly more?: number }) {
@@ -22,8 +22,8 @@ export function Issues({ issues, more = 0 }: { readonly issues: readonly Issue[]
   return (
     <section class="card" aria-label="What is wrong">
       <ul class="list issues">
-        {[...Map.groupBy(issues, ({ kind }) => kind)].map(([kind, alike]) => (
-          <Alike key={kind} issues={alike} />
+        {[...Map.groupBy(issues, ({ kind }) => kind)].map(([kind, sameKind]) => (
+          <IssueGroup key={kind} issues={sameKind} />
         ))}
       </ul>
       {more > 0 && <p class="muted">And {more} more.</p>}
@@ -31,11 +31,11 @@ export function Issues({ issues, more = 0 }: { readonly issues: readonly Issue[]
   );
 }
 
-function Alike({ issues }: { readonly issues: readonly Issue[] }) {
+function IssueGroup({ issues }: { readonly issues: readonly Issue[] }) {
   const [isOpen, setOpen] = useState(false);
-  const shown = issues.length > ALIKE_MAX ? 1 : ALIKE_MAX;
+  const shown = issues.length > ISSUES_PER_KIND_MAX ? 1 : ISSUES_PER_KIND_MAX;
   const rest = issues.slice(shown);
-  const one = (issue: Issue) => <One key={issue.subject} {...issue} />;
+  const one = (issue: Issue) => <IssueItem key={issue.subject} {...issue} />;
   return (
     <>
       {issues.slice(0, shown).map(one)}
@@ -51,11 +51,11 @@ function Alike({ issues }: { readonly issues: readonly Issue[] }) {
   );
 }
 
-function One(issue: Issue) {
+function IssueItem(issue: Issue) {
   const { severity, summary, since_ms, meaning, remedy, command, run_on, action } = issue;
   const id = useId();
   const page = pageOf(issue);
-  const isThere = page?.[0] === useStore(place)[0];
+  const isCurrentPage = page?.[0] === useStore(currentRoute)[0];
   return (
     <li>
       <Badge tone={severity === "critical" ? "bad" : "warn"}>
@@ -63,16 +63,16 @@ function One(issue: Issue) {
       </Badge>
       <div class="grow">
         <p>
-          <b id={id}>{page === null || isThere ? summary : <a href={linkTo(...page)}>{summary}</a>}</b>{" "}
+          <b id={id}>{page === null || isCurrentPage ? summary : <a href={linkTo(...page)}>{summary}</a>}</b>{" "}
           <span class="muted small">
-            · <When ms={since_ms} />
+            · <RelativeTime ms={since_ms} />
           </span>
         </p>
         <p class="muted">{meaning}</p>
         <details>
           <summary aria-describedby={id}>What to do{run_on !== null && ` on ${run_on}`}</summary>
           <p>{remedy}</p>
-          <Copy text={command} what="the command" />
+          <CopyableText text={command} what="the command" />
         </details>
       </div>
       {action && (
@@ -82,7 +82,7 @@ function One(issue: Issue) {
           label={action.label}
           needs={action.role}
           about={id}
-          run={() => carryOut(action)}
+          run={() => runRemedy(action)}
           done={action.done}
           {...(action.warning !== null && {
             kind: "danger",
@@ -111,18 +111,18 @@ function pageOf({ kind, subject, hosts: [host] }: Issue): readonly string[] | nu
  * Runs the API calls that fix an issue and returns the last response. All earlier calls go to Ganeti's API and return a
  * job id, which is awaited.
  */
-async function carryOut({ calls }: NonNullable<Issue["action"]>): Promise<unknown> {
-  let answer: unknown;
+async function runRemedy({ calls }: NonNullable<Issue["action"]>): Promise<unknown> {
+  let response: unknown;
   for (const [at, { method, path: url, body, may_fail }] of calls.entries()) {
-    answer = await call(method, url, body);
+    response = await call(method, url, body);
     if (at === calls.length - 1) break;
-    const { status, operations } = await endOf(Number(answer));
+    const { status, operations } = await waitForJob(Number(response));
     if (status !== "success" && may_fail !== true)
       throw new Error(
         operations.find(({ error }) => error !== null)?.error?.message ?? "the job was canceled",
       );
   }
-  return answer;
+  return response;
 }
 
 export function setRole(host: string, role: "regular" | "drained"): Promise<unknown> {

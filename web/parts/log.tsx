@@ -4,7 +4,7 @@ import type { LogPiece } from "#shared/contract/issues.ts";
 import { NATIVE, path } from "#web/data/api.ts";
 import { useWatched } from "#web/data/read.ts";
 
-import { useMay } from "./action.tsx";
+import { useHasRole } from "./action.tsx";
 import { Card, Loaded } from "./frame.tsx";
 import { Output } from "./marks.tsx";
 
@@ -18,7 +18,7 @@ interface Source {
 /** Shows the last log lines of a selectable program. Administrators only, because logs may contain secrets. */
 export function Log({ of }: { readonly of: readonly Source[] }) {
   const [chosen, choose] = useState("");
-  const one = useMay("admin") ? (of.find(({ label }) => label === chosen) ?? of[0]) : undefined;
+  const one = useHasRole("admin") ? (of.find(({ label }) => label === chosen) ?? of[0]) : undefined;
   const url = one && NATIVE + path`/logs/${one.name}?kind=${one.kind}&host=${one.host}&lines=100`;
   const read = useWatched<LogPiece>(url ?? null);
   if (one === undefined) return null;

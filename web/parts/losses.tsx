@@ -21,12 +21,12 @@ export function useForecast(requests: readonly ApiRequest[] | null): Forecast {
   const [known, setKnown] = useState<{ readonly key: string; readonly forecast: Forecast } | null>(null);
   useEffect(() => {
     let isCurrent = true;
-    const asked = (JSON.parse(key) as typeof requests)?.map(({ method, path, body }) =>
+    const pending = (JSON.parse(key) as typeof requests)?.map(({ method, path, body }) =>
       call<Losses>(method, DRY_RUN + path, body),
     );
-    if (asked !== undefined)
-      void Promise.all(asked)
-        .then((answers) => answers.flatMap(({ losses }) => losses), messageOf)
+    if (pending !== undefined)
+      void Promise.all(pending)
+        .then((responses) => responses.flatMap(({ losses }) => losses), messageOf)
         .then((forecast) => isCurrent && setKnown({ key, forecast }));
     return () => void (isCurrent = false);
   }, [key]);

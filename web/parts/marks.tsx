@@ -1,7 +1,7 @@
 import type { ComponentChildren } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 
-import { news } from "#web/data/live.ts";
+import { changedTopics } from "#web/data/live.ts";
 import { linkTo } from "#web/data/place.ts";
 import { useStore } from "#web/data/store.ts";
 import { duration, percent, type Tone } from "#web/data/words.ts";
@@ -55,8 +55,8 @@ export function Stat(props: {
   );
 }
 
-export function When({ ms }: { readonly ms: number }) {
-  useStore(news);
+export function RelativeTime({ ms }: { readonly ms: number }) {
+  useStore(changedTopics);
   const ago = Date.now() - ms;
   const at = new Date(ms);
   return (
@@ -67,7 +67,11 @@ export function When({ ms }: { readonly ms: number }) {
 }
 
 /** Text with a copy button. `shown` is displayed instead if the text contains a secret. */
-export function Copy(props: { readonly text: string; readonly what: string; readonly shown?: string }) {
+export function CopyableText(props: {
+  readonly text: string;
+  readonly what: string;
+  readonly shown?: string;
+}) {
   const [copied, setCopied] = useState<string | null>(null);
   const copy = () =>
     navigator.clipboard.writeText(props.text).then(

@@ -1,5 +1,5 @@
 /** The `KeyboardEvent` fields that the terminal uses. */
-interface Pressed {
+interface KeyPress {
   readonly key: string;
   readonly ctrlKey: boolean;
   readonly shiftKey: boolean;
@@ -7,7 +7,7 @@ interface Pressed {
   readonly metaKey: boolean;
 }
 
-const NAMED = new Map([
+const KEY_SEQUENCES = new Map([
   ["Enter", "\r"],
   ["Backspace", "\u007F"],
   ["Tab", "\t"],
@@ -27,10 +27,10 @@ const NAMED = new Map([
  * Returns the terminal sequence for a special key, or null to leave the key to the browser: text input, paste, and
  * Shift+Tab, which leaves the console.
  */
-export function sentFor({ key, ctrlKey, shiftKey, altKey, metaKey }: Pressed): string | null {
+export function keySequenceFor({ key, ctrlKey, shiftKey, altKey, metaKey }: KeyPress): string | null {
   // On Windows, AltGr is Ctrl with Alt.
   if (metaKey || altKey || (shiftKey && key === "Tab")) return null;
-  if (!ctrlKey) return NAMED.get(key) ?? null;
+  if (!ctrlKey) return KEY_SEQUENCES.get(key) ?? null;
   if (shiftKey || !/^[a-uw-z[\\\]]$/i.test(key)) return null;
   return String.fromCharCode(key.toUpperCase().charCodeAt(0) - 64);
 }

@@ -4,7 +4,7 @@
 /** A serial line does not report a terminal size, so guests assume 80×24. */
 const COLUMNS = 80;
 const ROWS = 24;
-const PAST_LINES_MAX = 1000;
+const SCROLLBACK_LINES_MAX = 1000;
 /** Line width for plain program output. Large, because the page does its own wrapping. */
 const OUTPUT_COLUMNS = 1000;
 /** An escape sequence that is still unterminated at this length is discarded. */
@@ -15,7 +15,7 @@ const ESC = "\u001B";
  * Matches a complete sequence after ESC: a control sequence, a string such as a window title, or a short escape
  * (ECMA-48).
  */
-const WHOLE = /^(?:\[[0-?]*[ -/]*[^ -?]|[\]PX^_].*\p{Cc}|[ -/]+[^ -/]|[^ -/[\]PX^_])$/su;
+const COMPLETE_SEQUENCE = /^(?:\[[0-?]*[ -/]*[^ -?]|[\]PX^_].*\p{Cc}|[ -/]+[^ -/]|[^ -/[\]PX^_])$/su;
 const CONTROL_SEQUENCE = /^\[(\??)([\d;:]*)([@-~])$/;
 /** Maps ANSI colours to dashboard CSS classes that are legible in both themes. Black and white are unstyled. */
 const COLOURS = ["", "bad", "good", "warn", "lead", "lead", "lead", ""];
@@ -39,15 +39,15 @@ interface Row {
 
 const BLANK: Run = { text: " ", look: "" };
 const blanks = (n: number): Run[] => Array.from({ length: n }, () => BLANK);
-const within = (n: number, most: number): number => Math.max(0, Math.min(n, most));
+const clamp = (n: number, max: number): number => Math.max(0, Math.min(n, max));
 
 /** A terminal's screen and scrollback, built from the text written to it. */
-export class Screen {
+export class TerminalEmulator {
   /** If false, the output has not passed through a TTY driver, so a line feed implies a carriage return. */
   readonly #isSerial: boolean;
   readonly #columns: number;
-  readonly #past: Line[] = [];
-  #keys = 0;
+  readonly #scrollback: Line[] = [];
+  #lastKey = 0;
   readonly #rows = Array.from({ length: ROWS }, () => this.#newRow());
   /**
    * Cursor column. After a write to the last column it is one past the end: the line wraps only on the next character.
@@ -71,7 +71,7 @@ export class Screen {
   write(text: string): void {
     for (const char of text) {
       if (char === ESC) this.#sequence = "";
-      else if (this.#sequence !== null) this.#extend(this.#sequence + char);
+      else if (this.#sequence !== null) this.#parseSequence(this.#sequence + char);
       else if (/\p{Cc}/u.test(char)) this.#control(char);
       else this.#print(char);
     }
@@ -85,7 +85,7 @@ export class Screen {
       this.#y,
       this.#rows.findLastIndex(({ cells }) => cells.length > 0),
     );
-    const shown = this.#rows.slice(0, last + 1).map(({ key, cells }, y) => {
+    const visibleLines = this.#rows.slice(0, last + 1).map(({ key, cells }, y) => {
       if (y !== this.#y || !this.#isSerial) return lineOf({ key, cells });
       const padded = [...cells, ...blanks(this.#x + 1 - cells.length)];
       return lineOf({
@@ -93,11 +93,11 @@ export class Screen {
         cells: padded.map((cell, x) => (x === this.#x ? { ...cell, look: "cursor" } : cell)),
       });
     });
-    return [...this.#past, ...shown];
+    return [...this.#scrollback, ...visibleLines];
   }
 
   #newRow(): Row {
-    return { key: (this.#keys += 1), cells: [] };
+    return { key: (this.#lastKey += 1), cells: [] };
   }
 
   /** Returns the cells of the cursor's row, padded with blanks up to the cursor. */
@@ -110,7 +110,7 @@ export class Screen {
   #print(text: string): void {
     if (this.#x >= this.#columns) {
       this.#x = 0;
-      this.#feed();
+      this.#lineFeed();
     }
     const { colour, isBold, isInverse } = this.#pen;
     const look = `${colour}${isBold ? " bold" : ""}${isInverse ? " inverse" : ""}`.trim();
@@ -120,26 +120,26 @@ export class Screen {
 
   #control(char: string): void {
     if (char === "\r" || (char === "\n" && !this.#isSerial)) this.#x = 0;
-    if (char === "\n") this.#feed();
+    if (char === "\n") this.#lineFeed();
     if (char === "\b") this.#move(Math.min(this.#x, this.#columns - 1) - 1);
     if (char === "\t") this.#move(this.#x + 8 - (this.#x % 8));
   }
 
   #move(x: number, y = this.#y): void {
-    this.#x = within(x, this.#columns - 1);
-    this.#y = within(y, ROWS - 1);
+    this.#x = clamp(x, this.#columns - 1);
+    this.#y = clamp(y, ROWS - 1);
   }
 
-  #feed(): void {
+  #lineFeed(): void {
     if (this.#y === this.#bottom) {
-      if (this.#top === 0) this.#keep(this.#rows.slice(0, 1));
+      if (this.#top === 0) this.#pushScrollback(this.#rows.slice(0, 1));
       this.#scroll(this.#top, 1);
-    } else this.#y = within(this.#y + 1, ROWS - 1);
+    } else this.#y = clamp(this.#y + 1, ROWS - 1);
   }
 
-  #keep(rows: readonly Row[]): void {
-    this.#past.push(...rows.map(lineOf));
-    this.#past.splice(0, this.#past.length - PAST_LINES_MAX);
+  #pushScrollback(rows: readonly Row[]): void {
+    this.#scrollback.push(...rows.map(lineOf));
+    this.#scrollback.splice(0, this.#scrollback.length - SCROLLBACK_LINES_MAX);
   }
 
   /** Scrolls the rows from `top` to the bottom margin up by `by`, or down if it is negative. */
@@ -152,15 +152,15 @@ export class Screen {
     }
   }
 
-  #extend(sequence: string): void {
-    const isWhole = WHOLE.test(sequence);
-    this.#sequence = isWhole || sequence.length > SEQUENCE_CHARS_MAX ? null : sequence;
-    if (!isWhole) return;
+  #parseSequence(sequence: string): void {
+    const isComplete = COMPLETE_SEQUENCE.test(sequence);
+    this.#sequence = isComplete || sequence.length > SEQUENCE_CHARS_MAX ? null : sequence;
+    if (!isComplete) return;
     const [, mark, numbers = "", final = ""] = CONTROL_SEQUENCE.exec(sequence) ?? [];
-    if (mark === "") this.#obey(final, numbers.split(";").map(Number));
+    if (mark === "") this.#executeCsi(final, numbers.split(";").map(Number));
     // The alternate screen that editors use is not implemented, so clear the screen on entering or leaving it.
     else if (mark === "?" && numbers === "1049") {
-      this.#obey("J", [2]);
+      this.#executeCsi("J", [2]);
       this.#move(0, 0);
     } else if (sequence === "7") this.#saved = { x: this.#x, y: this.#y };
     else if (sequence === "8") this.#move(this.#saved.x, this.#saved.y);
@@ -168,8 +168,8 @@ export class Screen {
     else if (sequence === "M") this.#move(this.#x, this.#y - 1);
   }
 
-  #obey(final: string, numbers: readonly number[]): void {
-    const [first = 0, second = 0] = numbers.map((one) => within(one || 0, this.#columns));
+  #executeCsi(final: string, numbers: readonly number[]): void {
+    const [first = 0, second = 0] = numbers.map((one) => clamp(one || 0, this.#columns));
     const [n, x, y] = [first || 1, this.#x, this.#y];
     switch (final) {
       case "A":
@@ -203,11 +203,11 @@ export class Screen {
         this.#cells().splice(x, 0, ...blanks(n));
         return void this.#cells().splice(this.#columns);
       case "r":
-        this.#bottom = within((second || ROWS) - 1, ROWS - 1);
-        this.#top = within(n - 1, this.#bottom);
+        this.#bottom = clamp((second || ROWS) - 1, ROWS - 1);
+        this.#top = clamp(n - 1, this.#bottom);
         return this.#move(0, 0);
       case "m":
-        return this.#choosePen(numbers);
+        return this.#applySgr(numbers);
       default:
         return undefined;
     }
@@ -226,7 +226,9 @@ export class Screen {
   #eraseRows(part: number): void {
     if (part > 2) return;
     if (part === 2 || (part === 0 && this.#x + this.#y === 0)) {
-      this.#keep(this.#rows.slice(0, this.#rows.findLastIndex(({ cells }) => cells.length > 0) + 1));
+      this.#pushScrollback(
+        this.#rows.slice(0, this.#rows.findLastIndex(({ cells }) => cells.length > 0) + 1),
+      );
       this.#rows.splice(0, ROWS, ...this.#rows.map(() => this.#newRow()));
       return;
     }
@@ -235,7 +237,7 @@ export class Screen {
       cells.length = 0;
   }
 
-  #choosePen(codes: readonly number[]): void {
+  #applySgr(codes: readonly number[]): void {
     for (let at = 0; at < codes.length; at += 1) {
       const code = codes[at] as number;
       if (code === 0) this.#pen = { colour: "", isBold: false, isInverse: false };

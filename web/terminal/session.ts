@@ -1,11 +1,11 @@
 import { call, NATIVE, path, send } from "#web/data/api.ts";
 
 /** Maximum console input per request. The API accepts up to 48 KiB. */
-const PIECE_BYTES_MAX = 4096;
+const CHUNK_BYTES_MAX = 4096;
 /** Maximum typed or pasted input waiting to be sent. */
-const WAITING_BYTES_MAX = 64 * 1024;
+const PENDING_BYTES_MAX = 64 * 1024;
 
-interface Piece {
+interface OutputChunk {
   readonly data: string;
   readonly next: number;
   readonly ended: string | null;
@@ -15,7 +15,7 @@ export class ConsoleSession {
   /** If false, the console is read-only and shows a program's output. */
   readonly isSerial: boolean;
   readonly #url: string;
-  #waiting: number[] = [];
+  #pending: number[] = [];
   #isSending = false;
 
   private constructor(url: string, isSerial: boolean) {
@@ -33,19 +33,19 @@ export class ConsoleSession {
   }
 
   /** Streams console output to `onOutput`. When it ends, closes the session and returns the reason. */
-  async read(take: (text: string) => void, over: AbortSignal): Promise<string> {
+  async read(onOutput: (text: string) => void, signal: AbortSignal): Promise<string> {
     const decoder = new TextDecoder();
     try {
       for (let from = 0; ;) {
-        const answer = await send("GET", `${this.#url}?from=${from}`, undefined, over);
-        const { data, next, ended } = (await answer.json()) as Piece;
+        const response = await send("GET", `${this.#url}?from=${from}`, undefined, signal);
+        const { data, next, ended } = (await response.json()) as OutputChunk;
         const bytes = Uint8Array.from(atob(data), (char) => char.charCodeAt(0));
-        take(decoder.decode(bytes, { stream: true }));
+        onOutput(decoder.decode(bytes, { stream: true }));
         if (ended !== null) return ended;
         from = next;
       }
     } finally {
-      this.#waiting = [];
+      this.#pending = [];
       // If closing fails, the console session expires within a minute anyway.
       await call("DELETE", this.#url).catch(() => null);
     }
@@ -57,17 +57,17 @@ export class ConsoleSession {
    */
   async type(text: string): Promise<void> {
     const bytes = new TextEncoder().encode(text);
-    if (this.#waiting.length + bytes.length > WAITING_BYTES_MAX) throw new Error("that is too much at once");
-    for (const byte of bytes) this.#waiting.push(byte);
+    if (this.#pending.length + bytes.length > PENDING_BYTES_MAX) throw new Error("that is too much at once");
+    for (const byte of bytes) this.#pending.push(byte);
     if (this.#isSending) return;
     this.#isSending = true;
     try {
-      while (this.#waiting.length > 0) {
-        const data = btoa(String.fromCharCode(...this.#waiting.splice(0, PIECE_BYTES_MAX)));
+      while (this.#pending.length > 0) {
+        const data = btoa(String.fromCharCode(...this.#pending.splice(0, CHUNK_BYTES_MAX)));
         await call("POST", this.#url, { data });
       }
     } finally {
-      this.#waiting = [];
+      this.#pending = [];
       this.#isSending = false;
     }
   }

@@ -1,7 +1,7 @@
 import { hash, randomBytes } from "node:crypto";
 import type { IncomingHttpHeaders } from "node:http";
 
-import type { Verifier } from "#agent/api/auth/verifier.ts";
+import type { PasswordVerifier } from "#agent/api/auth/verifier.ts";
 import type { Principal } from "#agent/api/ports.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import { AppError } from "#shared/errors/app-error.ts";
@@ -11,7 +11,7 @@ import type { Login } from "#shared/registry/records/user.ts";
 /** A request with this header is authenticated only by its session. */
 export const SESSION_HEADER = "x-muster-session";
 
-const SESSION_MS = 12 * 3_600_000;
+const SESSION_TTL_MS = 12 * 3_600_000;
 
 interface Session {
   readonly user: string;
@@ -28,59 +28,63 @@ interface Session {
  */
 export class Sessions {
   readonly #clock: Clock;
-  readonly #verifier: Pick<Verifier, "stillGood">;
-  readonly #cookie: string;
+  readonly #verifier: Pick<PasswordVerifier, "revalidate">;
+  readonly #cookieName: string;
   /** Sessions, oldest first. Keyed by a hash of both secrets so that lookup timing leaks neither. */
-  readonly #open = new Map<string, Session>();
+  readonly #sessions = new Map<string, Session>();
 
   /** @param options.agent Makes the cookie name unique among agents on different ports of one host. */
   constructor(
-    deps: { readonly clock: Clock; readonly verifier: Pick<Verifier, "stillGood"> },
+    deps: { readonly clock: Clock; readonly verifier: Pick<PasswordVerifier, "revalidate"> },
     options: { readonly agent: string },
   ) {
     this.#clock = deps.clock;
     this.#verifier = deps.verifier;
-    this.#cookie = `__Host-muster-${options.agent.slice(-8)}`;
+    this.#cookieName = `__Host-muster-${options.agent.slice(-8)}`;
   }
 
   /** Opens a session for a password-authenticated user. `cookie` is the Set-Cookie value. */
   open({ name: user, login }: Principal): { cookie: string; token: string; expiresAt: number } {
     if (login === undefined) throw new AppError("unauthenticated", {});
     const nowMs = this.#clock.monotonicMs();
-    for (const [id, { untilMs }] of this.#open) if (untilMs <= nowMs) this.#open.delete(id);
-    const own = [...this.#open].filter(([, one]) => one.user === user);
-    for (const [id] of own.slice(0, 1 - SESSIONS_MAX)) this.#open.delete(id);
-    const [secret, token] = [drawn(), drawn()];
-    this.#open.set(idOf(secret, token), { user, login, untilMs: nowMs + SESSION_MS });
-    return { cookie: this.#setCookie(secret, SESSION_MS), token, expiresAt: this.#clock.now() + SESSION_MS };
+    for (const [id, { untilMs }] of this.#sessions) if (untilMs <= nowMs) this.#sessions.delete(id);
+    const own = [...this.#sessions].filter(([, one]) => one.user === user);
+    for (const [id] of own.slice(0, 1 - SESSIONS_MAX)) this.#sessions.delete(id);
+    const [secret, token] = [randomSecret(), randomSecret()];
+    this.#sessions.set(idOf(secret, token), { user, login, untilMs: nowMs + SESSION_TTL_MS });
+    return {
+      cookie: this.#setCookie(secret, SESSION_TTL_MS),
+      token,
+      expiresAt: this.#clock.now() + SESSION_TTL_MS,
+    };
   }
 
   /** Returns the user of the request's session. Throws `unauthenticated`. */
   check({ cookie = "", [SESSION_HEADER]: token }: IncomingHttpHeaders): Principal {
-    const own = cookie.split(/; */).find((pair) => pair.startsWith(`${this.#cookie}=`)) ?? "";
-    return this.stillGood(idOf(own.slice(this.#cookie.length + 1), String(token)));
+    const own = cookie.split(/; */).find((pair) => pair.startsWith(`${this.#cookieName}=`)) ?? "";
+    return this.revalidate(idOf(own.slice(this.#cookieName.length + 1), String(token)));
   }
 
   /** Throws `unauthenticated` if the session ended, or its user was deleted or changed password. */
-  stillGood(id: string): Principal {
-    const session = this.#open.get(id);
+  revalidate(id: string): Principal {
+    const session = this.#sessions.get(id);
     if (session === undefined || session.untilMs <= this.#clock.monotonicMs())
       throw new AppError("unauthenticated", {});
-    return { ...this.#verifier.stillGood(session.user, session.login), session: id };
+    return { ...this.#verifier.revalidate(session.user, session.login), session: id };
   }
 
   /** Ends the session and returns the Set-Cookie value that clears its cookie. */
   end({ session = "" }: Principal): string {
-    this.#open.delete(session);
+    this.#sessions.delete(session);
     return this.#setCookie("", 0);
   }
 
   #setCookie(secret: string, ms: number): string {
-    return `${this.#cookie}=${secret}; Max-Age=${ms / 1000}; Path=/; Secure; HttpOnly; SameSite=Strict`;
+    return `${this.#cookieName}=${secret}; Max-Age=${ms / 1000}; Path=/; Secure; HttpOnly; SameSite=Strict`;
   }
 }
 
-function drawn(): string {
+function randomSecret(): string {
   return randomBytes(32).toString("base64url");
 }
 

@@ -6,25 +6,25 @@ import type {
   Credentials,
   FileUser,
   FileUsers,
-  Guesser,
-  GuessLimit,
+  AttemptSource,
+  LoginThrottle,
   Passwords,
 } from "#agent/ports/credentials.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { LOGIN_PLACES_MAX, VERIFIED_CREDENTIALS_MAX } from "#shared/lib/limits.ts";
-import { userCalled } from "#shared/registry/queries/users.ts";
-import { holds, loginOf } from "#shared/registry/rights.ts";
+import { KNOWN_LOGIN_SOURCES_MAX, VERIFIED_CREDENTIALS_MAX } from "#shared/lib/limits.ts";
+import { findUserByName } from "#shared/registry/queries/users.ts";
+import { isLoginValid, loginOf } from "#shared/registry/rights.ts";
 import type { Login as UserLogin, User } from "#shared/registry/records/user.ts";
 
 /** How long a verified password is accepted without hashing it again. */
-const VERIFIED_MS = 5 * 60_000;
+const CACHE_TTL_MS = 5 * 60_000;
 
 /** Failed logins allowed per address before throttling starts, to tolerate typos. */
-const FREE_PER_SOURCE = 10;
+const FREE_FAILURES_PER_SOURCE = 10;
 /** Higher than the per-address limit, so that an attack from a few addresses does not throttle the user at once. */
-const FREE_PER_USER = 30;
+const FREE_FAILURES_PER_USER = 30;
 
-export interface Origin {
+export interface CredentialOrigin {
   /** Client address key; see `sourceOf`. */
   readonly source: string;
   readonly connection: object;
@@ -35,7 +35,7 @@ export interface Origin {
 interface Deps {
   readonly clock: Clock;
   readonly passwords: Passwords;
-  readonly guesses: GuessLimit;
+  readonly guesses: LoginThrottle;
   /** Returns the current users. Records are replaced, never mutated. */
   readonly users: () => ReadonlyMap<string, User>;
   /** Resolves once `users` has every write committed before the call, or catching up has failed. */
@@ -43,17 +43,17 @@ interface Deps {
 }
 
 /** A successful password check, shared by the cache and the connections that use it. */
-interface Belief {
+interface CacheEntry {
   /** Expiry time on the monotonic clock. */
   untilMs: number;
 }
 
 /** The login that a connection used last. */
-interface Login {
+interface ConnectionLogin {
   readonly header: string;
   readonly user: User;
   readonly principal: Principal;
-  readonly belief: Belief;
+  readonly cacheEntry: CacheEntry;
 }
 
 /**
@@ -65,17 +65,17 @@ interface Login {
  * long as a wrong password. A repeated wrong password, as from an outdated script, is rejected without hashing and
  * counts only once towards throttling.
  */
-export class Verifier {
+export class PasswordVerifier {
   readonly #deps: Deps;
   readonly #secret = randomBytes(32).toString("hex");
   /** Verified credentials by cache key, oldest first. */
-  readonly #verified = new Map<string, Belief>();
+  readonly #verified = new Map<string, CacheEntry>();
   /** Rejected credentials, oldest first. Keyed per source, so timing does not reveal what other clients tried. */
-  readonly #wrong = new Set<string>();
+  readonly #rejected = new Set<string>();
   /** The latest login of each open connection. */
-  readonly #logins = new WeakMap<object, Login>();
+  readonly #logins = new WeakMap<object, ConnectionLogin>();
   /** Throttle keys of the user and address pairs that have logged in, least recent first. */
-  readonly #places = new Set<string>();
+  readonly #knownSources = new Set<string>();
   /** In-flight password checks by source and key. Each resolves to the user, or null on failure. */
   readonly #attempts = new Map<string, Promise<User | null>>();
 
@@ -87,18 +87,18 @@ export class Verifier {
    * Returns the connection's previous principal if the header and user record are unchanged and the cache entry is
    * live. Avoids parsing and hashing. On null, call `check`.
    */
-  recall(connection: object, header: string): Principal | null {
+  cachedPrincipal(connection: object, header: string): Principal | null {
     const login = this.#logins.get(connection);
-    if (login === undefined || !isSame(login.header, header)) return null;
-    const { user, principal, belief } = login;
+    if (login === undefined || !constantTimeEquals(login.header, header)) return null;
+    const { user, principal, cacheEntry } = login;
     if (this.#deps.users().get(user.name) !== user) return null;
-    return this.#deps.clock.monotonicMs() < belief.untilMs ? principal : null;
+    return this.#deps.clock.monotonicMs() < cacheEntry.untilMs ? principal : null;
   }
 
   /** Returns the current principal of an earlier login. Throws `unauthenticated` if it is no longer valid. */
-  stillGood(name: string, login: UserLogin): Principal {
+  revalidate(name: string, login: UserLogin): Principal {
     const user = this.#deps.users().get(name);
-    if (user === undefined || !holds(login, user)) throw new AppError("unauthenticated", {});
+    if (user === undefined || !isLoginValid(login, user)) throw new AppError("unauthenticated", {});
     return principalOf(user);
   }
 
@@ -106,31 +106,35 @@ export class Verifier {
    * Authenticates credentials, synchronously on a cache hit. Throws or rejects with `unauthenticated`,
    * `too_many_attempts` or `overloaded`.
    */
-  check(credentials: Credentials, from: Origin): Principal | Promise<Principal> {
+  check(credentials: Credentials, from: CredentialOrigin): Principal | Promise<Principal> {
     const { users, guesses } = this.#deps;
-    const user = userCalled(users(), credentials.username);
+    const user = findUserByName(users(), credentials.username);
     const key = this.#keyOf(credentials, user);
-    const belief = this.#beliefIn(key);
+    const cacheEntry = this.#cacheLookup(key);
     // While the user is throttled, a fast response would show an attacker that the password is correct.
-    const isGuessedAt = (): boolean => guesses.slows(this.#guesserOf(credentials, user, from));
-    if (user !== null && belief !== null && !isGuessedAt()) return this.#logIn(user, belief, from);
-    return this.#checkSlowly(credentials, user, from);
+    const isThrottled = (): boolean => guesses.isThrottled(this.#userThrottleKey(credentials, user, from));
+    if (user !== null && cacheEntry !== null && !isThrottled()) return this.#logIn(user, cacheEntry, from);
+    return this.#checkUncached(credentials, user, from);
   }
 
   /** Like `check`, but a users file on this host takes precedence over the registry. */
-  async checkBeside(file: FileUsers, credentials: Credentials, from: Origin): Promise<Principal> {
+  async checkWithUsersFile(
+    file: FileUsers,
+    credentials: Credentials,
+    from: CredentialOrigin,
+  ): Promise<Principal> {
     const found = await file.find(credentials);
     if (found === null) return this.check(credentials, from);
     const { guesses } = this.#deps;
-    const guesser = this.#guesserOf(credentials, null, from);
+    const throttleKey = this.#userThrottleKey(credentials, null, from);
     // While the user is throttled, a fast response would reveal that the password is correct.
-    if (guesses.slows(guesser))
-      await guesses.judge(
-        [guesserAt(from.source), guesser],
+    if (guesses.isThrottled(throttleKey))
+      await guesses.attempt(
+        [sourceThrottleKey(from.source), throttleKey],
         async () => found,
         () => false,
       );
-    this.#rememberPlace(found.name, from);
+    this.#recordSource(found.name, from);
     return fromFile(found);
   }
 
@@ -139,106 +143,122 @@ export class Verifier {
    * separately, so a distributed attack does not throttle the real user (OWASP, "Slow Down Online Guessing Attacks with
    * Device Cookies", with the address as the cookie).
    */
-  #guesserOf({ username }: Credentials, user: User | null, { source }: Origin): Guesser {
+  #userThrottleKey(
+    { username }: Credentials,
+    user: User | null,
+    { source }: CredentialOrigin,
+  ): AttemptSource {
     const name = user?.name ?? username;
-    const place = placeOf(name, source);
-    return { name: this.#places.has(place) ? place : `user ${name}`, free: FREE_PER_USER };
+    const sourceKey = userSourceKey(name, source);
+    return {
+      name: this.#knownSources.has(sourceKey) ? sourceKey : `user ${name}`,
+      free: FREE_FAILURES_PER_USER,
+    };
   }
 
-  #rememberPlace(name: string, { source }: Origin): void {
-    const place = placeOf(name, source);
-    this.#places.delete(place);
-    this.#places.add(place);
-    const [oldest] = this.#places;
-    if (this.#places.size > LOGIN_PLACES_MAX && oldest !== undefined) this.#places.delete(oldest);
+  #recordSource(name: string, { source }: CredentialOrigin): void {
+    const sourceKey = userSourceKey(name, source);
+    this.#knownSources.delete(sourceKey);
+    this.#knownSources.add(sourceKey);
+    const [oldest] = this.#knownSources;
+    if (this.#knownSources.size > KNOWN_LOGIN_SOURCES_MAX && oldest !== undefined)
+      this.#knownSources.delete(oldest);
   }
 
-  #logIn(user: User, belief: Belief, from: Origin): Principal {
+  #logIn(user: User, cacheEntry: CacheEntry, from: CredentialOrigin): Principal {
     const { connection, header } = from;
-    this.#rememberPlace(user.name, from);
+    this.#recordSource(user.name, from);
     const principal = principalOf(user);
-    this.#logins.set(connection, { header, user, principal, belief });
+    this.#logins.set(connection, { header, user, principal, cacheEntry });
     return principal;
   }
 
-  async #checkSlowly(credentials: Credentials, user: User | null, from: Origin): Promise<Principal> {
+  async #checkUncached(
+    credentials: Credentials,
+    user: User | null,
+    from: CredentialOrigin,
+  ): Promise<Principal> {
     const attempt = from.source + this.#keyOf(credentials, user);
-    if (this.#wrong.has(attempt)) {
-      const newest = await this.#newest(credentials.username);
+    if (this.#rejected.has(attempt)) {
+      const newest = await this.#latestUser(credentials.username);
       if (newest === user) throw new AppError("unauthenticated", {});
-      return this.#checkSlowly(credentials, newest, from);
+      return this.#checkUncached(credentials, newest, from);
     }
-    let judging = this.#attempts.get(attempt);
-    if (judging === undefined) {
-      const check = (): Promise<User | null> => this.#judge(credentials, user, from.source);
-      judging = this.#deps.guesses
-        .judge([guesserAt(from.source), this.#guesserOf(credentials, user, from)], check, isNobody)
+    let pending = this.#attempts.get(attempt);
+    if (pending === undefined) {
+      const check = (): Promise<User | null> => this.#authenticate(credentials, user, from.source);
+      pending = this.#deps.guesses
+        .attempt(
+          [sourceThrottleKey(from.source), this.#userThrottleKey(credentials, user, from)],
+          check,
+          isRejected,
+        )
         .finally(() => this.#attempts.delete(attempt));
-      this.#attempts.set(attempt, judging);
+      this.#attempts.set(attempt, pending);
     }
-    const right = await judging;
-    if (right === null) {
-      this.#disbelieve(attempt);
+    const verified = await pending;
+    if (verified === null) {
+      this.#cacheRejected(attempt);
       throw new AppError("unauthenticated", {});
     }
     // The user may have been changed or deleted during the hash.
-    const principal = this.stillGood(right.name, loginOf(right));
-    const belief = this.#beliefIn(this.#keyOf(credentials, right));
-    const current = this.#deps.users().get(right.name);
-    return belief === null || current === undefined ? principal : this.#logIn(current, belief, from);
+    const principal = this.revalidate(verified.name, loginOf(verified));
+    const cacheEntry = this.#cacheLookup(this.#keyOf(credentials, verified));
+    const current = this.#deps.users().get(verified.name);
+    return cacheEntry === null || current === undefined ? principal : this.#logIn(current, cacheEntry, from);
   }
 
   /** Verifies a password, retrying against the latest user record in case this agent's registry lags. */
-  async #judge(credentials: Credentials, user: User | null, source: string): Promise<User | null> {
-    if (await this.#isRight(credentials, user, source)) return user;
-    const newest = await this.#newest(credentials.username);
-    if (newest === null || (user !== null && holds(loginOf(user), newest))) return null;
-    return (await this.#isRight(credentials, newest, source)) ? newest : null;
+  async #authenticate(credentials: Credentials, user: User | null, source: string): Promise<User | null> {
+    if (await this.#passwordMatches(credentials, user, source)) return user;
+    const newest = await this.#latestUser(credentials.username);
+    if (newest === null || (user !== null && isLoginValid(loginOf(user), newest))) return null;
+    return (await this.#passwordMatches(credentials, newest, source)) ? newest : null;
   }
 
-  async #newest(name: string): Promise<User | null> {
+  async #latestUser(name: string): Promise<User | null> {
     await this.#deps.catchUp();
-    return userCalled(this.#deps.users(), name);
+    return findUserByName(this.#deps.users(), name);
   }
 
-  async #isRight(credentials: Credentials, user: User | null, source: string): Promise<boolean> {
+  async #passwordMatches(credentials: Credentials, user: User | null, source: string): Promise<boolean> {
     const key = this.#keyOf(credentials, user);
     // Another request may have verified these credentials while this one was queued.
-    if (this.#beliefIn(key) !== null) return true;
-    const right = await this.#deps.passwords.verify(credentials.password, user?.verifier ?? null, source);
-    if (!right || user === null) return false;
-    this.#believe(key);
+    if (this.#cacheLookup(key) !== null) return true;
+    const verified = await this.#deps.passwords.verify(credentials.password, user?.verifier ?? null, source);
+    if (!verified || user === null) return false;
+    this.#cacheVerified(key);
     return true;
   }
 
-  #beliefIn(key: string): Belief | null {
-    const belief = this.#verified.get(key);
-    if (belief === undefined) return null;
-    if (this.#deps.clock.monotonicMs() < belief.untilMs) return belief;
-    this.#forget(key);
+  #cacheLookup(key: string): CacheEntry | null {
+    const cacheEntry = this.#verified.get(key);
+    if (cacheEntry === undefined) return null;
+    if (this.#deps.clock.monotonicMs() < cacheEntry.untilMs) return cacheEntry;
+    this.#evict(key);
     return null;
   }
 
-  #believe(key: string): void {
-    this.#forget(key);
-    this.#verified.set(key, { untilMs: this.#deps.clock.monotonicMs() + VERIFIED_MS });
+  #cacheVerified(key: string): void {
+    this.#evict(key);
+    this.#verified.set(key, { untilMs: this.#deps.clock.monotonicMs() + CACHE_TTL_MS });
     if (this.#verified.size <= VERIFIED_CREDENTIALS_MAX) return;
     for (const oldest of this.#verified.keys()) {
-      this.#forget(oldest);
+      this.#evict(oldest);
       return;
     }
   }
 
-  #disbelieve(key: string): void {
-    this.#wrong.add(key);
-    const [oldest] = this.#wrong;
-    if (this.#wrong.size > VERIFIED_CREDENTIALS_MAX && oldest !== undefined) this.#wrong.delete(oldest);
+  #cacheRejected(key: string): void {
+    this.#rejected.add(key);
+    const [oldest] = this.#rejected;
+    if (this.#rejected.size > VERIFIED_CREDENTIALS_MAX && oldest !== undefined) this.#rejected.delete(oldest);
   }
 
   /** Removes a cache entry and invalidates it for the connections that hold it. */
-  #forget(key: string): void {
-    const belief = this.#verified.get(key);
-    if (belief !== undefined) belief.untilMs = -Infinity;
+  #evict(key: string): void {
+    const cacheEntry = this.#verified.get(key);
+    if (cacheEntry !== undefined) cacheEntry.untilMs = -Infinity;
     this.#verified.delete(key);
   }
 
@@ -254,15 +274,15 @@ export class Verifier {
 }
 
 /** Returns the throttle key shared by all logins from one address. */
-export function guesserAt(source: string): Guesser {
-  return { name: `address ${source}`, free: FREE_PER_SOURCE };
+export function sourceThrottleKey(source: string): AttemptSource {
+  return { name: `address ${source}`, free: FREE_FAILURES_PER_SOURCE };
 }
 
-function placeOf(name: string, source: string): string {
+function userSourceKey(name: string, source: string): string {
   return `user ${name} at ${source}`;
 }
 
-function isNobody(found: User | null): boolean {
+function isRejected(found: User | null): boolean {
   return found === null;
 }
 
@@ -276,7 +296,7 @@ function principalOf(user: User): Principal {
 }
 
 /** Compares equal-length strings in constant time, since clients behind a proxy may share a connection. */
-function isSame(a: string, b: string): boolean {
+function constantTimeEquals(a: string, b: string): boolean {
   if (a.length !== b.length) return false;
   let difference = 0;
   for (let i = 0; i < a.length; i += 1) difference |= a.charCodeAt(i) ^ b.charCodeAt(i);

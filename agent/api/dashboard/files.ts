@@ -5,7 +5,7 @@ import { gzip } from "node:zlib";
 import { readBuilt } from "./built.ts";
 
 /** Allows only same-origin scripts, styles, images and requests, and no strings as markup or code. */
-const POLICY = [
+const CONTENT_SECURITY_POLICY = [
   "default-src 'none'",
   "script-src 'self'",
   "style-src 'self'",
@@ -19,16 +19,16 @@ const POLICY = [
 ].join("; ");
 
 /** Every asset except the HTML page has a content hash in its name. */
-const FOR_GOOD = { "cache-control": "public, max-age=31536000, immutable" };
+const IMMUTABLE_CACHE = { "cache-control": "public, max-age=31536000, immutable" };
 const HEADERS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
   ".html": {
     "content-type": "text/html; charset=utf-8",
-    "content-security-policy": POLICY,
+    "content-security-policy": CONTENT_SECURITY_POLICY,
     "cross-origin-opener-policy": "same-origin",
   },
-  ".js": { "content-type": "text/javascript; charset=utf-8", ...FOR_GOOD },
-  ".css": { "content-type": "text/css; charset=utf-8", ...FOR_GOOD },
-  ".svg": { "content-type": "image/svg+xml", ...FOR_GOOD },
+  ".js": { "content-type": "text/javascript; charset=utf-8", ...IMMUTABLE_CACHE },
+  ".css": { "content-type": "text/css; charset=utf-8", ...IMMUTABLE_CACHE },
+  ".svg": { "content-type": "image/svg+xml", ...IMMUTABLE_CACHE },
 };
 
 export interface ServedFile {

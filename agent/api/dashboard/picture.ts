@@ -1,13 +1,13 @@
 import { hostRows } from "#agent/api/native/issues.ts";
-import { viewOf } from "#agent/api/native/views.ts";
+import { hostViewOf } from "#agent/api/native/views.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import type { Issues } from "#agent/ports/issues.ts";
-import type { Picture } from "#shared/contract/dashboard.ts";
-import { ISSUES_TOLD_MAX } from "#shared/lib/limits.ts";
+import type { LiveSnapshot } from "#shared/contract/dashboard.ts";
+import { ISSUES_PER_RESPONSE_MAX } from "#shared/lib/limits.ts";
 import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
 
 /** Builds the cluster overview from in-memory state. It is the same for every user. */
-export function pictureOf(queries: Queries, issues: Issues): Omit<Picture, "user"> {
+export function clusterOverviewOf(queries: Queries, issues: Issues): Omit<LiveSnapshot, "user"> {
   const { registry } = queries;
   const { leader, quorum, config } = queries.status();
   const members = membersByUid(registry);
@@ -20,10 +20,10 @@ export function pictureOf(queries: Queries, issues: Issues): Omit<Picture, "user
     voters: config.voters.map((peer) => nameOf(registry, peer)),
     hosts: hostRows(queries, new Map()).map(({ lag: _lag, clock_offset_ms: _offset, ...row }, at) => {
       const { peer = "", addr = "", rack_id = null } = members[at] ?? {};
-      const load = viewOf(queries, peer).report?.facts.live.load[0] ?? null;
+      const load = hostViewOf(queries, peer).report?.facts.live.load[0] ?? null;
       return { ...row, address: addr, zone: rack_id, load };
     }),
-    issues: all.slice(0, ISSUES_TOLD_MAX),
-    more: Math.max(0, all.length - ISSUES_TOLD_MAX),
+    issues: all.slice(0, ISSUES_PER_RESPONSE_MAX),
+    more: Math.max(0, all.length - ISSUES_PER_RESPONSE_MAX),
   };
 }

@@ -15,7 +15,7 @@ export interface Watched {
  * One Server-Sent Events client. It has no queue and only tracks the versions sent: under backpressure it skips
  * versions, then receives the latest in full.
  */
-export class Reader {
+export class StreamClient {
   readonly request: FastifyRequest;
   readonly user: Principal;
   /** Keyed by URL. */
@@ -23,8 +23,8 @@ export class Reader {
   /** Registry topics changed since the client was last notified. */
   readonly topics = new Set<string>();
   readonly #out: ServerResponse;
-  readonly #answers = new Map<string, symbol>();
-  #picture: symbol | null = null;
+  readonly #sentVersions = new Map<string, symbol>();
+  #sentOverview: symbol | null = null;
 
   constructor(request: FastifyRequest, out: ServerResponse) {
     this.request = request;
@@ -35,7 +35,7 @@ export class Reader {
   /** Whether the client's login is still valid and its role unchanged. */
   get mayRead(): boolean {
     try {
-      this.request.server.keeper.admitStill(this.request);
+      this.request.server.accessControl.reauthorize(this.request);
       return this.request.principal?.role === this.user.role;
     } catch {
       return false;
@@ -48,13 +48,13 @@ export class Reader {
 
   /** Sends pending updates until the connection blocks. */
   catchUp(picture: Version): void {
-    this.#sendPicture(picture);
+    this.#sendOverview(picture);
     if (this.topics.size > 0 && this.send("changed", JSON.stringify({ topics: [...this.topics] })))
       this.topics.clear();
-    for (const url of this.#answers.keys())
+    for (const url of this.#sentVersions.keys())
       if (!this.watched.has(url) && this.send("unwatched", JSON.stringify({ url })))
-        this.#answers.delete(url);
-    for (const [url, { version }] of this.watched) if (version !== null) this.#sendAnswer(url, version);
+        this.#sentVersions.delete(url);
+    for (const [url, { version }] of this.watched) if (version !== null) this.#sendResponse(url, version);
   }
 
   /** Sends an event. Returns false if the connection is blocked. */
@@ -69,19 +69,19 @@ export class Reader {
     else this.#out.end();
   }
 
-  #sendPicture({ id, value, patch }: Version): void {
-    if (this.#picture === id || this.isBlocked) return;
+  #sendOverview({ id, value, patch }: Version): void {
+    if (this.#sentOverview === id || this.isBlocked) return;
     const { name, role } = this.user;
-    if (patch?.of === this.#picture) this.send("picture_patch", `{"patch":${patch.text}}`);
+    if (patch?.of === this.#sentOverview) this.send("picture_patch", `{"patch":${patch.text}}`);
     else this.send("picture", JSON.stringify({ ...value, user: { name, role } }));
-    this.#picture = id;
+    this.#sentOverview = id;
   }
 
-  #sendAnswer(url: string, { id, text, patch }: Version): void {
-    const has = this.#answers.get(url);
-    if (has === id || this.isBlocked) return;
-    if (patch === null || patch.of !== has) this.send("answer", text);
+  #sendResponse(url: string, { id, text, patch }: Version): void {
+    const sent = this.#sentVersions.get(url);
+    if (sent === id || this.isBlocked) return;
+    if (patch === null || patch.of !== sent) this.send("answer", text);
     else this.send("answer_patch", `{"url":${JSON.stringify(url)},"patch":${patch.text}}`);
-    this.#answers.set(url, id);
+    this.#sentVersions.set(url, id);
   }
 }

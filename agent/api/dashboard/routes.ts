@@ -2,17 +2,17 @@ import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import type { FastifyReply, FastifyRequest } from "fastify";
 import { Type } from "typebox";
 
-import { holderOf } from "#agent/api/callers.ts";
+import { quotaKeyOf } from "#agent/api/callers.ts";
 import { OPEN, READ_CLUSTER } from "#agent/api/native/gates.ts";
 import { Watching, WatchRequest } from "#shared/contract/dashboard.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { EVENT_STREAMS_MAX } from "#shared/lib/limits.ts";
-import { Shares } from "#shared/lib/shares.ts";
+import { FairShareLimiter } from "#shared/lib/shares.ts";
 
 import type { ServedFile } from "./files.ts";
 import type { LiveDeps, LiveStreams } from "./live-streams.ts";
 
-const TAKES_GZIP = /\bgzip\b(?!\s*;\s*q=0(?:\.0*)?\s*(?:,|$))/;
+const ACCEPTS_GZIP = /\bgzip\b(?!\s*;\s*q=0(?:\.0*)?\s*(?:,|$))/;
 
 /** Serves the dashboard's static files, which hold no cluster data, and its live stream. Both load lazily. */
 export const dashboardRoutes: FastifyPluginAsyncTypebox<LiveDeps> = async (app, deps) => {
@@ -27,7 +27,7 @@ export const dashboardRoutes: FastifyPluginAsyncTypebox<LiveDeps> = async (app, 
     const file = (await files).get(name);
     if (file === undefined) throw new AppError("not_found", { what: `the file ${name}` });
     reply.headers(file.headers);
-    if (!TAKES_GZIP.test(request.headers["accept-encoding"] ?? "")) return reply.send(file.plain);
+    if (!ACCEPTS_GZIP.test(request.headers["accept-encoding"] ?? "")) return reply.send(file.plain);
     return reply.header("content-encoding", "gzip").send(file.gzipped);
   };
   app.get("/dashboard", { config: OPEN }, (request, reply) => send(request, reply, "index.html"));
@@ -36,14 +36,16 @@ export const dashboardRoutes: FastifyPluginAsyncTypebox<LiveDeps> = async (app, 
   );
 
   let loaded: Promise<LiveStreams> | null = null;
-  const places = new Shares(EVENT_STREAMS_MAX);
+  const slots = new FairShareLimiter(EVENT_STREAMS_MAX);
   app.addHook("preClose", async () => (await loaded)?.[Symbol.dispose]());
   app.get("/live", { config: { ...READ_CLUSTER, routine: "stream" } }, async (request, reply) => {
     if (request.method === "HEAD") return reply.type("text/event-stream").send();
-    const streams = await (loaded ??= import("./live-streams.ts").then((made) => new made.LiveStreams(deps)));
+    const streams = await (loaded ??= import("./live-streams.ts").then(
+      (imported) => new imported.LiveStreams(deps),
+    ));
     const out = reply.raw;
     if (out.closed) return reply.hijack();
-    const release = places.take(holderOf(request));
+    const release = slots.take(quotaKeyOf(request));
     if (release === null) throw new AppError("overloaded", { what: "the number of event streams" });
     reply.type("text/event-stream").hijack();
     out.writeHead(200, reply.getHeaders() as Record<string, string>);

@@ -1,7 +1,7 @@
 import type { Topic } from "#shared/registry/tables.ts";
 
 /** Events that refresh a watched URL's response. */
-export interface Occasions {
+export interface RefreshTriggers {
   /** Refresh when these registry topics change. */
   readonly topics: readonly Topic[];
   /** Refresh on gossip and membership updates. Not for responses that require querying hosts. */
@@ -15,14 +15,14 @@ export interface Occasions {
 }
 
 const DATABASES: readonly Topic[] = ["replicaSets", "masters", "configVersions", "jobs", "members"];
-const SERVICES: Occasions = { topics: ["serviceClusters", "members"], gossip: true, everyMs: 5000 };
-const INSTANCES: Occasions = { topics: ["instances", "jobs", "members"], gossip: true, everyMs: 5000 };
+const SERVICES: RefreshTriggers = { topics: ["serviceClusters", "members"], gossip: true, everyMs: 5000 };
+const INSTANCES: RefreshTriggers = { topics: ["instances", "jobs", "members"], gossip: true, everyMs: 5000 };
 
 /**
  * URLs that a stream may watch; `*` matches a name. Clients with the same role share a response, so a route must not
  * depend on the user beyond the role, block, or have side effects.
  */
-const WATCHABLE: Readonly<Record<string, Occasions>> = {
+const WATCHABLE: Readonly<Record<string, RefreshTriggers>> = {
   "/muster/v1/status": { topics: ["cluster", "members"], everyMs: 5000 },
   "/muster/v1/hosts/*": { topics: ["members"], gossip: true, everyMs: 5000 },
   "/muster/v1/hosts/*/changes": { topics: ["members"], gossip: true, everyMs: 60_000 },
@@ -46,11 +46,11 @@ const WATCHABLE: Readonly<Record<string, Occasions>> = {
 /** A URL-encoded path segment other than `.` and `..`, which would reach another route. */
 const NAME = String.raw`(?!(?:\.|%2[eE]){1,2}(?:[/?]|$))[\w.~!*'()%-]{1,768}`;
 const PATTERNS = Object.entries(WATCHABLE).map(
-  ([path, occasions]) =>
-    [new RegExp(`^${path.replace("?", "\\?").replaceAll("*", () => NAME)}$`), occasions] as const,
+  ([path, triggers]) =>
+    [new RegExp(`^${path.replace("?", "\\?").replaceAll("*", () => NAME)}$`), triggers] as const,
 );
 
 /** Returns null if the URL cannot be watched. */
-export function occasionsOf(url: string): Occasions | null {
+export function refreshTriggersOf(url: string): RefreshTriggers | null {
   return PATTERNS.find(([pattern]) => pattern.test(url))?.[1] ?? null;
 }

@@ -1,61 +1,65 @@
-import { holderOf } from "#agent/api/callers.ts";
+import { quotaKeyOf } from "#agent/api/callers.ts";
 import type { Watching } from "#shared/contract/dashboard.ts";
-import { WATCHED_ANSWERS_MAX, WATCHES_MAX } from "#shared/lib/limits.ts";
-import { Shares } from "#shared/lib/shares.ts";
+import { WATCHED_RESPONSES_MAX, WATCHES_MAX } from "#shared/lib/limits.ts";
+import { FairShareLimiter } from "#shared/lib/shares.ts";
 
-import type { Reader } from "./reader.ts";
-import { Watch, type WatchDeps } from "./watch.ts";
-import { occasionsOf, type Occasions } from "./watchable.ts";
+import type { StreamClient } from "./reader.ts";
+import { UrlWatch, type WatchDeps } from "./watch.ts";
+import { refreshTriggersOf, type RefreshTriggers } from "./watchable.ts";
 
 /** Tracks which clients watch which URLs. A URL is refreshed only while it has subscribers. */
-export class Watches {
+export class WatchSubscriptions {
   readonly #deps: WatchDeps;
-  readonly #tell: (readers: Iterable<Reader>) => void;
+  readonly #notify: (readers: Iterable<StreamClient>) => void;
   /** Keyed by role and URL. */
-  readonly #all = new Map<string, { readonly watch: Watch; readonly release: () => void }>();
-  readonly #places = new Shares(WATCHED_ANSWERS_MAX);
+  readonly #all = new Map<string, { readonly watch: UrlWatch; readonly release: () => void }>();
+  readonly #slots = new FairShareLimiter(WATCHED_RESPONSES_MAX);
 
   /** @param notify Called with the clients that have pending updates. */
-  constructor(deps: WatchDeps, tell: (readers: Iterable<Reader>) => void) {
+  constructor(deps: WatchDeps, notify: (readers: Iterable<StreamClient>) => void) {
     this.#deps = deps;
-    this.#tell = tell;
+    this.#notify = notify;
   }
 
   /** Replaces the client's watched URLs and returns the rejected ones. */
-  set(reader: Reader, urls: readonly string[]): Watching["refused"] {
-    const wanted = new Set(urls);
-    for (const url of reader.watched.keys()) if (!wanted.has(url)) this.#leave(reader, url);
-    return [...wanted].flatMap((url) => {
-      const message = reader.watched.has(url) ? null : this.#join(reader, url);
+  set(reader: StreamClient, urls: readonly string[]): Watching["refused"] {
+    const desired = new Set(urls);
+    for (const url of reader.watched.keys()) if (!desired.has(url)) this.#unsubscribe(reader, url);
+    return [...desired].flatMap((url) => {
+      const message = reader.watched.has(url) ? null : this.#subscribe(reader, url);
       return message === null ? [] : [{ url, message }];
     });
   }
 
-  stir(isMeant: (occasions: Occasions) => boolean): void {
-    for (const { watch } of this.#all.values()) if (isMeant(watch.occasions)) watch.stir();
+  invalidate(isAffected: (triggers: RefreshTriggers) => boolean): void {
+    for (const { watch } of this.#all.values()) if (isAffected(watch.triggers)) watch.invalidate();
   }
 
   /** Returns the reason for rejecting the subscription, or null on success. */
-  #join(reader: Reader, url: string): string | null {
-    const occasions = occasionsOf(url);
-    if (occasions === null) return "this cannot be watched";
+  #subscribe(reader: StreamClient, url: string): string | null {
+    const triggers = refreshTriggersOf(url);
+    if (triggers === null) return "this cannot be watched";
     if (reader.watched.size >= WATCHES_MAX) return "too much is watched at once; close some pages";
     let watch = this.#all.get(keyOf(reader, url))?.watch;
     const isNew = watch === undefined;
     if (watch === undefined) {
-      const release = this.#places.take(holderOf(reader.request));
+      const release = this.#slots.take(quotaKeyOf(reader.request));
       if (release === null) return "this agent watches too much already; try another one";
-      const made: Watch = new Watch(this.#deps, { url, occasions, tell: () => this.#tell(made.readers) });
-      this.#all.set(keyOf(reader, url), { watch: made, release });
-      watch = made;
+      const created: UrlWatch = new UrlWatch(this.#deps, {
+        url,
+        triggers,
+        onVersion: () => this.#notify(created.readers),
+      });
+      this.#all.set(keyOf(reader, url), { watch: created, release });
+      watch = created;
     }
     watch.readers.add(reader);
     reader.watched.set(url, watch);
-    if (isNew) watch.stir();
+    if (isNew) watch.invalidate();
     return null;
   }
 
-  #leave(reader: Reader, url: string): void {
+  #unsubscribe(reader: StreamClient, url: string): void {
     reader.watched.delete(url);
     const known = this.#all.get(keyOf(reader, url));
     known?.watch.readers.delete(reader);
@@ -66,7 +70,7 @@ export class Watches {
   }
 }
 
-function keyOf({ user }: Reader, url: string): string {
-  const isPersonal = user.role === "admin" && occasionsOf(url)?.hasSecret === true;
+function keyOf({ user }: StreamClient, url: string): string {
+  const isPersonal = user.role === "admin" && refreshTriggersOf(url)?.hasSecret === true;
   return `${user.role} ${url} ${isPersonal ? user.name : ""}`;
 }

@@ -4,7 +4,7 @@ import type { FastifyContextConfig } from "fastify";
 import { READS_REGISTRY } from "#agent/api/gate.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import { AuditList, AuditQuery, type AuditEntry } from "#shared/contract/audit.ts";
-import type { AuditEntry as Kept } from "#shared/registry/records/audit.ts";
+import type { AuditEntry as AuditRecord } from "#shared/registry/records/audit.ts";
 
 const LIMIT_DEFAULT = 100;
 
@@ -16,16 +16,16 @@ export const auditRoutes: FastifyPluginAsyncTypebox<{ queries: Queries }> = asyn
   const schema = { querystring: AuditQuery, response: { 200: AuditList } };
   app.get("/audit", { schema, config: READ_AUDIT }, async ({ query }) => {
     const { user, about = "", since_ms = 0, limit = LIMIT_DEFAULT } = query;
-    const isMeant = ({ by, at, via, action, objects }: Kept): boolean =>
+    const matches = ({ by, at, via, action, objects }: AuditRecord): boolean =>
       (user ?? by) === by &&
       at >= since_ms &&
       [via?.request ?? "", action, ...objects].some((text) => text.includes(about));
-    const found = [...queries.registry.audit.values()].filter(isMeant).toSorted((a, b) => a.id - b.id);
+    const found = [...queries.registry.audit.values()].filter(matches).toSorted((a, b) => a.id - b.id);
     return { entries: found.slice(-limit).map(toWire) };
   });
 };
 
-function toWire({ id, at, by, host, via, action, objects }: Kept): AuditEntry {
+function toWire({ id, at, by, host, via, action, objects }: AuditRecord): AuditEntry {
   const { api = null, request = null, token = null } = via ?? {};
   return { id, at_ms: at, user: by, token, host, api, request, action, objects };
 }

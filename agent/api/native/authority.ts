@@ -18,12 +18,12 @@ interface Deps {
 export const authorityRoutes: FastifyPluginAsyncTypebox<Deps> = async (app, deps) => {
   const { commands, queries, authorities } = deps;
   const response = { 200: Authority };
-  const shown = () => {
+  const currentView = () => {
     const { certificate = null, forAll = false } = queries.registry.cluster?.authority ?? {};
     return { certificate, for_all: forAll };
   };
 
-  app.get("/authority", { schema: { response }, config: READ_SETTINGS }, async () => shown());
+  app.get("/authority", { schema: { response }, config: READ_SETTINGS }, async () => currentView());
 
   app.put("/authority", { schema: { body: NewAuthority, response }, config: WRITE }, async (request) => {
     const { certificate, key } = request.body;
@@ -31,12 +31,12 @@ export const authorityRoutes: FastifyPluginAsyncTypebox<Deps> = async (app, deps
     if (given === null && (certificate ?? key) !== undefined)
       throw new AppError("bad_request", { field: "key", rule: "and certificate go together" });
     if (authorities === undefined) throw new AppError("not_found", { what: "an authority" });
-    const next = await authorities.sealed(given);
+    const next = await authorities.createEncrypted(given);
     await commands.submit(
       { type: "authority.set", ...next, forAll: true },
       writeContext(request, { topic: "cluster", id: "" }),
     );
-    return shown();
+    return currentView();
   });
 
   app.patch("/authority", { schema: { body: AuthorityPatch, response }, config: WRITE }, async (request) => {
@@ -46,6 +46,6 @@ export const authorityRoutes: FastifyPluginAsyncTypebox<Deps> = async (app, deps
       { type: "authority.set", ...authority, forAll: true, instead_of: authority.key },
       writeContext(request, { topic: "cluster", id: "" }),
     );
-    return shown();
+    return currentView();
   });
 };

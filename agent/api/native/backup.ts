@@ -2,13 +2,13 @@ import { createHash } from "node:crypto";
 
 import type { FastifyPluginAsync } from "fastify";
 
-import { backupName, type BackupHead } from "#shared/contract/backup.ts";
+import { backupName, type BackupHeader } from "#shared/contract/backup.ts";
 
-import { WITHOUT_MAJORITY } from "./gates.ts";
+import { ADMIN_RECOVERY } from "./gates.ts";
 
 interface Deps {
   /** Packs the local registry replica as a backup. Rejects with `not_in_cluster`. */
-  readonly packBackup: () => Promise<{ readonly head: BackupHead; readonly bytes: Buffer }>;
+  readonly packBackup: () => Promise<{ readonly head: BackupHeader; readonly bytes: Buffer }>;
 }
 
 /**
@@ -16,7 +16,7 @@ interface Deps {
  * covers the file as sent (RFC 9530, section 3); the file also embeds its own checksum.
  */
 export const backupRoutes: FastifyPluginAsync<Deps> = async (app, { packBackup }) => {
-  app.get("/backup", { config: WITHOUT_MAJORITY }, async (request, reply) => {
+  app.get("/backup", { config: ADMIN_RECOVERY }, async (request, reply) => {
     const { head, bytes } = await packBackup();
     app.accessAudit.secretRead(request);
     const name = backupName(head);

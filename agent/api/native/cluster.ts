@@ -8,8 +8,8 @@ import { Cluster, ClusterPatch, YieldedCluster } from "#shared/contract/native.t
 import { AppError } from "#shared/errors/app-error.ts";
 import { COPY_AFTER_MS_DEFAULT } from "#shared/registry/records/cluster.ts";
 
-import { READ_SETTINGS, WITHOUT_MAJORITY, WRITE } from "./gates.ts";
-import { clusterHead } from "./views.ts";
+import { READ_SETTINGS, ADMIN_RECOVERY, WRITE } from "./gates.ts";
+import { clusterSummary } from "./views.ts";
 
 /** Routes for the cluster's identity and settings. */
 export const clusterRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; queries: Queries }> = async (
@@ -29,8 +29,8 @@ export const clusterRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; quer
     return toCluster(queries);
   });
 
-  const giveWay = { schema: { response: { 200: YieldedCluster } }, config: WITHOUT_MAJORITY };
-  app.post("/cluster/yield", giveWay, async (request) => {
+  const yieldRoute = { schema: { response: { 200: YieldedCluster } }, config: ADMIN_RECOVERY };
+  app.post("/cluster/yield", yieldRoute, async (request) => {
     if (isDryRun(request)) throw new DryRunEnded(yieldLosses(queries.registry, queries.split()));
     const cluster = queries.registry.cluster?.name ?? "";
     const { to, hosts, notReached } = await commands.giveWay();
@@ -43,7 +43,7 @@ function toCluster({ registry: { cluster } }: Queries): Cluster {
   if (cluster === null) throw new AppError("not_in_cluster", {});
   const { settings } = cluster;
   return {
-    ...clusterHead(cluster),
+    ...clusterSummary(cluster),
     settings: {
       candidate_pool_size: settings.candidatePoolSize,
       failed_after_ms: settings.failedAfterMs,

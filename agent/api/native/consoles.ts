@@ -7,15 +7,15 @@ import type { Consoles } from "#agent/ports/instances.ts";
 import { ConsoleInput, ConsolePiece, ConsoleRequest, OpenedConsole } from "#shared/contract/instances.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { INSTANCE_KINDS } from "#shared/model/instances.ts";
-import { instanceCalled } from "#shared/registry/queries/instances.ts";
+import { resolveInstance } from "#shared/registry/queries/instances.ts";
 
 /** Administrators only, since a console gives full control of the VM. Works without quorum, for emergencies. */
-const AT_CONSOLE: FastifyContextConfig = {
+const CONSOLE_ACCESS: FastifyContextConfig = {
   dialect: "native",
   gate: { before: "member", auth: "write", needs: "nothing" },
 };
 /** Treated as routine traffic, because every keystroke is a request. */
-const IN_SESSION: FastifyContextConfig = { ...AT_CONSOLE, routine: "probe" };
+const IN_SESSION: FastifyContextConfig = { ...CONSOLE_ACCESS, routine: "probe" };
 
 const Named = Type.Object({ instance: Type.String({ minLength: 1, maxLength: 256 }) });
 /** A console session id: the host's peer id, a dot, and the host-local id. */
@@ -28,25 +28,25 @@ export const consoleRoutes: FastifyPluginAsyncTypebox<{ queries: Queries; consol
   { queries, consoles },
 ) => {
   if (consoles === undefined) return;
-  const placeOf = (session: string) => session.split(".") as [host: string, session: string];
+  const splitSessionId = (session: string) => session.split(".") as [host: string, session: string];
 
   const open = {
     schema: { params: Named, body: ConsoleRequest, response: { 201: OpenedConsole } },
-    config: AT_CONSOLE,
+    config: CONSOLE_ACCESS,
   };
   app.post("/instances/:instance/console", open, async (request, reply) => {
-    const instance = instanceCalled(queries.registry, request.params.instance);
+    const instance = resolveInstance(queries.registry, request.params.instance);
     if (instance === undefined)
       throw new AppError("instance_not_found", { instance: request.params.instance });
     const { name, uuid, kind, host } = instance;
     const what = `open the console of ${name}`;
-    const { isMachine, prints } = INSTANCE_KINDS[kind];
-    const wished = request.body?.kind ?? "serial";
-    if (!prints) throw new AppError("change_refused", { what, reason: "it runs no program" });
-    if (!isMachine && wished === "vnc")
+    const { isMachine, hasOutput } = INSTANCE_KINDS[kind];
+    const requested = request.body?.kind ?? "serial";
+    if (!hasOutput) throw new AppError("change_refused", { what, reason: "it runs no program" });
+    if (!isMachine && requested === "vnc")
       throw new AppError("change_refused", { what, reason: "only virtual machines have a screen" });
     if (host === null) throw new AppError("change_refused", { what, reason: "it does not run" });
-    const session = await consoles.open(host, uuid, isMachine ? wished : "output");
+    const session = await consoles.open(host, uuid, isMachine ? requested : "output");
     app.accessAudit.record(request, "console.open", `instances/${name}`);
     reply.code(201);
     return { session: `${host}.${session}`, read_only: !isMachine };
@@ -57,19 +57,21 @@ export const consoleRoutes: FastifyPluginAsyncTypebox<{ queries: Queries; consol
     schema: { params: Session, querystring: From, response: { 200: ConsolePiece } },
     config: IN_SESSION,
   };
-  app.get(url, read, ({ params, query }) => consoles.read(...placeOf(params.session), query.from ?? 0));
+  app.get(url, read, ({ params, query }) =>
+    consoles.read(...splitSessionId(params.session), query.from ?? 0),
+  );
 
   app.post(
     url,
     { schema: { params: Session, body: ConsoleInput }, config: IN_SESSION },
     async ({ params, body }, reply) => {
-      await consoles.write(...placeOf(params.session), body.data);
+      await consoles.write(...splitSessionId(params.session), body.data);
       return reply.code(204).send();
     },
   );
 
-  app.delete(url, { schema: { params: Session }, config: AT_CONSOLE }, async ({ params }, reply) => {
-    await consoles.close(...placeOf(params.session));
+  app.delete(url, { schema: { params: Session }, config: CONSOLE_ACCESS }, async ({ params }, reply) => {
+    await consoles.close(...splitSessionId(params.session));
     return reply.code(204).send();
   });
 };

@@ -10,27 +10,27 @@ import {
   NewDatabase,
   ScaleRequest,
   StartedJob,
-  SwitchRequest,
+  SwitchoverRequest,
   UpgradeRequest,
 } from "#shared/contract/databases.ts";
-import { Forcing } from "#shared/contract/losses.ts";
+import { ForceQuery } from "#shared/contract/losses.ts";
 import { createFromBackup } from "#shared/databases/create-from-backup.ts";
-import { databaseWish, planned } from "#shared/databases/founding-orders.ts";
+import { databaseJobSpec, orderStep } from "#shared/databases/founding-orders.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import type { JobWish } from "#shared/jobs/wish.ts";
-import { withSecretsKept } from "#shared/lib/secrets.ts";
+import type { JobSpec } from "#shared/jobs/wish.ts";
+import { restoreMaskedSecrets } from "#shared/lib/secrets.ts";
 import { EngineKind } from "#shared/model/engine-kinds.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
-import { nodeCalled } from "#shared/registry/queries/nodes.ts";
+import { findNodeByName } from "#shared/registry/queries/nodes.ts";
 import { setOfNode } from "#shared/registry/queries/replica-sets.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
-import { demandKnown } from "#shared/registry/requirements.ts";
+import { requireRulesLevelFor } from "#shared/registry/requirements.ts";
 
 import { databaseView } from "./database-view.ts";
-import { backUpAtBest, backupCalled } from "./databases.ts";
+import { backupJobOnBestNode, requireBackup } from "./databases.ts";
 import { READ_CLUSTER, WRITE } from "./gates.ts";
 
-const COPIES = 3;
+const NODE_COUNT_DEFAULT = 3;
 const MIB = 2 ** 20;
 /** Valkey is managed as Redis. Hosts that use it report both engine names. */
 const VALKEY = "valkey";
@@ -50,13 +50,13 @@ export const databaseSetRoutes: FastifyPluginAsyncTypebox<{ jobs: Jobs; queries:
   { jobs, queries },
 ) => {
   /** Submits the job. Fails while any host's version is too old to run it. */
-  const begun = async (
+  const startJob = async (
     request: FastifyRequest,
     reply: Pick<FastifyReply, "code">,
-    wish: JobWish,
+    spec: JobSpec,
   ): Promise<{ readonly job: number }> => {
-    demandKnown(queries.registry, { type: "config.apply_set", uuid: "" });
-    const job = await jobs.submit(wish, writeContext(request));
+    requireRulesLevelFor(queries.registry, { type: "config.apply_set", uuid: "" });
+    const job = await jobs.submit(spec, writeContext(request));
     reply.code(202);
     return { job };
   };
@@ -65,24 +65,26 @@ export const databaseSetRoutes: FastifyPluginAsyncTypebox<{ jobs: Jobs; queries:
   app.post("/databases", create, async (request, reply) => {
     const { registry } = queries;
     const { name, memory_mb: size, port = null, from } = request.body;
-    const backup = from === undefined ? null : await backupCalled(queries, from);
-    const { engine: asked = backup?.engine ?? "redis" } = request.body;
-    const wanted = asked.toLowerCase();
-    if (wanted === VALKEY) demandValkey(queries);
-    const engine = wanted === VALKEY ? "redis" : EngineKind.enum.find((kind) => kind === wanted);
+    const backup = from === undefined ? null : await requireBackup(queries, from);
+    const { engine: engineName = backup?.engine ?? "redis" } = request.body;
+    const desired = engineName.toLowerCase();
+    if (desired === VALKEY) requireValkey(queries);
+    const engine = desired === VALKEY ? "redis" : EngineKind.enum.find((kind) => kind === desired);
     if (engine === undefined)
       throw new AppError("bad_request", {
         field: "engine",
         rule: `must be one of ${EngineKind.enum.join(", ")}`,
       });
     const memory = size === undefined ? null : size * MIB;
-    if (setCalled(queries, name) !== undefined)
+    if (findSet(queries, name) !== undefined)
       throw new AppError("bad_request", { field: "name", rule: "is that of another replica set" });
     const saved = backup?.settings;
     const alive = membersByUid(registry).filter(({ peer }) => queries.membership.isAlive(peer)).length;
-    const usual =
-      saved === undefined ? Math.min(COPIES, registry.members.size) : Math.min(saved.copies, alive);
-    const { copies = Math.max(1, usual), promise = saved?.promise ?? "fast" } = request.body;
+    const defaultCount =
+      saved === undefined
+        ? Math.min(NODE_COUNT_DEFAULT, registry.members.size)
+        : Math.min(saved.copies, alive);
+    const { copies = Math.max(1, defaultCount), promise = saved?.promise ?? "fast" } = request.body;
     const set = {
       replicaset: crypto.randomUUID(),
       name,
@@ -92,33 +94,33 @@ export const databaseSetRoutes: FastifyPluginAsyncTypebox<{ jobs: Jobs; queries:
       port,
       copies: Array.from({ length: copies }, () => crypto.randomUUID()),
     };
-    const wish =
+    const spec =
       backup === null
-        ? databaseWish({ what: "create_database", set }, name)
+        ? databaseJobSpec({ what: "create_database", set }, name)
         : createFromBackup(registry, set, backup);
-    return begun(request, reply, wish);
+    return startJob(request, reply, spec);
   });
 
   const scale = {
-    schema: { params: Params, querystring: Forcing, body: ScaleRequest, response: { 202: StartedJob } },
+    schema: { params: Params, querystring: ForceQuery, body: ScaleRequest, response: { 202: StartedJob } },
     config: WRITE,
   };
   app.post("/databases/sets/:set/scale", scale, async (request, reply) => {
-    const { uuid: replicaset, name = replicaset } = demand(queries, request.params.set);
+    const { uuid: replicaset, name = replicaset } = requireSet(queries, request.params.set);
     const { copies: count } = request.body;
     const uuids = Array.from({ length: count }, () => crypto.randomUUID());
     const order = { what: "scale_database", replicaset, count, uuids } as const;
-    return begun(request, reply, databaseWish(order, name));
+    return startJob(request, reply, databaseJobSpec(order, name));
   });
 
   const switchTo = {
-    schema: { params: Params, body: SwitchRequest, response: { 202: StartedJob } },
+    schema: { params: Params, body: SwitchoverRequest, response: { 202: StartedJob } },
     config: WRITE,
   };
   app.post("/databases/sets/:set/switch", switchTo, async (request, reply) => {
-    const { uuid: replicaset, name = replicaset } = demand(queries, request.params.set);
+    const { uuid: replicaset, name = replicaset } = requireSet(queries, request.params.set);
     const order = { what: "switch_database", replicaset, ...request.body } as const;
-    return begun(request, reply, databaseWish(order, name));
+    return startJob(request, reply, databaseJobSpec(order, name));
   });
 
   const upgrade = {
@@ -126,19 +128,19 @@ export const databaseSetRoutes: FastifyPluginAsyncTypebox<{ jobs: Jobs; queries:
     config: WRITE,
   };
   app.post("/databases/sets/:set/upgrade", upgrade, async (request, reply) => {
-    const { uuid: replicaset, name = replicaset } = demand(queries, request.params.set);
+    const { uuid: replicaset, name = replicaset } = requireSet(queries, request.params.set);
     const order = { what: "upgrade_database", replicaset, ...request.body } as const;
-    return begun(request, reply, databaseWish(order, name));
+    return startJob(request, reply, databaseJobSpec(order, name));
   });
 
   const change = {
-    schema: { params: Params, querystring: Forcing, body: DatabaseChange, response: { 202: StartedJob } },
+    schema: { params: Params, querystring: ForceQuery, body: DatabaseChange, response: { 202: StartedJob } },
     config: WRITE,
   };
   app.patch("/databases/sets/:set", change, async (request, reply) => {
-    const { uuid: replicaset, name = replicaset, nodes } = demand(queries, request.params.set);
+    const { uuid: replicaset, name = replicaset, nodes } = requireSet(queries, request.params.set);
     const { copies: count, memory_mb: memory, ...changes } = request.body;
-    changes.options &&= withSecretsKept(
+    changes.options &&= restoreMaskedSecrets(
       changes.options,
       queries.registry.nodes.get(nodes[0]?.uuid ?? "")?.cfg ?? {},
     );
@@ -148,10 +150,10 @@ export const databaseSetRoutes: FastifyPluginAsyncTypebox<{ jobs: Jobs; queries:
     const scale = { what: "scale_database", replicaset, count: count ?? 0, uuids } as const;
     const limit = memory === undefined ? {} : { memory: memory === null ? null : memory * MIB };
     const order = { what: "change_database", replicaset, ...changes, ...limit } as const;
-    const after = count === undefined ? [] : [planned(scale)];
+    const after = count === undefined ? [] : [orderStep(scale)];
     const isScaled = count !== undefined && Object.keys(request.body).length === 1;
-    const wish = isScaled ? databaseWish(scale, name) : databaseWish(order, name, { after });
-    return begun(request, reply, wish);
+    const spec = isScaled ? databaseJobSpec(scale, name) : databaseJobSpec(order, name, { after });
+    return startJob(request, reply, spec);
   });
 
   const drop = {
@@ -159,23 +161,25 @@ export const databaseSetRoutes: FastifyPluginAsyncTypebox<{ jobs: Jobs; queries:
     config: WRITE,
   };
   app.delete("/databases/sets/:set", drop, async (request, reply) => {
-    const { uuid: replicaset, name = replicaset, master } = demand(queries, request.params.set);
-    const isKept = request.query.backup !== false;
-    const backup = isKept ? (await backUpAtBest(queries, master)).ops.flatMap(({ steps }) => steps) : [];
-    const wish = databaseWish({ what: "delete_database", replicaset }, name, { before: backup });
-    return begun(request, reply, wish);
+    const { uuid: replicaset, name = replicaset, master } = requireSet(queries, request.params.set);
+    const takesBackup = request.query.backup !== false;
+    const backup = takesBackup
+      ? (await backupJobOnBestNode(queries, master)).ops.flatMap(({ steps }) => steps)
+      : [];
+    const spec = databaseJobSpec({ what: "delete_database", replicaset }, name, { before: backup });
+    return startJob(request, reply, spec);
   });
 
   const read = { schema: { params: Params, response: { 200: DatabaseAccess } }, config: READ_SET };
   app.get("/databases/sets/:set", read, async (request) => {
-    const view = await databaseView(queries, demand(queries, request.params.set), request.principal);
+    const view = await databaseView(queries, requireSet(queries, request.params.set), request.principal);
     if (view.password !== null) app.accessAudit.secretRead(request);
     return view;
   });
 };
 
 /** Throws `bad_request` if any host would run Redis, which hosts prefer when both are installed. */
-function demandValkey({ registry, membership }: Queries): void {
+function requireValkey({ registry, membership }: Queries): void {
   const others = membersByUid(registry).filter(({ peer }) => {
     const { engines = [] } = membership.view(peer).report ?? {};
     return engines.includes("redis") && !engines.includes(VALKEY);
@@ -186,19 +190,19 @@ function demandValkey({ registry, membership }: Queries): void {
   throw new AppError("bad_request", { field: "engine", rule });
 }
 
-function setCalled({ registry }: Queries, text: string): ReplicaSet | undefined {
+function findSet({ registry }: Queries, text: string): ReplicaSet | undefined {
   const sets = [...registry.replicaSets.values()];
   return sets.find(({ uuid }) => uuid === text) ?? sets.find(({ name }) => name === text);
 }
 
 /** Also finds a replica set by one of its nodes, since a set may be unnamed. */
-function setWith(queries: Queries, text: string): ReplicaSet | undefined {
+function findSetByNameOrNode(queries: Queries, text: string): ReplicaSet | undefined {
   const { registry } = queries;
-  return setCalled(queries, text) ?? setOfNode(registry, nodeCalled(registry, text)?.uuid ?? text);
+  return findSet(queries, text) ?? setOfNode(registry, findNodeByName(registry, text)?.uuid ?? text);
 }
 
-function demand(queries: Queries, text: string): ReplicaSet {
-  const found = setWith(queries, text);
+function requireSet(queries: Queries, text: string): ReplicaSet {
+  const found = findSetByNameOrNode(queries, text);
   if (found === undefined) throw new AppError("not_found", { what: `the database ${text}` });
   return found;
 }

@@ -1,17 +1,17 @@
 import type { Principal, Queries } from "#agent/api/ports.ts";
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
-import { backupsTold } from "#shared/databases/backups.ts";
-import { keepsQuorum } from "#shared/databases/quorum.ts";
-import { placesOf, priorityOf } from "#shared/databases/seats.ts";
+import { mergeBackupStatuses } from "#shared/databases/backups.ts";
+import { supportsWriteQuorum } from "#shared/databases/quorum.ts";
+import { nodeLocationsOf, priorityOf } from "#shared/databases/seats.ts";
 import { ENGINES, EngineKind } from "#shared/model/engine-kinds.ts";
 import { isStreaming, type EngineReport, type EngineStatus } from "#shared/model/engines.ts";
 import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import type { RegisteredNode } from "#shared/registry/records/node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
-import { watchedSets } from "#shared/sentinel/watched-sets.ts";
+import { advertisedSets } from "#shared/sentinel/watched-sets.ts";
 
-type Copy = DatabaseAccess["nodes"][number];
+type NodeView = DatabaseAccess["nodes"][number];
 
 /** Builds a database's status and connection details, querying its hosts for live data. */
 export async function databaseView(
@@ -26,27 +26,27 @@ export async function databaseView(
     const found = applied.get(node) ?? registry.nodes.get(node);
     return found === undefined ? [] : [{ node: found, off }];
   });
-  const places = placesOf(registry);
+  const places = nodeLocationsOf(registry);
   const peers = new Set(known.flatMap(({ node }) => places.get(node.uuid)?.peer ?? []));
   const alive = [...peers].filter((peer) => membership.isAlive(peer));
-  const [said, found = []] = await Promise.all([engines?.of(alive), databaseBackups?.of(alive)]);
+  const [statuses, found = []] = await Promise.all([engines?.of(alive), databaseBackups?.of(alive)]);
   const statusOf = (node: RegisteredNode): EngineStatus | null =>
-    said?.get(places.get(node.uuid)?.peer ?? "")?.find((one) => one.uuid === node.uuid) ?? null;
+    statuses?.get(places.get(node.uuid)?.peer ?? "")?.find((one) => one.uuid === node.uuid) ?? null;
 
   const isAlive = (peer: string): boolean => membership.isAlive(peer);
-  const seen = watchedSets(registry, isAlive, EngineKind.enum).find((one) => one.uuid === uuid);
+  const seen = advertisedSets(registry, isAlive, EngineKind.enum).find((one) => one.uuid === uuid);
   const writer = seen?.takesWrites === true ? seen.master.uuid : null;
   const engine = known.flatMap(({ node }) => places.get(node.uuid)?.engine ?? [])[0] ?? null;
-  const master = known.find(({ node }) => node.uuid === writer)?.node;
-  const lead = master === undefined ? null : (statusOf(master)?.report ?? null);
+  const primary = known.find(({ node }) => node.uuid === writer)?.node;
+  const primaryReport = primary === undefined ? null : (statusOf(primary)?.report ?? null);
   const lagOf = (report: EngineReport | null): number | null => {
-    if (engine === null || lead === null || report === null) return null;
+    if (engine === null || primaryReport === null || report === null) return null;
     const { progress } = ENGINES[engine].measure;
-    return Math.max(0, progress(lead.position) - progress(report.position));
+    return Math.max(0, progress(primaryReport.position) - progress(report.position));
   };
   const nodes = known
     .toSorted((a, b) => Number(b.node.uuid === writer) - Number(a.node.uuid === writer))
-    .map(({ node, off }): Copy => {
+    .map(({ node, off }): NodeView => {
       const status = statusOf(node);
       const report = status?.report ?? null;
       const takesWrites = node.uuid === writer;
@@ -66,13 +66,13 @@ export async function databaseView(
         warning: report?.warning ?? null,
       };
     });
-  const heirs = known
+  const candidates = known
     .filter(({ node, off }) => !off && priorityOf(node.cfg) > 0)
     .map(({ node }) => node.uuid);
   const lags = nodes.flatMap(({ uuid: node, state, lag }) =>
-    state === "follows" && lag !== null && heirs.includes(node) ? [lag] : [],
+    state === "follows" && lag !== null && candidates.includes(node) ? [lag] : [],
   );
-  const backups = backupsTold(known.flatMap(({ node }) => statusOf(node)?.backup ?? []));
+  const backups = mergeBackupStatuses(known.flatMap(({ node }) => statusOf(node)?.backup ?? []));
   // Hosts refresh their backup status only periodically, and never if automatic backups are off.
   const newest = found.find(({ replicaset }) => replicaset === uuid)?.at ?? null;
   const backupMs = Math.max(newest ?? 0, backups?.newestMs ?? 0) || null;
@@ -100,7 +100,7 @@ export async function databaseView(
     nodes,
     unit: engine === null ? null : ENGINES[engine].unit,
     at_risk:
-      promise === "safe" && engine !== null && keepsQuorum(engine, set) && !isSecure
+      promise === "safe" && engine !== null && supportsWriteQuorum(engine, set) && !isSecure
         ? 0
         : lags.length === 0
           ? null
@@ -131,7 +131,7 @@ function stateOf(of: {
   readonly takesWrites: boolean;
   readonly report: EngineReport | null;
   readonly isLinked: boolean;
-}): Copy["state"] {
+}): NodeView["state"] {
   if (of.off) return "off";
   if (of.takesWrites) return "writes";
   if (of.report === null) return "silent";

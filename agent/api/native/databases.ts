@@ -4,26 +4,26 @@ import { Type } from "typebox";
 
 import type { Jobs, Queries } from "#agent/api/ports.ts";
 import type { FoundBackup } from "#agent/ports/database-backups.ts";
-import type { JobWish } from "#shared/jobs/wish.ts";
+import type { JobSpec } from "#shared/jobs/wish.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { someOf } from "#shared/lib/wording.ts";
+import { formatNameList } from "#shared/lib/wording.ts";
 import type { EngineStatus } from "#shared/model/engines.ts";
 import { writeContext } from "#agent/api/wire.ts";
 import {
   BackupList,
   DatabaseList,
-  RenewRequest,
+  ReinitializeRequest,
   RestoreRequest,
   StartedJob,
 } from "#shared/contract/databases.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
 import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
-import { demandKnown } from "#shared/registry/requirements.ts";
+import { requireRulesLevelFor } from "#shared/registry/requirements.ts";
 import { isOwnBackup } from "#shared/databases/backup-ids.ts";
-import { backupsTold } from "#shared/databases/backups.ts";
-import { backUpWish, renewWish, restoreWish } from "#shared/databases/orders.ts";
-import { placesOf } from "#shared/databases/seats.ts";
+import { mergeBackupStatuses } from "#shared/databases/backups.ts";
+import { backupJobSpec, reinitializeJobSpec, restoreJobSpec } from "#shared/databases/orders.ts";
+import { nodeLocationsOf } from "#shared/databases/seats.ts";
 
 import { READ_CLUSTER, WRITE } from "./gates.ts";
 
@@ -45,24 +45,24 @@ export const databaseRoutes: FastifyPluginAsyncTypebox<{ jobs: Jobs; queries: Qu
   app,
   { jobs, queries },
 ) => {
-  const renew = {
-    schema: { params: Params, body: RenewRequest, response: { 202: StartedJob } },
+  const reinitialize = {
+    schema: { params: Params, body: ReinitializeRequest, response: { 202: StartedJob } },
     config: WRITE,
   };
-  app.post("/databases/:node/renew", renew, async (request, reply) => {
+  app.post("/databases/:node/renew", reinitialize, async (request, reply) => {
     const { node } = request.params;
-    const place = placesOf(queries.registry).get(node);
+    const place = nodeLocationsOf(queries.registry).get(node);
     if (place === undefined) throw new AppError("not_found", { what: `the database ${node}` });
-    const wish = renewWish(place.peer, { node, keeps: request.body?.keep_copy ?? true });
-    const job = await jobs.submit(wish, writeContext(request));
+    const spec = reinitializeJobSpec(place.peer, { node, keeps: request.body?.keep_copy ?? true });
+    const job = await jobs.submit(spec, writeContext(request));
     reply.code(202);
     return { job };
   });
 
   const backUp = { schema: { params: Params, response: { 202: StartedJob } }, config: WRITE };
   app.post("/databases/:node/backup", backUp, async (request, reply) => {
-    const wish = await backUpAtBest(queries, request.params.node);
-    const job = await jobs.submit(wish, writeContext(request));
+    const spec = await backupJobOnBestNode(queries, request.params.node);
+    const job = await jobs.submit(spec, writeContext(request));
     reply.code(202);
     return { job };
   });
@@ -73,18 +73,22 @@ export const databaseRoutes: FastifyPluginAsyncTypebox<{ jobs: Jobs; queries: Qu
   };
   app.post("/databases/:node/restore", restore, async (request, reply) => {
     const { registry, databaseBackups } = queries;
-    const node = writerOf(registry, request.params.node);
+    const node = resolvePrimary(registry, request.params.node);
     const { backup } = request.body;
-    const peer = seatsIn(registry, node).find(({ uuid }) => uuid === node)?.peer;
+    const peer = activeSetMembers(registry, node).find(({ uuid }) => uuid === node)?.peer;
     const set = setOf(registry, node);
     if (peer === undefined || set === undefined)
       throw new AppError("not_found", { what: `a replica set with the database ${node}` });
     // Check for version support now, instead of failing after the backup is fetched.
-    demandKnown(registry, { type: "master.restore", replicaset: set.uuid, node, job: 0 });
+    requireRulesLevelFor(registry, { type: "master.restore", replicaset: set.uuid, node, job: 0 });
     const pick = (found: readonly FoundBackup[] = []) => found.find(({ id }) => id === backup);
     // A backup on another host is transferred over the mesh.
-    const { peer: from } = pick(await databaseBackups?.of([peer])) ?? (await picked(queries, backup, pick));
-    const job = await jobs.submit(restoreWish(peer, set.uuid, { node, backup, from }), writeContext(request));
+    const { peer: from } =
+      pick(await databaseBackups?.of([peer])) ?? (await pickBackup(queries, backup, pick));
+    const job = await jobs.submit(
+      restoreJobSpec(peer, set.uuid, { node, backup, from }),
+      writeContext(request),
+    );
     reply.code(202);
     return { job };
   });
@@ -92,44 +96,44 @@ export const databaseRoutes: FastifyPluginAsyncTypebox<{ jobs: Jobs; queries: Qu
   const databases = { schema: { response: { 200: DatabaseList } }, config: READ_DATABASES };
   app.get("/databases", databases, async () => {
     const { registry, engines } = queries;
-    const said = await engines?.of(hostsIn(queries));
-    return { databases: databasesIn(registry, said), late: lateIn(registry, said) };
+    const statuses = await engines?.of(aliveDatabaseHosts(queries));
+    return { databases: listDatabases(registry, statuses), late: overdueBackups(registry, statuses) };
   });
 
   const list = { schema: { response: { 200: BackupList } }, config: READ_LIVE };
   app.get("/databases/backups", list, async () => {
     const { registry, engines } = queries;
-    const [{ backups, unreached }, said] = await Promise.all([
-      surveyed(queries),
-      engines?.of(hostsIn(queries)),
+    const [{ backups, unreached }, statuses] = await Promise.all([
+      listAllBackups(queries),
+      engines?.of(aliveDatabaseHosts(queries)),
     ]);
     return {
       backups: backups.map((one) => toWire(registry, one)),
-      late: lateIn(registry, said),
+      late: overdueBackups(registry, statuses),
       not_reached: unreached,
     };
   });
 };
 
 /** Builds a backup job for a node's set, on a healthy replica or else the primary. Rejects with `not_found`. */
-export async function backUpAtBest({ registry, engines }: Queries, node: string): Promise<JobWish> {
-  const seats = seatsIn(registry, node);
-  const said = await engines?.of(seats.map(({ peer }) => peer));
-  const rankOf = ({ peer, uuid }: (typeof seats)[number]): number => {
-    const status = said?.get(peer)?.find((one) => one.uuid === uuid);
+export async function backupJobOnBestNode({ registry, engines }: Queries, node: string): Promise<JobSpec> {
+  const setMembers = activeSetMembers(registry, node);
+  const statuses = await engines?.of(setMembers.map(({ peer }) => peer));
+  const rankOf = ({ peer, uuid }: (typeof setMembers)[number]): number => {
+    const status = statuses?.get(peer)?.find((one) => one.uuid === uuid);
     if (status === undefined || status.report === null) return 3;
     return status.error === null ? Number(status.report.takesWrites) : 2;
   };
-  const [best] = seats.toSorted((a, b) => rankOf(a) - rankOf(b));
+  const [best] = setMembers.toSorted((a, b) => rankOf(a) - rankOf(b));
   if (best === undefined)
     throw new AppError("not_found", { what: `a replica set with the database ${node}` });
-  return backUpWish(best.peer, best.uuid);
+  return backupJobSpec(best.peer, best.uuid);
 }
 
 /** Finds a backup by id, or the newest one of a named, possibly deleted, database. Rejects with `not_found`. */
-export function backupCalled(queries: Queries, text: string): Promise<FoundBackup> {
+export function requireBackup(queries: Queries, text: string): Promise<FoundBackup> {
   const set = setOf(queries.registry, text)?.uuid ?? text;
-  return picked(
+  return pickBackup(
     queries,
     text,
     (newestFirst) =>
@@ -142,24 +146,24 @@ export function backupCalled(queries: Queries, text: string): Promise<FoundBacku
 }
 
 /** Selects a backup from all hosts. The `not_found` error lists unreachable hosts, which may have it. */
-async function picked(
+async function pickBackup(
   queries: Queries,
   text: string,
   pick: (newestFirst: readonly FoundBackup[]) => FoundBackup | undefined,
 ): Promise<FoundBackup> {
-  const { backups, unreached } = await surveyed(queries);
+  const { backups, unreached } = await listAllBackups(queries);
   const found = pick(backups);
   if (found !== undefined) return found;
-  const but = unreached.length === 0 ? "" : ` (no answer from ${someOf(unreached)})`;
-  throw new AppError("not_found", { what: `the backup ${text}${but}` });
+  const suffix = unreached.length === 0 ? "" : ` (no answer from ${formatNameList(unreached)})`;
+  throw new AppError("not_found", { what: `the backup ${text}${suffix}` });
 }
 
 /** Lists backups and the unreachable hosts. Queries all hosts, since backups stay behind when a database moves. */
-async function surveyed(queries: Queries) {
-  const asked = allIn(queries);
-  const { backups = [], silent = [] } = (await queries.databaseBackups?.survey(asked)) ?? {};
-  const told = new Set(asked).difference(new Set(silent));
-  const unreached = membersByUid(queries.registry).filter(({ peer }) => !told.has(peer));
+async function listAllBackups(queries: Queries) {
+  const queried = aliveHosts(queries);
+  const { backups = [], silent = [] } = (await queries.databaseBackups?.survey(queried)) ?? {};
+  const reported = new Set(queried).difference(new Set(silent));
+  const unreached = membersByUid(queries.registry).filter(({ peer }) => !reported.has(peer));
   return { backups, unreached: unreached.map(({ name }) => name) };
 }
 
@@ -171,15 +175,15 @@ function setOf(registry: Queries["registry"], text: string) {
 }
 
 /** Resolves a replica set's name or UUID to its primary node. Other input is returned unchanged. */
-function writerOf(registry: Queries["registry"], text: string): string {
+function resolvePrimary(registry: Queries["registry"], text: string): string {
   const set = setOf(registry, text);
   if (set === undefined || set.nodes.some(({ uuid }) => uuid === text)) return text;
   return registry.masters.get(set.uuid)?.node ?? set.master;
 }
 
 /** Returns the enabled nodes of this node's replica set, with their hosts. */
-function seatsIn(registry: Queries["registry"], node: string) {
-  const places = placesOf(registry);
+function activeSetMembers(registry: Queries["registry"], node: string) {
+  const places = nodeLocationsOf(registry);
   return (setOf(registry, node)?.nodes ?? []).flatMap(({ uuid, off }) => {
     const peer = places.get(uuid)?.peer;
     return off || peer === undefined ? [] : [{ uuid, peer }];
@@ -204,23 +208,26 @@ function toWire(registry: Queries["registry"], found: FoundBackup): BackupList["
   return { ...what, bytes, sha256, checked, found_at: nameOf(registry, peer) };
 }
 
-function allIn({ registry, membership }: Queries): readonly MemberId[] {
+function aliveHosts({ registry, membership }: Queries): readonly MemberId[] {
   return [...registry.members.keys()].filter((peer) => membership.isAlive(peer));
 }
 
-function hostsIn({ registry, membership }: Queries): readonly MemberId[] {
+function aliveDatabaseHosts({ registry, membership }: Queries): readonly MemberId[] {
   const hosts = [...registry.members.values()].filter(({ engines = [] }) => engines.length > 0);
   return hosts.map(({ peer }) => peer).filter((peer) => membership.isAlive(peer));
 }
 
-type Said = ReadonlyMap<MemberId, readonly EngineStatus[]>;
+type StatusesByHost = ReadonlyMap<MemberId, readonly EngineStatus[]>;
 
-function databasesIn(registry: Queries["registry"], said: Said = new Map()): DatabaseList["databases"] {
+function listDatabases(
+  registry: Queries["registry"],
+  statuses: StatusesByHost = new Map(),
+): DatabaseList["databases"] {
   const sets = appliedConfiguration(registry)?.replicaSets ?? [];
   return membersByUid(registry).flatMap(({ peer, name: host, engines = [] }) =>
     engines.map(({ uuid, name, engine }) => {
       const set = sets.find(({ nodes }) => nodes.some((node) => node.uuid === uuid));
-      const { report = null, error = null } = said.get(peer)?.find((one) => one.uuid === uuid) ?? {};
+      const { report = null, error = null } = statuses.get(peer)?.find((one) => one.uuid === uuid) ?? {};
       return {
         uuid,
         name,
@@ -238,11 +245,14 @@ function databasesIn(registry: Queries["registry"], said: Said = new Map()): Dat
   );
 }
 
-function lateIn(registry: Queries["registry"], said: Said = new Map()): BackupList["late"] {
-  const told = new Map([...said.values()].flat().map((status) => [status.uuid, status.backup]));
+function overdueBackups(
+  registry: Queries["registry"],
+  statuses: StatusesByHost = new Map(),
+): BackupList["late"] {
+  const reported = new Map([...statuses.values()].flat().map((status) => [status.uuid, status.backup]));
   const applied = appliedConfiguration(registry);
   return (applied?.replicaSets ?? []).flatMap(({ uuid: replicaset, name, nodes }) => {
-    const backups = backupsTold(nodes.flatMap(({ uuid }) => told.get(uuid) ?? []));
+    const backups = mergeBackupStatuses(nodes.flatMap(({ uuid }) => reported.get(uuid) ?? []));
     if (backups?.isAlarm !== true) return [];
     const names = nodes.map(({ uuid }) => applied?.nodes.find((node) => node.uuid === uuid)?.name ?? uuid);
     return [

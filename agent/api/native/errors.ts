@@ -5,18 +5,18 @@ import { classOf } from "#shared/errors/classes.ts";
 import type { ErrorKind } from "#shared/errors/kinds.ts";
 
 /** Error kinds whose HTTP status differs from their error class's. */
-const STATUS: Partial<Record<ErrorKind, number>> = { path_error: 400, disk_full: 507 };
+const STATUS_OVERRIDES: Partial<Record<ErrorKind, number>> = { path_error: 400, disk_full: 507 };
 
 /** Builds the native error body: the error kind as `code`, a message and structured details. */
 export function toNativeError(error: AppError): WireError {
   const body: NativeError = {
     error: { code: error.kind, message: error.message, facts: { ...error.facts } },
   };
-  return { status: STATUS[error.kind] ?? HTTP_STATUS[classOf(error.kind)], body };
+  return { status: STATUS_OVERRIDES[error.kind] ?? HTTP_STATUS[classOf(error.kind)], body };
 }
 
 /** Formats errors on paths that no API owns. Adds Ganeti's error fields, which its clients expect on any path. */
-export function toStrayError(error: AppError): WireError {
+export function toUnknownPathError(error: AppError): WireError {
   const { status, body, ...wire } = toNativeError(error);
   return {
     ...wire,

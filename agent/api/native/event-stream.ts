@@ -1,6 +1,6 @@
 import type { ServerResponse } from "node:http";
 
-import type { History } from "#agent/api/history.ts";
+import type { IndexStamps } from "#agent/api/history.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { ChangesEvent, PositionEvent } from "#shared/contract/native.ts";
 
@@ -19,7 +19,7 @@ export class EventStream {
   readonly #feed: ChangeFeed;
   readonly #out: ServerResponse;
   readonly #clock: Clock;
-  readonly #history: Pick<History, "stamp">;
+  readonly #history: Pick<IndexStamps, "stamp">;
   #position = 0;
   /** The feed's reset count at `begin`; null before that. */
   #resets: number | null = null;
@@ -30,7 +30,7 @@ export class EventStream {
     readonly feed: ChangeFeed;
     readonly out: ServerResponse;
     readonly clock: Clock;
-    readonly history: Pick<History, "stamp">;
+    readonly history: Pick<IndexStamps, "stamp">;
   }) {
     this.#feed = deps.feed;
     this.#out = deps.out;
@@ -81,10 +81,10 @@ export class EventStream {
     if (this.#ended) return;
     this.#ended = true;
     this.#out.end();
-    void this.#cutOff();
+    void this.#destroyAfterLinger();
   }
 
-  async #cutOff(): Promise<void> {
+  async #destroyAfterLinger(): Promise<void> {
     await this.#clock.sleep(LINGER_MS);
     // If the response finished in time, the connection may already serve another request.
     if (!this.#out.writableFinished) this.#out.destroy();

@@ -2,14 +2,14 @@ import type { FastifyRequest } from "fastify";
 import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type } from "typebox";
 
-import { holderOf } from "#agent/api/callers.ts";
-import type { History } from "#agent/api/history.ts";
+import { quotaKeyOf } from "#agent/api/callers.ts";
+import type { IndexStamps } from "#agent/api/history.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { RecentEvents } from "#shared/contract/issues.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import { EVENT_QUEUE_MAX, EVENT_STREAMS_MAX } from "#shared/lib/limits.ts";
-import { Shares } from "#shared/lib/shares.ts";
+import { FairShareLimiter } from "#shared/lib/shares.ts";
 
 import { EventStream } from "./event-stream.ts";
 import { ChangeFeed } from "./feed.ts";
@@ -40,7 +40,7 @@ export const eventRoutes: FastifyPluginAsyncTypebox<{ registry: Registry; clock:
 ) => {
   const feed = new ChangeFeed({ registry });
   const streams = new Map<EventStream, FastifyRequest>();
-  const places = new Shares(EVENT_STREAMS_MAX);
+  const slots = new FairShareLimiter(EVENT_STREAMS_MAX);
   // Subscribed before the feed, so that a user who loses access does not receive that change either.
   const usersChange = registry.onChange((changes) => {
     if (changes.some(({ topic }) => topic === "users" || topic === "loginTokens")) endForbidden();
@@ -67,7 +67,7 @@ export const eventRoutes: FastifyPluginAsyncTypebox<{ registry: Registry; clock:
   function endForbidden(): void {
     for (const [stream, request] of streams) {
       try {
-        app.keeper.admitStill(request);
+        app.accessControl.reauthorize(request);
       } catch {
         stream.end();
       }
@@ -97,9 +97,9 @@ export const eventRoutes: FastifyPluginAsyncTypebox<{ registry: Registry; clock:
     const out = reply.raw;
     // The client disconnected during authentication.
     if (out.closed) return reply.hijack();
-    const release = places.take(holderOf(request));
+    const release = slots.take(quotaKeyOf(request));
     if (release === null) throw new AppError("overloaded", { what: "the number of event streams" });
-    const asked = request.headers["last-event-id"] ?? request.query.from ?? null;
+    const requested = request.headers["last-event-id"] ?? request.query.from ?? null;
     reply.hijack();
     out.writeHead(200, reply.getHeaders() as Record<string, string>);
     const stream = new EventStream({ feed, out, clock, history: app.history });
@@ -113,18 +113,18 @@ export const eventRoutes: FastifyPluginAsyncTypebox<{ registry: Registry; clock:
     });
     out.on("error", () => out.destroy());
     stream.open();
-    void begin(stream, asked === null ? "now" : positionOf(asked, app.history), closed.signal);
+    void begin(stream, requested === null ? "now" : positionOf(requested, app.history), closed.signal);
   });
 
   /** Waits for the client's position first, as it may come from an agent that is ahead. Avoids gaps and duplicates. */
   async function begin(stream: EventStream, from: Position | "now", signal: AbortSignal): Promise<void> {
     if (from === "now" || from === "unknown") return stream.begin(from);
-    const timeoutMs = from.certain ? CATCH_UP_MS_MAX : AHEAD_MS_MAX;
+    const timeoutMs = from.isStamped ? CATCH_UP_MS_MAX : AHEAD_MS_MAX;
     try {
       await registry.waitForIndex(from.index, { timeoutMs, signal });
     } catch (error) {
       // A disconnected client reconnects with its last position.
-      if (from.certain || !isKind(error, "index_not_reached")) return stream.end();
+      if (from.isStamped || !isKind(error, "index_not_reached")) return stream.end();
       return stream.begin("unknown");
     }
     stream.begin(from.index);
@@ -137,10 +137,10 @@ const CATCH_UP_MS_MAX = 60_000;
 const AHEAD_MS_MAX = 2000;
 
 /** A client's stream position. `isStamped`: it names this cluster incarnation. `unknown`: it names another. */
-type Position = { readonly index: number; readonly certain: boolean } | "unknown";
+type Position = { readonly index: number; readonly isStamped: boolean } | "unknown";
 
-function positionOf(text: string, history: History): Position {
-  if (/^\d+$/.test(text)) return { index: Number(text), certain: false };
+function positionOf(text: string, history: IndexStamps): Position {
+  if (/^\d+$/.test(text)) return { index: Number(text), isStamped: false };
   const index = history.indexOf(text);
-  return index === null ? "unknown" : { index, certain: true };
+  return index === null ? "unknown" : { index, isStamped: true };
 }

@@ -11,7 +11,7 @@ export class ChangeFeed implements Disposable {
   readonly #registry: Registry;
   readonly #batches: ChangesEvent[] = [];
   /** Changes up to this index are not buffered. */
-  #forgotten = 0;
+  #droppedIndex = 0;
   #resets = 0;
   readonly #listeners = new Set<() => void>();
   readonly #subscriptions: Disposable[] = [];
@@ -21,10 +21,10 @@ export class ChangeFeed implements Disposable {
   }
 
   start(): void {
-    this.#forgotten = this.#registry.state.index;
+    this.#droppedIndex = this.#registry.state.index;
     this.#subscriptions.push(
       this.#registry.onChange((changes) => this.#add(changes)),
-      this.#registry.onReset((index) => this.#startAnew(index)),
+      this.#registry.onReset((index) => this.#reset(index)),
     );
   }
 
@@ -40,7 +40,7 @@ export class ChangeFeed implements Disposable {
 
   /** Returns the first change after an index: undefined if there is none yet, null if changes were dropped. */
   next(after: number): ChangesEvent | undefined | null {
-    if (after < this.#forgotten) return null;
+    if (after < this.#droppedIndex) return null;
     return this.#batches[this.#firstAfter(after)];
   }
 
@@ -69,18 +69,18 @@ export class ChangeFeed implements Disposable {
       changes: changes.map(({ topic, op, id }) => ({ topic, op, id })),
     });
     if (this.#batches.length > EVENT_QUEUE_MAX)
-      this.#forgotten = this.#batches.shift()?.index ?? this.#forgotten;
-    this.#tell();
+      this.#droppedIndex = this.#batches.shift()?.index ?? this.#droppedIndex;
+    this.#notify();
   }
 
-  #startAnew(index: number): void {
+  #reset(index: number): void {
     this.#batches.length = 0;
-    this.#forgotten = index;
+    this.#droppedIndex = index;
     this.#resets += 1;
-    this.#tell();
+    this.#notify();
   }
 
-  #tell(): void {
+  #notify(): void {
     for (const listener of this.#listeners) listener();
   }
 

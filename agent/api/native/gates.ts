@@ -31,13 +31,13 @@ export const WRITE_CLUSTER: FastifyContextConfig = { dialect: "native", gate: CH
  * Administrators only: backups, which hold password verifiers, and ending a split brain. Without quorum, only on the
  * unix socket.
  */
-export const WITHOUT_MAJORITY: FastifyContextConfig = {
+export const ADMIN_RECOVERY: FastifyContextConfig = {
   dialect: "native",
   gate: { before: "member", auth: "write", needs: "nothing", certain: true },
 };
 
 /** Read-only host diagnostics for administrators. Works without quorum. */
-export const LOOK_INSIDE: FastifyContextConfig = {
+export const DIAGNOSTICS: FastifyContextConfig = {
   dialect: "native",
   gate: { before: "any", auth: "write", needs: "nothing" },
 };

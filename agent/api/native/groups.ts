@@ -4,7 +4,7 @@ import type { FastifyContextConfig } from "fastify";
 import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type } from "typebox";
 
-import type { History } from "#agent/api/history.ts";
+import type { IndexStamps } from "#agent/api/history.ts";
 import type { Commands, Queries } from "#agent/api/ports.ts";
 import { entityTag } from "#agent/api/preconditions.ts";
 import { writeContext } from "#agent/api/wire.ts";
@@ -26,7 +26,7 @@ export const groupRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; querie
   app,
   { commands, queries },
 ) => {
-  const show = (uuid: string): Group => toGroup(queries, app.history, demandGroup(queries, uuid));
+  const show = (uuid: string): Group => toGroup(queries, app.history, requireGroup(queries, uuid));
 
   const list = { schema: { response: { 200: GroupList } }, config: READ_GROUPS };
   app.get("/groups", list, async () => {
@@ -44,7 +44,7 @@ export const groupRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; querie
 
   const change = { schema: { params: Params, body: GroupPatch, response: { 200: Group } }, config: WRITE };
   app.patch("/groups/:name", change, async (request) => {
-    const { uuid } = demandGroup(queries, request.params.name);
+    const { uuid } = requireGroup(queries, request.params.name);
     const context = writeContext(request, { topic: "groups", id: uuid });
     await commands.submit({ type: "group.update", uuid, ...request.body }, context);
     return show(uuid);
@@ -52,7 +52,7 @@ export const groupRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; querie
 
   const remove = { schema: { params: Params, response: { 204: Type.Null() } }, config: WRITE };
   app.delete("/groups/:name", remove, async (request, reply) => {
-    const { uuid } = demandGroup(queries, request.params.name);
+    const { uuid } = requireGroup(queries, request.params.name);
     await commands.submit(
       { type: "group.delete", uuid },
       writeContext(request, { topic: "groups", id: uuid }),
@@ -63,13 +63,13 @@ export const groupRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; querie
 };
 
 /** Finds a group by UUID or name. Throws `group_not_found`. */
-export function demandGroup({ registry }: Queries, text: string): NodeGroup {
+export function requireGroup({ registry }: Queries, text: string): NodeGroup {
   const group = registry.groups.get(text) ?? registry.groups.values().find(({ name }) => name === text);
   if (group === undefined) throw new AppError("group_not_found", { group: text });
   return group;
 }
 
-function toGroup({ registry }: Queries, history: History, group: NodeGroup): Group {
+function toGroup({ registry }: Queries, history: IndexStamps, group: NodeGroup): Group {
   const { uuid, name, allocPolicy, tags, createdAt, changedAt } = group;
   return {
     name,

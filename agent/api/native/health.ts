@@ -11,11 +11,11 @@ import { PROBE } from "./gates.ts";
 
 const live = { response: { 200: Health } };
 /** Extra readiness conditions. `writes`: writes can succeed. `max_age`: maximum staleness, such as `10s`. */
-const Needs = Type.Object({
+const ReadinessQuery = Type.Object({
   writes: Type.Optional(Type.Boolean()),
   max_age: Type.Optional(Type.String({ maxLength: 16 })),
 });
-const ready = { querystring: Needs, response: { 200: Health, 503: Health } };
+const ready = { querystring: ReadinessQuery, response: { 200: Health, 503: Health } };
 
 /** Liveness and readiness probes. */
 export const healthRoutes: FastifyPluginAsyncTypebox<{ queries: Queries }> = async (app, { queries }) => {
@@ -25,14 +25,17 @@ export const healthRoutes: FastifyPluginAsyncTypebox<{ queries: Queries }> = asy
   }));
 
   app.get("/health/ready", { schema: ready, config: PROBE }, async ({ query }, reply) => {
-    const reason = notReady(queries) ?? notEnough(queries, query);
+    const reason = notReadyReason(queries) ?? unmetRequirement(queries, query);
     if (reason === null) return { status: "ready" as const, reason };
     return reply.code(503).header("retry-after", "1").send({ status: "not_ready", reason });
   });
 };
 
 /** Returns why the agent fails the probe's extra conditions, or null. */
-function notEnough(queries: Queries, { writes = false, max_age }: Static<typeof Needs>): string | null {
+function unmetRequirement(
+  queries: Queries,
+  { writes = false, max_age }: Static<typeof ReadinessQuery>,
+): string | null {
   const maxMs = max_age === undefined ? Infinity : durationMs(max_age);
   if (maxMs === null) {
     throw new AppError("bad_request", {
@@ -53,7 +56,7 @@ function notEnough(queries: Queries, { writes = false, max_age }: Static<typeof 
  * Returns why the agent is not ready, or null. An agent awaiting bootstrap is ready. A member is ready once its
  * registry has caught up with a leader at least once.
  */
-function notReady(queries: Queries): string | null {
+function notReadyReason(queries: Queries): string | null {
   const { state } = queries.bootstrap;
   const { halted, ageMs } = queries.status();
   if (halted !== null) return halted;

@@ -1,7 +1,7 @@
 import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type } from "typebox";
 
-import type { History } from "#agent/api/history.ts";
+import type { IndexStamps } from "#agent/api/history.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import { Host, HostList, type HostSummary } from "#shared/contract/native.ts";
 import { AppError } from "#shared/errors/app-error.ts";
@@ -11,8 +11,8 @@ import type { Member as MemberRecord } from "#shared/registry/records/member.ts"
 import { READ_HOSTS } from "./gates.ts";
 import { toMember } from "./members.ts";
 import { findMember } from "./names.ts";
-import { rolesNow } from "./roles.ts";
-import { viewOf } from "./views.ts";
+import { currentMemberRoles } from "./roles.ts";
+import { hostViewOf } from "./views.ts";
 
 const Params = Type.Object({ name: Type.String({ minLength: 1, maxLength: 253 }) });
 
@@ -58,7 +58,7 @@ function ofRecord(record: MemberRecord): KnownHost {
 }
 
 function toSummary(queries: Queries, { peer, name, record }: KnownHost): HostSummary {
-  const { report, liveness } = viewOf(queries, peer);
+  const { report, liveness } = hostViewOf(queries, peer);
   const facts = report?.facts ?? null;
   return {
     name,
@@ -75,12 +75,12 @@ function toSummary(queries: Queries, { peer, name, record }: KnownHost): HostSum
   };
 }
 
-function toHost(queries: Queries, history: History, { peer, name, record }: KnownHost): Host {
-  const view = viewOf(queries, peer);
+function toHost(queries: Queries, history: IndexStamps, { peer, name, record }: KnownHost): Host {
+  const view = hostViewOf(queries, peer);
   return {
     name,
     peer,
-    member: record === null ? null : toMember(queries, history, record, rolesNow(queries)),
+    member: record === null ? null : toMember(queries, history, record, currentMemberRoles(queries)),
     liveness: view.liveness,
     last_seen_ms_ago: view.lastSeenMsAgo,
     rtt_ms: view.rttMs,

@@ -2,13 +2,13 @@ import type { FastifyPluginAsync } from "fastify";
 
 import { dashboardRoutes } from "#agent/api/dashboard/routes.ts";
 import type { ApiDeps, Jobs } from "#agent/api/ports.ts";
-import { registerErrorForm, trimBodies } from "#agent/api/wire.ts";
+import { registerErrorFormat, trimBodies } from "#agent/api/wire.ts";
 import type { Authorities } from "#agent/ports/credentials.ts";
 import type { Consoles, Usages } from "#agent/ports/instances.ts";
-import type { AgentLogs, Inquiries, Issues, LastDay } from "#agent/ports/issues.ts";
+import type { AgentLogs, Diagnostics, Issues, RecentHistory } from "#agent/ports/issues.ts";
 import type { Metrics } from "#agent/ports/metrics.ts";
 import type { LocalServices } from "#agent/ports/services.ts";
-import type { BackupHead } from "#shared/contract/backup.ts";
+import type { BackupHeader } from "#shared/contract/backup.ts";
 
 import { toNativeError } from "./errors.ts";
 import { auditRoutes } from "./audit.ts";
@@ -24,7 +24,7 @@ import { healthRoutes } from "./health.ts";
 import { hostRoutes } from "./hosts.ts";
 import { issueRoutes } from "./issues.ts";
 import { jobRoutes } from "./jobs.ts";
-import { lastDayRoutes } from "./last-day.ts";
+import { metricHistoryRoutes } from "./last-day.ts";
 import { leaderRoutes } from "./leader.ts";
 import { leaveRoutes } from "./leave.ts";
 import { loginTokenRoutes } from "./login-tokens.ts";
@@ -48,7 +48,7 @@ export interface NativeDeps extends ApiDeps {
   readonly metrics: Metrics;
   readonly services: LocalServices;
   readonly issues: Issues;
-  readonly inquiries: Inquiries;
+  readonly inquiries: Diagnostics;
   /** If absent, the console routes are disabled. */
   readonly consoles?: Consoles;
   /** If absent, no CA can be created. */
@@ -56,17 +56,17 @@ export interface NativeDeps extends ApiDeps {
   /** If absent, the instance usage routes are disabled. */
   readonly usages?: Usages;
   /** If absent, the metric history routes are disabled. */
-  readonly lastDay?: LastDay;
+  readonly lastDay?: RecentHistory;
   /** If absent, agent logs are empty. */
   readonly agentLogs?: AgentLogs;
   /** Packs the local registry replica as a backup. Throws `not_in_cluster`. */
-  readonly packBackup: () => Promise<{ readonly head: BackupHead; readonly bytes: Buffer }>;
+  readonly packBackup: () => Promise<{ readonly head: BackupHeader; readonly bytes: Buffer }>;
 }
 
 /** muster's own API, for the CLI, probes and other agents: docs/api/native.md. */
 export const nativeApi: FastifyPluginAsync<NativeDeps & { readonly jobs: Jobs }> = async (app, deps) => {
   trimBodies(app, { fields: ["group", "name", "to"] });
-  registerErrorForm(app, toNativeError, { paths: [PREFIX] });
+  registerErrorFormat(app, toNativeError, { paths: [PREFIX] });
   const options = { ...deps, prefix: PREFIX };
   await app.register(healthRoutes, options);
   await app.register(meshRoutes, options);
@@ -93,7 +93,7 @@ export const nativeApi: FastifyPluginAsync<NativeDeps & { readonly jobs: Jobs }>
   await app.register(serviceRoutes, options);
   await app.register(consoleRoutes, options);
   await app.register(usageRoutes, options);
-  await app.register(lastDayRoutes, options);
+  await app.register(metricHistoryRoutes, options);
   await app.register(sessionRoutes, options);
   await app.register(dashboardRoutes, options);
 };

@@ -2,23 +2,23 @@ import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 
 import type { Queries } from "#agent/api/ports.ts";
 import type { Clock } from "#agent/ports/clock.ts";
-import type { Inquiries, Issues } from "#agent/ports/issues.ts";
+import type { Diagnostics, Issues } from "#agent/ports/issues.ts";
 import { Findings, IssueList, Overview, type HostRow } from "#shared/contract/issues.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { ISSUES_TOLD_MAX } from "#shared/lib/limits.ts";
+import { ISSUES_PER_RESPONSE_MAX } from "#shared/lib/limits.ts";
 import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
 import { hostLoads } from "#shared/registry/queries/instances.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 
-import { LOOK_INSIDE, READ } from "./gates.ts";
-import { rolesNow } from "./roles.ts";
-import { viewOf } from "./views.ts";
+import { DIAGNOSTICS, READ } from "./gates.ts";
+import { currentMemberRoles } from "./roles.ts";
+import { hostViewOf } from "./views.ts";
 
 interface Deps {
   readonly queries: Queries;
   readonly clock: Clock;
   readonly issues: Issues;
-  readonly inquiries: Inquiries;
+  readonly inquiries: Diagnostics;
 }
 
 /** Routes that report cluster issues and their remedies. They work without quorum. */
@@ -28,8 +28,8 @@ export const issueRoutes: FastifyPluginAsyncTypebox<Deps> = async (
 ) => {
   const listed = (): IssueList => {
     const all = issues.list();
-    const more = Math.max(0, all.length - ISSUES_TOLD_MAX);
-    return { now_ms: clock.now(), issues: all.slice(0, ISSUES_TOLD_MAX), more };
+    const more = Math.max(0, all.length - ISSUES_PER_RESPONSE_MAX);
+    return { now_ms: clock.now(), issues: all.slice(0, ISSUES_PER_RESPONSE_MAX), more };
   };
   const config = { ...READ, routine: "probe" } as const;
 
@@ -40,7 +40,7 @@ export const issueRoutes: FastifyPluginAsyncTypebox<Deps> = async (
     return { ...listed(), hosts: hostRows(queries, lags) };
   });
 
-  app.get("/doctor", { schema: { response: { 200: Findings } }, config: LOOK_INSIDE }, async () => ({
+  app.get("/doctor", { schema: { response: { 200: Findings } }, config: DIAGNOSTICS }, async () => ({
     host: queries.agent.name,
     findings: [...(await inquiries.examine())],
   }));
@@ -49,13 +49,13 @@ export const issueRoutes: FastifyPluginAsyncTypebox<Deps> = async (
 /** Returns an overview row per host, sorted by uid. */
 export function hostRows(queries: Queries, lags: ReadonlyMap<MemberId, number>): HostRow[] {
   const { registry } = queries;
-  const roles = rolesNow(queries);
+  const roles = currentMemberRoles(queries);
   const loads = hostLoads(registry);
   const sets = appliedConfiguration(registry)?.replicaSets ?? [];
   const setOf = new Map(sets.flatMap((set) => set.nodes.map(({ uuid }) => [uuid, set] as const)));
   return membersByUid(registry).map((member) => {
     const { peer, engines = [] } = member;
-    const { report, liveness, clockOffsetMs } = viewOf(queries, peer);
+    const { report, liveness, clockOffsetMs } = hostViewOf(queries, peer);
     const facts = report?.facts;
     const used = (facts?.live.storage ?? []).flatMap(({ size, free }) =>
       size && free !== null ? [1 - free / size] : [],

@@ -9,7 +9,7 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { classOf } from "#shared/errors/classes.ts";
 import type { Refusal } from "#shared/errors/kinds.ts";
 import { jobOf, listedJobs } from "#shared/jobs/listed.ts";
-import { shownTimes, type ShownTime } from "#shared/jobs/times.ts";
+import { timelineOf, type TimelineEntry } from "#shared/jobs/times.ts";
 import type { Job as JobRecord, JobOp } from "#shared/registry/records/job.ts";
 import { versionOf } from "#shared/registry/versions.ts";
 
@@ -24,27 +24,27 @@ export const jobRoutes: FastifyPluginAsyncTypebox<{ jobs: Jobs; queries: Queries
   app,
   { jobs, queries },
 ) => {
-  const demandJob = (id: string): JobRecord => {
+  const requireJob = (id: string): JobRecord => {
     const job = jobOf(queries.registry, Number(id));
     if (job === null) throw new AppError("not_found", { what: `job ${id}` });
     return job;
   };
 
   const list = { schema: { response: { 200: JobList } }, config: READ_JOBS };
-  app.get("/jobs", list, async () => ({ jobs: listedJobs(queries.registry).map(toHead) }));
+  app.get("/jobs", list, async () => ({ jobs: listedJobs(queries.registry).map(toSummary) }));
 
   const show = { schema: { params: Params, response: { 200: Job } }, config: READ_JOB };
-  app.get("/jobs/:id", show, async ({ params }) => toJob(queries, demandJob(params.id)));
+  app.get("/jobs/:id", show, async ({ params }) => toJob(queries, requireJob(params.id)));
 
   const cancel = { schema: { params: Params, response: { 200: Job } }, config: WRITE };
   app.delete("/jobs/:id", cancel, async (request) => {
     const { id } = request.params;
     await jobs.cancel(Number(id), writeContext(request, { topic: "jobs", id }));
-    return toJob(queries, demandJob(id));
+    return toJob(queries, requireJob(id));
   });
 };
 
-function toHead({ id, status, by, ops, receivedAt, startedAt, endedAt }: JobRecord): JobHead {
+function toSummary({ id, status, by, ops, receivedAt, startedAt, endedAt }: JobRecord): JobHead {
   return {
     id,
     status,
@@ -58,7 +58,7 @@ function toHead({ id, status, by, ops, receivedAt, startedAt, endedAt }: JobReco
 
 function toJob({ registry }: Queries, job: JobRecord): Job {
   return {
-    ...toHead(job),
+    ...toSummary(job),
     index: versionOf(registry, "jobs", String(job.id)),
     priority: job.priority,
     dry_run: job.dryRun,
@@ -66,7 +66,7 @@ function toJob({ registry }: Queries, job: JobRecord): Job {
     locks: job.locks.map(({ object, shared = false }) => ({ object, shared })),
     reason: job.reason.map(({ source, text, at }) => ({ source, text, at_ms: at })),
     operations: job.ops.map(toOperation),
-    ...(job.times === undefined ? {} : { times: shownTimes(registry, job).map(toTime) }),
+    ...(job.times === undefined ? {} : { times: timelineOf(registry, job).map(toTime) }),
     log: job.log.map(({ serial, op, at, text }) => ({ serial, operation: op, at_ms: at, text })),
   };
 }
@@ -75,7 +75,7 @@ function toOperation({ name, params, status, result, error }: JobOp): Job["opera
   return { name, params, status, result, error: toError(error) };
 }
 
-function toTime({ do: kind, op, text, beganAt, endedAt, waited, ran, host, error }: ShownTime) {
+function toTime({ do: kind, op, text, beganAt, endedAt, waited, ran, host, error }: TimelineEntry) {
   return {
     kind,
     operation: op,

@@ -2,7 +2,7 @@ import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type } from "typebox";
 
 import type { Queries } from "#agent/api/ports.ts";
-import type { LastDay } from "#agent/ports/issues.ts";
+import type { RecentHistory } from "#agent/ports/issues.ts";
 import { Curves, HostChanges, RoundTrips, Sizes } from "#shared/contract/dashboard.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
@@ -15,10 +15,10 @@ const params = Type.Object({ name: Name });
 const config = { ...READ_CLUSTER, routine: "probe" } as const;
 
 /** Serves the agents' in-memory metric history through any agent. */
-export const lastDayRoutes: FastifyPluginAsyncTypebox<{ queries: Queries; lastDay?: LastDay }> = async (
-  app,
-  { queries, lastDay },
-) => {
+export const metricHistoryRoutes: FastifyPluginAsyncTypebox<{
+  queries: Queries;
+  lastDay?: RecentHistory;
+}> = async (app, { queries, lastDay }) => {
   if (lastDay === undefined) return;
   const peerOf = (name: string): MemberId => {
     const member = findMember(queries, name);

@@ -18,9 +18,9 @@ export const leaderRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; queri
   app.post("/leader", { schema, config: WRITE_CLUSTER }, async (request) => {
     // Leadership has no record version, so a precondition is rejected instead of ignored.
     expectationOf(request, app.history, null);
-    const wanted = request.body?.to;
-    const to = wanted === undefined ? undefined : findMember(queries, wanted);
-    if (wanted !== undefined && to === undefined) throw new AppError("member_not_found", { peer: wanted });
+    const desired = request.body?.to;
+    const to = desired === undefined ? undefined : findMember(queries, desired);
+    if (desired !== undefined && to === undefined) throw new AppError("member_not_found", { peer: desired });
     const leader = await commands.lead(to?.peer ?? null);
     const name = nameOf(queries.registry, leader);
     app.accessAudit.record(request, "leader.transfer", `members/${name}`);

@@ -10,7 +10,7 @@ import { LoginTokenList, LoginTokenRequest, NewLoginToken } from "#shared/contra
 import { AppError } from "#shared/errors/app-error.ts";
 import { byText } from "#shared/lib/order.ts";
 import type { LoginToken } from "#shared/registry/records/login-token.ts";
-import { holds, loginOf } from "#shared/registry/rights.ts";
+import { isLoginValid, loginOf } from "#shared/registry/rights.ts";
 
 import { READ_CLUSTER } from "./gates.ts";
 
@@ -38,9 +38,9 @@ export const loginTokenRoutes: FastifyPluginAsyncTypebox<
       throw new AppError("bad_request", { field: "Idempotency-Key", rule });
     }
     const { user, login } = ownerOf(request, queries, context.by, name);
-    const made = await commands.issueLoginToken({ user, login, note, ttlMs: ttl_s * 1000 }, context);
+    const issued = await commands.issueLoginToken({ user, login, note, ttlMs: ttl_s * 1000 }, context);
     reply.code(201);
-    return { id: made.id, token: made.token, user, expires_at_ms: made.expiresAt };
+    return { id: issued.id, token: issued.token, user, expires_at_ms: issued.expiresAt };
   });
 
   app.get(
@@ -52,7 +52,9 @@ export const loginTokenRoutes: FastifyPluginAsyncTypebox<
       const tokens = [...loginTokens.values()]
         .filter(
           (token) =>
-            isShown(token, principal) && token.expiresAt > now && holds(token.login, users.get(token.user)),
+            isVisibleTo(token, principal) &&
+            token.expiresAt > now &&
+            isLoginValid(token.login, users.get(token.user)),
         )
         .toSorted((a, b) => a.createdAt - b.createdAt || byText(a.id, b.id));
       return {
@@ -72,7 +74,7 @@ export const loginTokenRoutes: FastifyPluginAsyncTypebox<
     const { id } = request.params;
     const context = writeContext(request);
     const token = queries.registry.loginTokens.get(id);
-    if (token === undefined || !isShown(token, context.by))
+    if (token === undefined || !isVisibleTo(token, context.by))
       throw new AppError("not_found", { what: "that login token" });
     // Owners may revoke their tokens regardless of role.
     const { login: _login, ...owner } = context.by;
@@ -83,7 +85,7 @@ export const loginTokenRoutes: FastifyPluginAsyncTypebox<
   });
 };
 
-function isShown({ note, user }: LoginToken, to: Principal | null): boolean {
+function isVisibleTo({ note, user }: LoginToken, to: Principal | null): boolean {
   return note !== undefined && (to?.role === "admin" || to?.name === user);
 }
 

@@ -1,7 +1,7 @@
 import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type } from "typebox";
 
-import type { History } from "#agent/api/history.ts";
+import type { IndexStamps } from "#agent/api/history.ts";
 import type { Commands, Queries } from "#agent/api/ports.ts";
 import { entityTag } from "#agent/api/preconditions.ts";
 import { writeContext } from "#agent/api/wire.ts";
@@ -14,10 +14,10 @@ import type { Member as MemberRecord } from "#shared/registry/records/member.ts"
 import { versionOf } from "#shared/registry/versions.ts";
 
 import { READ_MEMBERS, WRITE, WRITE_CLUSTER } from "./gates.ts";
-import { demandGroup } from "./groups.ts";
+import { requireGroup } from "./groups.ts";
 import { findMember } from "./names.ts";
-import { rolesNow } from "./roles.ts";
-import { viewOf } from "./views.ts";
+import { currentMemberRoles } from "./roles.ts";
+import { hostViewOf } from "./views.ts";
 
 const Params = Type.Object({ name: Type.String({ minLength: 1, maxLength: 253 }) });
 
@@ -29,7 +29,7 @@ export const memberRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; queri
   { commands, queries },
 ) => {
   app.get("/members", { schema: { response: { 200: MemberList } }, config: READ_MEMBERS }, async () => {
-    const roles = rolesNow(queries);
+    const roles = currentMemberRoles(queries);
     const records = [...queries.registry.members.values()].sort((a, b) => a.uid - b.uid);
     return { members: records.map((record) => toMember(queries, app.history, record, roles)) };
   });
@@ -37,25 +37,25 @@ export const memberRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; queri
   /** `:name` is a member's name, peer id, UUID or uid. */
   const change = { schema: { params: Params, body: MemberPatch, response: { 200: Member } }, config: WRITE };
   app.patch("/members/:name", change, async (request) => {
-    const { peer } = demandMember(queries, request.params.name);
+    const { peer } = requireMember(queries, request.params.name);
     const { group } = request.body;
-    const command = { group: group === null ? "" : demandGroup(queries, group).uuid };
+    const command = { group: group === null ? "" : requireGroup(queries, group).uuid };
     const context = writeContext(request, { topic: "members", id: peer });
     await commands.submit({ type: "member.configure", peer, ...command }, context);
-    return toMember(queries, app.history, demandMember(queries, peer), rolesNow(queries));
+    return toMember(queries, app.history, requireMember(queries, peer), currentMemberRoles(queries));
   });
 
   /** Removes a host permanently; its identity can never rejoin. Accepts a name, peer id, UUID or uid. */
   const removal = { params: Params, querystring: Removal };
   app.delete("/members/:name", { schema: removal, config: WRITE_CLUSTER }, async (request, reply) => {
-    const member = demandMember(queries, request.params.name);
+    const member = requireMember(queries, request.params.name);
     const context = writeContext(request, { topic: "members", id: member.peer });
     await commands.removeMember(member.peer, { ...context, force: request.query.force ?? false });
     return reply.code(204).send();
   });
 };
 
-function demandMember(queries: Queries, name: string): MemberRecord {
+function requireMember(queries: Queries, name: string): MemberRecord {
   const member = findMember(queries, name);
   if (member === undefined) throw new AppError("member_not_found", { peer: name });
   return member;
@@ -63,11 +63,11 @@ function demandMember(queries: Queries, name: string): MemberRecord {
 
 export function toMember(
   queries: Queries,
-  history: History,
+  history: IndexStamps,
   record: MemberRecord,
   roles: ReadonlyMap<MemberId, MemberRole>,
 ): Member {
-  const { report, liveness } = viewOf(queries, record.peer);
+  const { report, liveness } = hostViewOf(queries, record.peer);
   return {
     name: record.name,
     uid: record.uid,

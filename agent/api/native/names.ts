@@ -1,6 +1,6 @@
 import type { Queries } from "#agent/api/ports.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { looksLike } from "#shared/lib/same-name.ts";
+import { areEquivalentNames } from "#shared/lib/same-name.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
 /**
@@ -9,19 +9,22 @@ import type { Member } from "#shared/registry/records/member.ts";
  */
 export function findMember({ registry, membership }: Queries, text: string): Member | undefined {
   const members = [...registry.members.values()];
-  const called =
-    members.find(({ name }) => name === text) ?? members.find(({ name }) => looksLike(name, text));
-  const numbered = members.find(({ uid }) => String(uid) === text);
-  if (called !== undefined && numbered !== undefined && called !== numbered) {
-    const rule = `${text} is the name of the node ${called.uid} and the uid of ${numbered.name}; say which one by its uuid or peer id`;
+  const byName =
+    members.find(({ name }) => name === text) ?? members.find(({ name }) => areEquivalentNames(name, text));
+  const byUid = members.find(({ uid }) => String(uid) === text);
+  if (byName !== undefined && byUid !== undefined && byName !== byUid) {
+    const rule = `${text} is the name of the node ${byName.uid} and the uid of ${byUid.name}; say which one by its uuid or peer id`;
     throw new AppError("bad_request", { field: "name", rule });
   }
   const found =
-    called ?? registry.members.get(text) ?? members.find(({ uuid }) => looksLike(uuid, text)) ?? numbered;
+    byName ??
+    registry.members.get(text) ??
+    members.find(({ uuid }) => areEquivalentNames(uuid, text)) ??
+    byUid;
   if (found !== undefined) return found;
   const renamed = members.filter(({ peer }) => {
     const hostname = membership.view(peer).report?.facts.static.os.hostname;
-    return hostname !== undefined && looksLike(hostname, text);
+    return hostname !== undefined && areEquivalentNames(hostname, text);
   });
   return renamed.length === 1 ? renamed[0] : undefined;
 }

@@ -4,7 +4,7 @@ import { rolesOf, type MemberRole } from "#shared/placement/roles.ts";
 import { SETTINGS_DEFAULT } from "#shared/registry/records/cluster.ts";
 
 /** Returns each member's role, based on this agent's view of leadership and liveness. */
-export function rolesNow(queries: Queries): ReadonlyMap<MemberId, MemberRole> {
+export function currentMemberRoles(queries: Queries): ReadonlyMap<MemberId, MemberRole> {
   const { leader, config } = queries.status();
   const { cluster, members } = queries.registry;
   return rolesOf({

@@ -1,7 +1,7 @@
 import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type } from "typebox";
 
-import type { History } from "#agent/api/history.ts";
+import type { IndexStamps } from "#agent/api/history.ts";
 import type { Commands, Queries } from "#agent/api/ports.ts";
 import { entityTag } from "#agent/api/preconditions.ts";
 import { writeContext } from "#agent/api/wire.ts";
@@ -22,7 +22,7 @@ import type { ServiceReport } from "#shared/model/services.ts";
 import type { CommandOf } from "#shared/registry/commands.ts";
 import { versionOf } from "#shared/registry/versions.ts";
 import { serviceClusters, type ServiceClusterView } from "#shared/services/clusters.ts";
-import { openServices } from "#shared/services/in-use.ts";
+import { schedulableServices } from "#shared/services/in-use.ts";
 import { hostServices } from "#shared/services/services.ts";
 
 import { ON_SOCKET, READ_SERVICES, WRITE } from "./gates.ts";
@@ -36,7 +36,7 @@ interface Deps {
 
 const ClusterParams = Type.Object({ id: Type.Integer({ minimum: 0 }) });
 const LocalParams = Type.Object({ name: Type.String({ minLength: 1, maxLength: 63 }) });
-const Described = Type.Record(Type.String(), Type.Unknown());
+const ServiceDefinition = Type.Record(Type.String(), Type.Unknown());
 
 /** Routes for all hosts' services, service clusters, and the services that this host monitors. */
 export const serviceRoutes: FastifyPluginAsyncTypebox<Deps> = async (app, deps) => {
@@ -68,14 +68,14 @@ export const serviceRoutes: FastifyPluginAsyncTypebox<Deps> = async (app, deps) 
   const local = { schema: { response: { 200: LocalServiceList } }, config: ON_SOCKET };
   app.get("/local/services", local, async () => ({ services: services.reports().map(toLocal) }));
 
-  const register = { params: LocalParams, body: Described, response: { 200: LocalService } };
+  const register = { params: LocalParams, body: ServiceDefinition, response: { 200: LocalService } };
   app.put("/local/services/:name", { schema: register, config: ON_SOCKET }, async ({ params, body }) =>
     toLocal(await services.register(params.name, body)),
   );
 
   const beat = { params: LocalParams, body: ServiceHeartbeat, response: { 200: LocalService } };
   app.put("/local/services/:name/heartbeat", { schema: beat, config: ON_SOCKET }, async ({ params, body }) =>
-    toLocal(services.beat(params.name, { state: body?.state ?? "pass", output: body?.output ?? "" })),
+    toLocal(services.heartbeat(params.name, { state: body?.state ?? "pass", output: body?.output ?? "" })),
   );
 
   const removal = { schema: { params: LocalParams, response: { 204: Type.Null() } }, config: ON_SOCKET };
@@ -89,7 +89,7 @@ export const serviceRoutes: FastifyPluginAsyncTypebox<Deps> = async (app, deps) 
 function allServices({ queries, clock }: Deps): Service[] {
   const { registry, membership } = queries;
   const open = new Set(
-    openServices(registry, membership, clock.now()).map(({ uid, name }) => `${uid} ${name}`),
+    schedulableServices(registry, membership, clock.now()).map(({ uid, name }) => `${uid} ${name}`),
   );
   return hostServices(registry, membership, clock.now()).map((service) => {
     const { disabled: _disabled, ...known } = toLocal(service);
@@ -102,7 +102,7 @@ function toLocal({ name, binary, cluster, state, since, output, disabled }: Serv
   return { name, binary, cluster, state, since_ms: since, output, disabled };
 }
 
-function toCluster({ registry }: Queries, history: History, cluster: ServiceClusterView): ServiceCluster {
+function toCluster({ registry }: Queries, history: IndexStamps, cluster: ServiceClusterView): ServiceCluster {
   const { id, name, binary, state, disabled, frozen } = cluster;
   return {
     id,

@@ -11,13 +11,13 @@ import type { EpochMs } from "#shared/lib/time.ts";
 import type { MemberRole } from "#shared/placement/roles.ts";
 
 import { READ_STATUS } from "./gates.ts";
-import { LEVEL_KNOWN } from "#shared/registry/level.ts";
-import { heldBackBy } from "#shared/registry/queries/level.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/level.ts";
+import { membersBlockingLevel } from "#shared/registry/queries/level.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
-import { rolesNow } from "./roles.ts";
-import { clusterHead } from "./views.ts";
+import { currentMemberRoles } from "./roles.ts";
+import { clusterSummary } from "./views.ts";
 
-type Roles = ReturnType<typeof rolesNow>;
+type Roles = ReturnType<typeof currentMemberRoles>;
 
 /** Reports this agent's bootstrap, cluster and registry status. */
 export const statusRoutes: FastifyPluginAsyncTypebox<{ queries: Queries; clock: Clock }> = async (
@@ -25,7 +25,7 @@ export const statusRoutes: FastifyPluginAsyncTypebox<{ queries: Queries; clock: 
   { queries, clock },
 ) => {
   app.get("/status", { schema: { response: { 200: AgentStatus } }, config: READ_STATUS }, async () => {
-    const roles = rolesNow(queries);
+    const roles = currentMemberRoles(queries);
     return {
       agent: toAgent(queries, roles.get(queries.agent.peer)),
       bootstrap: toBootstrap(queries.bootstrap.state),
@@ -85,7 +85,7 @@ function toCluster(queries: Queries, now: EpochMs): AgentStatus["cluster"] {
   if (cluster === null) return null;
   const failed = [...members.values()].filter(({ failedAt }) => failedAt !== null);
   return {
-    ...clusterHead(cluster),
+    ...clusterSummary(cluster),
     members: members.size,
     failed: failed.map((member) => member.name).toSorted(byText),
     level,
@@ -104,8 +104,8 @@ function nextLevel(
   now: EpochMs,
 ): { level: number; held_back_by: string[] } | null {
   const level = registry.level + 1;
-  if (level > LEVEL_KNOWN) return null;
-  return { level, held_back_by: heldBackBy(registry, level, now).map(({ name }) => name) };
+  if (level > SUPPORTED_LEVEL) return null;
+  return { level, held_back_by: membersBlockingLevel(registry, level, now).map(({ name }) => name) };
 }
 
 function toRegistry(queries: Queries, roles: Roles): AgentStatus["registry"] {

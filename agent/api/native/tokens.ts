@@ -10,7 +10,7 @@ import { AppError, isKind } from "#shared/errors/app-error.ts";
 import { TOKEN_TTL_MS_DEFAULT } from "#shared/lib/limits.ts";
 import { epochMs, type EpochMs } from "#shared/lib/time.ts";
 import { tokensById, tokenStateOf } from "#shared/registry/queries/tokens.ts";
-import type { JoinToken as KeptToken } from "#shared/registry/records/token.ts";
+import type { JoinToken as TokenRecord } from "#shared/registry/records/token.ts";
 
 import { WRITE } from "./gates.ts";
 
@@ -33,14 +33,14 @@ export const tokenRoutes: FastifyPluginAsyncTypebox<Deps> = async (app, { comman
   app.post("/tokens", create, async (request, reply) => {
     const { ttl_s, note = "" } = request.body ?? {};
     const ttlMs = ttl_s === undefined ? TOKEN_TTL_MS_DEFAULT : ttl_s * 1000;
-    const made = await commands
+    const created = await commands
       .createToken({ ttlMs, note }, writeContext(request))
       .catch((error: unknown) => {
-        throw isKind(error, "idempotency_key_reused") ? madeBefore(error.facts.key) : error;
+        throw isKind(error, "idempotency_key_reused") ? keyReusedError(error.facts.key) : error;
       });
     // The response contains a secret and must not be cached.
     reply.code(201).header("cache-control", "no-store");
-    return { id: made.id, token: made.token, expires_at_ms: made.expiresAt };
+    return { id: created.id, token: created.token, expires_at_ms: created.expiresAt };
   });
 
   const list = { schema: { response: { 200: JoinTokenList } }, config: READ_TOKENS };
@@ -63,14 +63,14 @@ export const tokenRoutes: FastifyPluginAsyncTypebox<Deps> = async (app, { comman
 };
 
 /** Each token gets a new secret, so a retry never matches the original command. */
-function madeBefore(key: string): AppError {
+function keyReusedError(key: string): AppError {
   const text =
     "a token was made with this Idempotency-Key, and its text is told only once; if you did not get it, revoke that token and ask with another key";
   return new AppError("idempotency_key_reused", { key }, text);
 }
 
 /** Formats a token without its keys. `at` is the best estimate of the registry log's time. */
-function toWire(token: KeptToken, { registry }: Queries, at: EpochMs): JoinToken {
+function toWire(token: TokenRecord, { registry }: Queries, at: EpochMs): JoinToken {
   const { usedBy } = token;
   return {
     id: token.id,

@@ -5,7 +5,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import type { ClusterInfo } from "#shared/registry/records/cluster.ts";
 
 /** Returns a host's state. The local host's is read directly and may be newer than the gossiped one. */
-export function viewOf(queries: Queries, peer: MemberId): HostView {
+export function hostViewOf(queries: Queries, peer: MemberId): HostView {
   const view = queries.membership.view(peer);
   if (peer !== queries.agent.peer) return view;
   const { name, apiUrls, meshAddrs } = queries.agent;
@@ -18,7 +18,7 @@ export function viewOf(queries: Queries, peer: MemberId): HostView {
 }
 
 /** Returns the fields common to every cluster response. */
-export function clusterHead(cluster: ClusterInfo): Omit<Cluster, "settings"> {
+export function clusterSummary(cluster: ClusterInfo): Omit<Cluster, "settings"> {
   return {
     id: cluster.id,
     name: cluster.name,

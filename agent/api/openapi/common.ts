@@ -1,4 +1,4 @@
-import { takesTokens, type Gate } from "#agent/api/gate.ts";
+import { acceptsAuthToken, type Gate } from "#agent/api/gate.ts";
 import type { Route } from "#agent/api/routes.ts";
 
 import type { Json } from "./schemas.ts";
@@ -13,7 +13,7 @@ Operations list their usual refusals. Rarer ones have the same body: 413 for a r
 
 Callers on the agent's unix socket are administrators and send no login.`;
 
-export const LOGINS = {
+export const SECURITY_SCHEMES = {
   basic: { type: "http", scheme: "basic", description: "Name and password of a user of the cluster." },
   token: {
     type: "http",
@@ -29,17 +29,17 @@ export const LOGINS = {
   },
 };
 
-export function loginsOf({ config: { gate, dialect } }: Route): readonly Json[] {
+export function securityOf({ config: { gate, dialect } }: Route): readonly Json[] {
   if (gate.auth === "open" || gate.callers === "socket") return [];
   return [
     { basic: [] },
     { token: [] },
-    ...(takesTokens(dialect) ? [{ openstackToken: [] }] : []),
+    ...(acceptsAuthToken(dialect) ? [{ openstackToken: [] }] : []),
     ...(gate.auth === "once_member" ? [{}] : []),
   ];
 }
 
-const WHO: Readonly<Record<Gate["auth"], string>> = {
+const AUDIENCES: Readonly<Record<Gate["auth"], string>> = {
   open: "anybody, without a login",
   once_member: "anybody while this host is in no cluster, then any user",
   read: "any user",
@@ -54,7 +54,7 @@ export function accessOf({ auth, callers, before, needs, certain }: Gate): strin
     socket: "callers on the unix socket only",
     bootstrap:
       "callers on this host or in `bootstrap.allow_from` while it is in no cluster, then administrators",
-    any: WHO[auth],
+    any: AUDIENCES[auth],
   }[callers ?? "any"];
   const when = needs === "quorum" || certain ? " Needs a majority." : "";
   return `For ${who}.${when || (before === "member" ? " Needs a cluster." : "")}`;
@@ -115,13 +115,13 @@ export const PARAMETERS = {
 };
 
 /** The APIs whose writes support If-Match. */
-const WITH_VERSIONS: ReadonlySet<unknown> = new Set(["native", "redis", "orchestrator"]);
+const IF_MATCH_DIALECTS: ReadonlySet<unknown> = new Set(["native", "redis", "orchestrator"]);
 
 export function parametersOf({ method, config }: Route): readonly (keyof typeof PARAMETERS)[] {
   const { gate, shows, dialect } = config;
   if (method !== "GET") {
     if (gate.needs !== "quorum" || dialect === "identity") return [];
-    return WITH_VERSIONS.has(dialect) ? ["Idempotency-Key", "If-Match"] : ["Idempotency-Key"];
+    return IF_MATCH_DIALECTS.has(dialect) ? ["Idempotency-Key", "If-Match"] : ["Idempotency-Key"];
   }
   if (shows === undefined) return gate.before === "member" ? ["consistency", "min_index", "wait"] : [];
   return [
@@ -129,11 +129,11 @@ export function parametersOf({ method, config }: Route): readonly (keyof typeof 
     "min_index",
     "index",
     "wait",
-    ...(isTagged(config) ? ["If-None-Match" as const] : []),
+    ...(hasEtag(config) ? ["If-None-Match" as const] : []),
   ];
 }
 
-export function isTagged({ shows }: Route["config"]): boolean {
+export function hasEtag({ shows }: Route["config"]): boolean {
   return shows !== undefined && !("partly" in shows);
 }
 
@@ -158,12 +158,12 @@ export function headersOf({ method, config }: Route): readonly (keyof typeof HEA
     "X-Muster-Index",
     "X-Muster-Leader",
     "X-Muster-Age-Ms",
-    ...(isTagged(config) ? ["ETag" as const] : []),
+    ...(hasEtag(config) ? ["ETag" as const] : []),
   ];
 }
 
 /** OpenAPI component name and description of each error status. */
-export const REFUSALS = {
+export const ERROR_RESPONSES = {
   400: ["BadRequest", "A value is missing or wrong."],
   401: ["Unauthorized", "The login is missing or wrong."],
   403: ["Forbidden", "This caller may not do that."],
@@ -183,19 +183,19 @@ export const REFUSALS = {
   ],
 } as const;
 
-export function refusalsOf(route: Route): readonly (keyof typeof REFUSALS)[] {
+export function errorStatusesOf(route: Route): readonly (keyof typeof ERROR_RESPONSES)[] {
   const { gate, dialect } = route.config;
   const takes = parametersOf(route);
   const applies = {
     400: true,
-    401: loginsOf(route).length > 0,
+    401: securityOf(route).length > 0,
     403: gate.auth !== "open",
     404: /[:*]/.test(route.url) || route.method !== "GET",
     406: dialect === "redis" ? route.method !== "GET" : dialect === "cinder" || dialect === "senlin",
     409: route.method !== "GET",
     412: takes.includes("If-Match"),
     422: takes.includes("Idempotency-Key"),
-    429: loginsOf(route).length > 0,
+    429: securityOf(route).length > 0,
     503: gate.before === "member",
     504: route.method !== "GET" && gate.needs === "quorum",
   };

@@ -3,7 +3,7 @@ import { Type, type TSchema } from "typebox";
 export type Fields = Readonly<Record<string, TSchema>>;
 
 /** Documents a response. Omit `body` for an empty one. */
-export interface Answer {
+export interface ResponseDoc {
   readonly means?: string;
   readonly body?: TSchema;
   /** Media type; JSON by default. */
@@ -13,7 +13,7 @@ export interface Answer {
 }
 
 /** Documentation that extends or overrides what a route declares. */
-export interface Details {
+export interface OperationDetails {
   /** CommonMark: paragraphs, lists and code spans. */
   readonly about?: string;
   /** Path parameter descriptions that override the API-wide ones. */
@@ -24,11 +24,11 @@ export interface Details {
   readonly needs?: readonly string[];
   /** The request body; optional if the schema allows null. */
   readonly body?: TSchema;
-  readonly answers?: Readonly<Record<number, Answer>>;
+  readonly responses?: Readonly<Record<number, ResponseDoc>>;
 }
 
 /** `id` becomes a function name in generated clients, so it must not change once released. */
-export type Operation = readonly [id: string, summary: string, details?: Details];
+export type Operation = readonly [id: string, summary: string, details?: OperationDetails];
 
 /** A group of related operations, keyed by `METHOD /path/:param`. */
 export interface Chapter {
@@ -37,7 +37,7 @@ export interface Chapter {
 }
 
 /** An API's OpenAPI annotations. Routes not listed here are documented from their schemas and access rules. */
-export interface Description {
+export interface ApiDescription {
   readonly title: string;
   readonly about: string;
   /** The prefix omitted from the paths in `chapters`. */
@@ -56,7 +56,7 @@ export interface Description {
 }
 
 export const Text = Type.String();
-export const Whole = Type.Integer();
+export const Integer = Type.Integer();
 export const Flag = Type.Boolean();
 export const Texts = Type.Array(Text);
 export const AnyObject = Type.Record(Type.String(), Type.Unknown());
@@ -65,7 +65,7 @@ export function orNull(schema: TSchema): TSchema {
   return Type.Union([schema, Type.Null()]);
 }
 
-export function told(schema: TSchema, description: string): TSchema {
+export function described(schema: TSchema, description: string): TSchema {
   return { ...schema, description };
 }
 
@@ -80,6 +80,6 @@ export function each(names: string, schema: TSchema): Fields {
 }
 
 /** Describes a 200 response with this body. */
-export function gives(body: TSchema, more: Details = {}): Details {
-  return { ...more, answers: { 200: { body }, ...more.answers } };
+export function returns(body: TSchema, more: OperationDetails = {}): OperationDetails {
+  return { ...more, responses: { 200: { body }, ...more.responses } };
 }

@@ -6,21 +6,21 @@ import {
   COMMON_TEXT,
   HEADERS,
   headersOf,
-  isTagged,
-  LOGINS,
-  loginsOf,
+  hasEtag,
+  SECURITY_SCHEMES,
+  securityOf,
   PARAMETERS,
   parametersOf,
-  REFUSALS,
-  refusalsOf,
+  ERROR_RESPONSES,
+  errorStatusesOf,
 } from "./common.ts";
-import type { Answer, Description, Details, Operation } from "./description.ts";
-import { isJson, mapValues, Schemas, type Json } from "./schemas.ts";
+import type { ResponseDoc, ApiDescription, OperationDetails, Operation } from "./description.ts";
+import { isJson, mapValues, SchemaConverter, type Json } from "./schemas.ts";
 
 const JSON_MEDIA = "application/json";
 /** The OpenAPI tag for routes that the API description does not list. */
-const OTHERS = { name: "More", description: "Further operations." };
-const MEANINGS: Readonly<Record<string, string>> = {
+const FALLBACK_TAG = { name: "More", description: "Further operations." };
+const STATUS_DESCRIPTIONS: Readonly<Record<string, string>> = {
   201: "Created.",
   202: "Accepted: the work continues in the background.",
   204: "Done.",
@@ -37,7 +37,7 @@ export interface Document {
 }
 
 /** Returns a route's OpenAPI path template, or null if the route is hidden. */
-export function templateOf({ pathOf }: Description, { method, url, config }: Route): string | null {
+export function templateOf({ pathOf }: ApiDescription, { method, url, config }: Route): string | null {
   const path = pathOf === undefined ? url : pathOf(method, url);
   return config.explains === true || path === null ? null : templated(path);
 }
@@ -47,9 +47,9 @@ export function templated(path: string): string {
 }
 
 /** Builds an API's OpenAPI 3.1 document from its registered routes. */
-export function documentOf(description: Description, routes: readonly Route[]): Document {
+export function documentOf(description: ApiDescription, routes: readonly Route[]): Document {
   const { title, about, base, chapters, named, error } = description;
-  const writer = new Writer(description, new Schemas({ ...named, Refusal: error }));
+  const writer = new OperationWriter(description, new SchemaConverter({ ...named, Refusal: error }));
   const left = new Map<string, Route>();
   for (const route of routes) {
     const path = templateOf(description, route);
@@ -57,19 +57,23 @@ export function documentOf(description: Description, routes: readonly Route[]): 
   }
   const paths: Record<string, Record<string, Json>> = {};
   const tags = new Map<string, string>();
-  const add = (key: string, tag: typeof OTHERS, told?: Operation): void => {
+  const add = (key: string, tag: typeof FALLBACK_TAG, documented?: Operation): void => {
     const route = left.get(key);
     if (route === undefined) return;
     left.delete(key);
     tags.set(tag.name, tag.description);
     const path = key.slice(key.indexOf(" ") + 1);
-    const operation = writer.operation(route, path, told ?? untold(route.method, path.replace(base, "")));
+    const operation = writer.operation(
+      route,
+      path,
+      documented ?? defaultOperation(route.method, path.replace(base, "")),
+    );
     (paths[path] ??= {})[route.method.toLowerCase()] = { tags: [tag.name], ...operation };
   };
   for (const [name, chapter] of Object.entries(chapters))
-    for (const [key, told] of Object.entries(chapter.operations))
-      add(templated(key.replace(" ", ` ${base}`)), { name, description: chapter.about }, told);
-  for (const key of left.keys()) add(key, OTHERS);
+    for (const [key, documented] of Object.entries(chapter.operations))
+      add(templated(key.replace(" ", ` ${base}`)), { name, description: chapter.about }, documented);
+  for (const key of left.keys()) add(key, FALLBACK_TAG);
   return {
     openapi: "3.1.0",
     info: {
@@ -86,19 +90,19 @@ export function documentOf(description: Description, routes: readonly Route[]): 
 }
 
 /** Derives an operation id: `GET /instances/{name}/logs` becomes `getInstancesByNameLogs`. */
-function untold(method: string, path: string): Operation {
+function defaultOperation(method: string, path: string): Operation {
   const words = path.replaceAll("{", "by-").match(/[a-z\d]+/gi) ?? [];
   const id = words.map((word) => word.charAt(0).toUpperCase() + word.slice(1)).join("");
   return [`${method.toLowerCase()}${id}`, `${method} ${path}`];
 }
 
 /** Builds OpenAPI operations and collects the components they reference. */
-class Writer {
-  readonly #description: Description;
-  readonly #schemas: Schemas;
+class OperationWriter {
+  readonly #description: ApiDescription;
+  readonly #schemas: SchemaConverter;
   readonly #shared: Record<string, Record<string, Json>> = {};
 
-  constructor(description: Description, schemas: Schemas) {
+  constructor(description: ApiDescription, schemas: SchemaConverter) {
     this.#description = description;
     this.#schemas = schemas;
   }
@@ -108,8 +112,8 @@ class Writer {
   }
 
   operation(route: Route, path: string, [operationId, summary, details = {}]: Operation): Json {
-    const security = loginsOf(route);
-    for (const [name, login] of Object.entries(LOGINS))
+    const security = securityOf(route);
+    for (const [name, login] of Object.entries(SECURITY_SCHEMES))
       if (security.some((one) => name in one)) this.#refer("securitySchemes", name, login);
     const body = details.body ?? route.schema.body;
     return {
@@ -119,7 +123,7 @@ class Writer {
       security,
       parameters: this.#parameters(route, path, details),
       ...(isJson(body) && { requestBody: this.#body(body) }),
-      responses: { ...this.#refusals(route), ...this.#answers(route, details) },
+      responses: { ...this.#errorResponses(route), ...this.#responses(route, details) },
     };
   }
 
@@ -128,15 +132,15 @@ class Writer {
     return { $ref: `#/components/${kind}/${name}` };
   }
 
-  #parameters(route: Route, path: string, details: Details): readonly Json[] {
+  #parameters(route: Route, path: string, details: OperationDetails): readonly Json[] {
     const { params, querystring, headers } = route.schema;
     const { needs = [] } = details;
     const one = (place: string, name: string, given: unknown, required: boolean, means?: string): Json => {
       const { description = means, ...schema } = this.#schemas.of(given);
       return { name, in: place, required, ...(description !== undefined && { description }), schema };
     };
-    const all = (place: string, declared: unknown, told: Json = {}): Json[] =>
-      Object.entries({ ...partOf(declared, "properties"), ...told }).map(([name, schema]) => {
+    const all = (place: string, declared: unknown, documented: Json = {}): Json[] =>
+      Object.entries({ ...partOf(declared, "properties"), ...documented }).map(([name, schema]) => {
         const isNeeded = [...needs, ...Object.values(partOf(declared, "required"))].includes(name);
         return one(place, name, schema, isNeeded);
       });
@@ -156,34 +160,38 @@ class Writer {
 
   #body(schema: Json): Json {
     const all: readonly unknown[] = Array.isArray(schema["anyOf"]) ? schema["anyOf"] : [schema];
-    const some = all.filter((one) => !isNothing(one));
-    const shown = this.#schemas.of(some.length === 1 ? some[0] : { ...schema, anyOf: some });
-    return { required: some.length === all.length, content: { [JSON_MEDIA]: { schema: shown } } };
+    const some = all.filter((one) => !isNullSchema(one));
+    const converted = this.#schemas.of(some.length === 1 ? some[0] : { ...schema, anyOf: some });
+    return { required: some.length === all.length, content: { [JSON_MEDIA]: { schema: converted } } };
   }
 
-  #answers(route: Route, details: Details): Json {
-    const declared = mapValues(partOf(route.schema, "response"), (body): Answer => {
-      return isJson(body) && !isNothing(body) ? { body } : {};
+  #responses(route: Route, details: OperationDetails): Json {
+    const declared = mapValues(partOf(route.schema, "response"), (body): ResponseDoc => {
+      return isJson(body) && !isNullSchema(body) ? { body } : {};
     });
-    const known = { ...declared, ...details.answers };
-    const answers = Object.keys(known).length > 0 ? known : { "2XX": { media: "*/*", body: {} } };
+    const known = { ...declared, ...details.responses };
+    const responses = Object.keys(known).length > 0 ? known : { "2XX": { media: "*/*", body: {} } };
     const common = headersOf(route).map((name) => [name, this.#refer("headers", name, HEADERS[name])]);
-    const written = mapValues<Answer, Json>(answers, ({ means, body, media, headers = {} }, status) => ({
-      description: means ?? MEANINGS[status] ?? (body === undefined ? "Done; no body." : "The answer."),
-      headers: {
-        ...(Object.fromEntries(common) as Json),
-        ...mapValues(headers, (description) => ({ description, schema: { type: "string" } })),
-      },
-      ...(body !== undefined && { content: { [media ?? JSON_MEDIA]: { schema: this.#schemas.of(body) } } }),
-    }));
-    const isCached = route.method === "GET" && isTagged(route.config);
+    const written = mapValues<ResponseDoc, Json>(
+      responses,
+      ({ means, body, media, headers = {} }, status) => ({
+        description:
+          means ?? STATUS_DESCRIPTIONS[status] ?? (body === undefined ? "Done; no body." : "The answer."),
+        headers: {
+          ...(Object.fromEntries(common) as Json),
+          ...mapValues(headers, (description) => ({ description, schema: { type: "string" } })),
+        },
+        ...(body !== undefined && { content: { [media ?? JSON_MEDIA]: { schema: this.#schemas.of(body) } } }),
+      }),
+    );
+    const isCached = route.method === "GET" && hasEtag(route.config);
     return { ...written, ...(isCached && { 304: { description: "Unchanged since `If-None-Match`." } }) };
   }
 
-  #refusals(route: Route): Json {
+  #errorResponses(route: Route): Json {
     const content = { [JSON_MEDIA]: { schema: this.#schemas.of(this.#description.error) } };
-    const all = refusalsOf(route).map((status) => {
-      const [name, description] = REFUSALS[status];
+    const all = errorStatusesOf(route).map((status) => {
+      const [name, description] = ERROR_RESPONSES[status];
       const headers = (status === 429 || status === 503) && {
         headers: { "Retry-After": this.#refer("headers", "Retry-After", HEADERS["Retry-After"]) },
       };
@@ -197,6 +205,6 @@ function partOf(holder: unknown, key: string): Json {
   return ((isJson(holder) ? holder[key] : undefined) ?? {}) as Json;
 }
 
-function isNothing(schema: unknown): boolean {
+function isNullSchema(schema: unknown): boolean {
   return isJson(schema) && schema["type"] === "null";
 }

@@ -24,9 +24,9 @@ export const PAGE_POLICY = `default-src 'none'; style-src 'sha256-${hash("sha256
 const BOUNDS = ["minimum", "maximum", "minLength", "maxLength", "minItems", "maxItems", "pattern", "default"];
 
 /** `names` lists all APIs, for links to their pages under `directory`. */
-export function pageOf(
+export function renderPage(
   document: Document,
-  { name, names, folder }: { name: string; names: readonly string[]; folder: string },
+  { name, names, directory }: { name: string; names: readonly string[]; directory: string },
 ): string {
   const { info, tags, paths, components } = document;
   const operations = Object.entries(paths).flatMap(([path, methods]) =>
@@ -34,101 +34,103 @@ export function pageOf(
   );
   const chapters = tags.map((tag) => {
     const own = operations.filter(({ operation }) => listOf(operation["tags"])[0] === tag.name);
-    const told = own.map(({ method, path, operation }) => operationOf(document, method, path, operation));
-    return `${heading(tag.name)}${prose(tag.description)}${told.join("")}`;
+    const rendered = own.map(({ method, path, operation }) =>
+      renderOperation(document, method, path, operation),
+    );
+    return `${heading(tag.name)}${prose(tag.description)}${rendered.join("")}`;
   });
   const logins = entriesOf(components["securitySchemes"]).map(([, login]) => {
     const header = login["name"] ?? `Authorization: ${login["scheme"] === "basic" ? "Basic" : "Bearer"}`;
-    return `<li><code>${escaped(header)}</code> ${inline(login["description"])}</li>`;
+    return `<li><code>${escapeHtml(header)}</code> ${inline(login["description"])}</li>`;
   });
   const headers = entriesOf(components["headers"]).map(
-    ([header, { description }]) => `<li><code>${escaped(header)}</code> ${inline(description)}</li>`,
+    ([header, { description }]) => `<li><code>${escapeHtml(header)}</code> ${inline(description)}</li>`,
   );
   const types = entriesOf(components["schemas"]).map(
-    ([type, schema]) => `<h3 id="type-${escaped(type)}">${escaped(type)}</h3>${schemaOf(schema)}`,
+    ([type, schema]) => `<h3 id="type-${escapeHtml(type)}">${escapeHtml(type)}</h3>${renderSchema(schema)}`,
   );
   const titles = ["Logins", ...tags.map((tag) => tag.name), "Headers of answers", "Types"];
   return `<!doctype html>
 <html lang="en"><head><meta charset="utf-8"><meta name="viewport" content="width=device-width,initial-scale=1">
-<title>${escaped(info.title)}</title><style>${STYLE}</style></head><body>
-<nav aria-label="APIs">${names.map((one) => (one === name ? `<b>${one}</b>` : link(`${folder}/${one}`, one))).join("")}</nav>
-<main><h1>${escaped(info.title)}</h1>
-<p>muster ${escaped(info.version)} · ${link(`${folder}/${name}.json`, "OpenAPI 3.1 document")}</p>${prose(info.description)}
+<title>${escapeHtml(info.title)}</title><style>${STYLE}</style></head><body>
+<nav aria-label="APIs">${names.map((one) => (one === name ? `<b>${one}</b>` : link(`${directory}/${one}`, one))).join("")}</nav>
+<main><h1>${escapeHtml(info.title)}</h1>
+<p>muster ${escapeHtml(info.version)} · ${link(`${directory}/${name}.json`, "OpenAPI 3.1 document")}</p>${prose(info.description)}
 <nav aria-label="Chapters">${titles.map((title) => link(`#${anchorOf(title)}`, title)).join("")}</nav>
 ${heading("Logins")}${fields(logins)}${chapters.join("\n")}
 ${heading("Headers of answers")}${fields(headers)}${heading("Types")}${types.join("\n")}</main></body></html>
 `;
 }
 
-function operationOf(document: Document, method: string, path: string, operation: Json): string {
+function renderOperation(document: Document, method: string, path: string, operation: Json): string {
   const parameters = listOf(operation["parameters"]).map((given) => {
-    const { name, in: place, required, description, schema } = resolved(document, given);
-    const marks = `${escaped(place)}${required === true ? ", required" : ""}`;
-    return `<li><code>${escaped(name)}</code> <small>${marks}</small> ${schemaOf(schema)} ${inline(description)}</li>`;
+    const { name, in: place, required, description, schema } = resolveRef(document, given);
+    const marks = `${escapeHtml(place)}${required === true ? ", required" : ""}`;
+    return `<li><code>${escapeHtml(name)}</code> <small>${marks}</small> ${renderSchema(schema)} ${inline(description)}</li>`;
   });
-  const answers = entriesOf(operation["responses"]).map(([status, given]) => {
-    const { description, content, headers } = resolved(document, given);
+  const responses = entriesOf(operation["responses"]).map(([status, given]) => {
+    const { description, content, headers } = resolveRef(document, given);
     const own = entriesOf(headers).flatMap(([name, header]) =>
-      "$ref" in header ? [] : [` Header <code>${escaped(name)}</code>: ${inline(header["description"])}`],
+      "$ref" in header ? [] : [` Header <code>${escapeHtml(name)}</code>: ${inline(header["description"])}`],
     );
-    return `<li><code>${status}</code> ${inline(description)}${own.join("")} ${contentOf(content)}</li>`;
+    return `<li><code>${status}</code> ${inline(description)}${own.join("")} ${renderContent(content)}</li>`;
   });
   const body = operation["requestBody"];
   return [
-    `<details id="${escaped(operation["operationId"])}"><summary><b>${method.toUpperCase()}</b>`,
-    `<code>${escaped(path)}</code> ${inline(operation["summary"])}</summary>${prose(operation["description"])}`,
+    `<details id="${escapeHtml(operation["operationId"])}"><summary><b>${method.toUpperCase()}</b>`,
+    `<code>${escapeHtml(path)}</code> ${inline(operation["summary"])}</summary>${prose(operation["description"])}`,
     isJson(body)
-      ? `<h4>Body${body["required"] === true ? "" : " (optional)"}</h4><div>${contentOf(body["content"])}</div>`
+      ? `<h4>Body${body["required"] === true ? "" : " (optional)"}</h4><div>${renderContent(body["content"])}</div>`
       : "",
     parameters.length > 0 ? `<h4>Parameters</h4>${fields(parameters)}` : "",
-    `<h4>Answers</h4>${fields(answers)}</details>\n`,
+    `<h4>Answers</h4>${fields(responses)}</details>\n`,
   ].join("");
 }
 
-function contentOf(content: unknown): string {
+function renderContent(content: unknown): string {
   return entriesOf(content)
-    .map(([media, { schema }]) => (media === "application/json" ? schemaOf(schema) : `<i>${media}</i>`))
+    .map(([media, { schema }]) => (media === "application/json" ? renderSchema(schema) : `<i>${media}</i>`))
     .join(" ");
 }
 
 /** Renders a schema's type and description, followed by its fields. */
-function schemaOf(schema: unknown): string {
+function renderSchema(schema: unknown): string {
   if (!isJson(schema)) return "";
   const below: string[] = [];
-  const type = typeOf(schema, below);
+  const type = renderType(schema, below);
   const bounds = BOUNDS.filter((key) => key in schema).map((key) => `${key} ${JSON.stringify(schema[key])}`);
-  const bounded = bounds.length === 0 ? "" : ` <small>(${escaped(bounds.join(", "))})</small>`;
+  const bounded = bounds.length === 0 ? "" : ` <small>(${escapeHtml(bounds.join(", "))})</small>`;
   return `<i>${type}</i>${bounded} ${inline(schema["description"])}${below.join("or")}`;
 }
 
 /** Renders a type on one line and appends the field lists of nested objects to `below`. */
-function typeOf(schema: unknown, below: string[]): string {
+function renderType(schema: unknown, below: string[]): string {
   if (!isJson(schema)) return "anything";
   const { $ref, type, items, prefixItems, properties, additionalProperties: values, required } = schema;
   const all = (list: unknown, between: string): string =>
     listOf(list)
-      .map((one) => typeOf(one, below))
+      .map((one) => renderType(one, below))
       .join(between);
   if (typeof $ref === "string") return link(`#type-${nameIn($ref)}`, nameIn($ref));
   if ("const" in schema || "enum" in schema)
     return listOf(schema["enum"] ?? [schema["const"]])
-      .map((value) => `<code>${escaped(JSON.stringify(value))}</code>`)
+      .map((value) => `<code>${escapeHtml(JSON.stringify(value))}</code>`)
       .join(" | ");
   if ("anyOf" in schema) return all(schema["anyOf"], " | ");
   if ("allOf" in schema) return all(schema["allOf"], " and ");
   if (prefixItems !== undefined) return `[${all(prefixItems, ", ")}]`;
   if (type === "array")
-    return `list of ${isJson(items) && "anyOf" in items ? `(${typeOf(items, below)})` : typeOf(items, below)}`;
-  if (isJson(values) && properties === undefined) return `map to ${typeOf(values, below)}`;
+    return `list of ${isJson(items) && "anyOf" in items ? `(${renderType(items, below)})` : renderType(items, below)}`;
+  if (isJson(values) && properties === undefined) return `map to ${renderType(values, below)}`;
   const own = entriesOf(properties).map(([name, field]) => {
     const mark = listOf(required).includes(name) ? "" : " <small>optional</small>";
-    return `<li><code>${escaped(name)}</code>${mark} ${schemaOf(field)}</li>`;
+    return `<li><code>${escapeHtml(name)}</code>${mark} ${renderSchema(field)}</li>`;
   });
   if (own.length > 0) below.push(fields(own));
-  return type === undefined ? "anything" : [type].flat().map(escaped).join(" | ");
+  return type === undefined ? "anything" : [type].flat().map(escapeHtml).join(" | ");
 }
 
-function resolved({ components }: Document, given: unknown): Json {
+function resolveRef({ components }: Document, given: unknown): Json {
   if (!isJson(given)) return {};
   if (typeof given["$ref"] !== "string") return given;
   const [, , kind = "", name = ""] = given["$ref"].split("/");
@@ -137,8 +139,8 @@ function resolved({ components }: Document, given: unknown): Json {
 
 const nameIn = (reference: string): string => reference.slice(reference.lastIndexOf("/") + 1);
 const anchorOf = (title: string): string => title.toLowerCase().replaceAll(/\W+/g, "-");
-const heading = (title: string): string => `<h2 id="${anchorOf(title)}">${escaped(title)}</h2>`;
-const link = (to: string, text: string): string => `<a href="${escaped(to)}">${escaped(text)}</a>`;
+const heading = (title: string): string => `<h2 id="${anchorOf(title)}">${escapeHtml(title)}</h2>`;
+const link = (to: string, text: string): string => `<a href="${escapeHtml(to)}">${escapeHtml(text)}</a>`;
 const fields = (items: readonly string[]): string => `<ul class="fields">${items.join("")}</ul>`;
 const listOf = (value: unknown): readonly unknown[] => (Array.isArray(value) ? value : []);
 const entriesOf = (value: unknown): [string, Json][] => Object.entries((value ?? {}) as Record<string, Json>);
@@ -155,9 +157,9 @@ function prose(text: unknown): string {
 }
 
 function inline(text: unknown): string {
-  return escaped(text).replaceAll(/`([^`]+)`/g, "<code>$1</code>");
+  return escapeHtml(text).replaceAll(/`([^`]+)`/g, "<code>$1</code>");
 }
 
-function escaped(text: unknown): string {
+function escapeHtml(text: unknown): string {
   return typeof text === "string" ? text.replaceAll(/[&<>"]/g, (sign) => `&#${sign.charCodeAt(0)};`) : "";
 }

@@ -7,11 +7,11 @@ import { NATIVE } from "./apis/native.ts";
 import { ORCHESTRATOR } from "./apis/orchestrator.ts";
 import { REDIS } from "./apis/redis.ts";
 import { SENLIN } from "./apis/senlin.ts";
-import type { Description } from "./description.ts";
+import type { ApiDescription } from "./description.ts";
 import { documentOf } from "./document.ts";
-import { PAGE_POLICY, pageOf } from "./page.ts";
+import { PAGE_POLICY, renderPage } from "./page.ts";
 
-export const DESCRIPTIONS: Readonly<Record<ServerName, Description>> = {
+export const DESCRIPTIONS: Readonly<Record<ServerName, ApiDescription>> = {
   native: NATIVE,
   redis: REDIS,
   orchestrator: ORCHESTRATOR,
@@ -27,8 +27,8 @@ export interface Published {
   readonly policy: string;
 }
 
-export function publish(name: ServerName, routes: readonly Route[], folder: string): Published {
+export function publish(name: ServerName, routes: readonly Route[], directory: string): Published {
   const document = documentOf(DESCRIPTIONS[name], routes);
-  const page = pageOf(document, { name, names: Object.keys(DESCRIPTIONS), folder });
+  const page = renderPage(document, { name, names: Object.keys(DESCRIPTIONS), directory });
   return { json: Buffer.from(JSON.stringify(document)), page: Buffer.from(page), policy: PAGE_POLICY };
 }

@@ -7,7 +7,7 @@ import { AppError } from "#shared/errors/app-error.ts";
 
 import type { Published } from "./published.ts";
 
-const FOLDER = "/muster/v1/openapi";
+const BASE_PATH = "/muster/v1/openapi";
 
 export interface OpenApiDeps {
   readonly names: readonly ServerName[];
@@ -19,24 +19,24 @@ export interface OpenApiDeps {
  * first request and its output cached.
  */
 export const openApiRoutes: FastifyPluginAsync<OpenApiDeps> = async (app, { names, routesOf }) => {
-  const made = new Map<ServerName, Promise<Published>>();
-  const make = async (name: ServerName): Promise<Published> => {
+  const cache = new Map<ServerName, Promise<Published>>();
+  const build = async (name: ServerName): Promise<Published> => {
     const { publish } = await import("./published.ts");
-    return publish(name, await routesOf(name), FOLDER);
+    return publish(name, await routesOf(name), BASE_PATH);
   };
-  const send = async (reply: FastifyReply, asked: string): Promise<FastifyReply> => {
-    const name = names.find((one) => asked === one || asked === `${one}.json`);
+  const send = async (reply: FastifyReply, requested: string): Promise<FastifyReply> => {
+    const name = names.find((one) => requested === one || requested === `${one}.json`);
     if (name === undefined)
-      throw new AppError("not_found", { what: `the API ${asked}` }, `the APIs are ${names.join(", ")}`);
-    const published = made.get(name) ?? make(name);
-    made.set(name, published);
+      throw new AppError("not_found", { what: `the API ${requested}` }, `the APIs are ${names.join(", ")}`);
+    const published = cache.get(name) ?? build(name);
+    cache.set(name, published);
     const { json, page, policy } = await published;
-    if (asked !== name) return reply.type("application/json; charset=utf-8").send(json);
+    if (requested !== name) return reply.type("application/json; charset=utf-8").send(json);
     return reply.type("text/html; charset=utf-8").header("content-security-policy", policy).send(page);
   };
 
-  app.get(FOLDER, { config: OPEN }, (_request, reply) => send(reply, "native"));
-  app.get<{ Params: { api: string } }>(`${FOLDER}/:api`, { config: OPEN }, ({ params }, reply) =>
+  app.get(BASE_PATH, { config: OPEN }, (_request, reply) => send(reply, "native"));
+  app.get<{ Params: { api: string } }>(`${BASE_PATH}/:api`, { config: OPEN }, ({ params }, reply) =>
     send(reply, params.api),
   );
 };

@@ -15,15 +15,15 @@ export function mapValues<T, U>(
 const ANY_KEY = "^.*$";
 
 /** Converts JSON Schema draft 7 to OpenAPI 3.1 (draft 2020-12), replacing named schemas with `$ref`. */
-export class Schemas {
+export class SchemaConverter {
   /** Keyed by serialized schema, because TypeBox copies a schema to make it optional. */
   readonly #names = new Map<string, string>();
   readonly #used = new Map<string, Json>();
 
   constructor(named: Json) {
     for (const [name, schema] of Object.entries(named)) {
-      const isWorthIt = isJson(schema) && (schema["type"] === "object" || "anyOf" in schema);
-      if (isWorthIt && !this.#names.has(keyOf(schema))) this.#names.set(keyOf(schema), name);
+      const isComposite = isJson(schema) && (schema["type"] === "object" || "anyOf" in schema);
+      if (isComposite && !this.#names.has(keyOf(schema))) this.#names.set(keyOf(schema), name);
     }
   }
 
@@ -35,32 +35,33 @@ export class Schemas {
   of(given: unknown): Json {
     if (!isJson(given)) return {};
     const name = this.#names.get(keyOf(given));
-    if (name === undefined) return this.#spelt(given);
+    if (name === undefined) return this.#convert(given);
     const { description, ...schema } = given;
-    if (!this.#used.has(name)) this.#used.set(name, this.#spelt(schema));
+    if (!this.#used.has(name)) this.#used.set(name, this.#convert(schema));
     return { $ref: `#/components/schemas/${name}`, ...(description !== undefined && { description }) };
   }
 
-  #spelt(schema: Json): Json {
+  #convert(schema: Json): Json {
     const { properties, patternProperties, items, additionalItems: _closed, required, ...rest } = schema;
-    const spelt: Record<string, unknown> = { ...rest };
+    const converted: Record<string, unknown> = { ...rest };
     const all = (list: readonly unknown[]) => list.map((one) => this.of(one));
-    for (const key of ["anyOf", "oneOf", "allOf"]) if (Array.isArray(rest[key])) spelt[key] = all(rest[key]);
+    for (const key of ["anyOf", "oneOf", "allOf"])
+      if (Array.isArray(rest[key])) converted[key] = all(rest[key]);
     if (isJson(rest["additionalProperties"]))
-      spelt["additionalProperties"] = this.of(rest["additionalProperties"]);
-    if (Array.isArray(required) && required.length > 0) spelt["required"] = required;
-    if (isJson(properties)) spelt["properties"] = mapValues(properties, (one) => this.of(one));
+      converted["additionalProperties"] = this.of(rest["additionalProperties"]);
+    if (Array.isArray(required) && required.length > 0) converted["required"] = required;
+    if (isJson(properties)) converted["properties"] = mapValues(properties, (one) => this.of(one));
     if (isJson(patternProperties)) {
       // Client generators recognize maps only by `additionalProperties`.
       const [[pattern, values] = [ANY_KEY, {}]] = Object.entries(patternProperties);
-      spelt["additionalProperties"] = this.of(values);
-      if (pattern !== ANY_KEY) spelt["propertyNames"] = { type: "string", pattern };
+      converted["additionalProperties"] = this.of(values);
+      if (pattern !== ANY_KEY) converted["propertyNames"] = { type: "string", pattern };
     }
-    if (Array.isArray(items)) Object.assign(spelt, { prefixItems: all(items), maxItems: items.length });
-    else if (items !== undefined) spelt["items"] = this.of(items);
+    if (Array.isArray(items)) Object.assign(converted, { prefixItems: all(items), maxItems: items.length });
+    else if (items !== undefined) converted["items"] = this.of(items);
     if (Array.isArray(rest["enum"]) && rest["enum"].every((value) => typeof value === "string"))
-      spelt["type"] = "string";
-    return spelt;
+      converted["type"] = "string";
+    return converted;
   }
 }
 

@@ -30,15 +30,15 @@ declare module "fastify" {
 type Reason = "malformed" | "unsupported" | "not_named";
 
 /** A rejected microversion. Each OpenStack service words the error differently. */
-export class VersionRefused extends AppError<"bad_request"> {
+export class MicroversionError extends AppError<"bad_request"> {
   readonly reason: Reason;
   /** The version string from the request. */
-  readonly wanted: string;
+  readonly requested: string;
 
-  constructor(reason: Reason, wanted: string) {
+  constructor(reason: Reason, requested: string) {
     super("bad_request", { field: HEADER, rule: "must name a version that is served" });
     this.reason = reason;
-    this.wanted = wanted;
+    this.requested = requested;
   }
 }
 
@@ -49,7 +49,7 @@ export function versionText({ major, minor }: Microversion): string {
   return `${major}.${minor}`;
 }
 
-export function reaches(version: Microversion, since: Microversion): boolean {
+export function isAtLeast(version: Microversion, since: Microversion): boolean {
   return version.major > since.major || (version.major === since.major && version.minor >= since.minor);
 }
 
@@ -57,28 +57,28 @@ export function reaches(version: Microversion, since: Microversion): boolean {
  * Extracts a service's version from the header: `3.7` from `compute 2.1, volume 3.7`. Null without a header. Throws
  * `MicroversionError` if it lists only other services.
  */
-function wantedOf(header: string | undefined, { name, aliases = [] }: Service): string | null {
+function requestedVersionText(header: string | undefined, { name, aliases = [] }: Service): string | null {
   if (header === undefined) return null;
   const names = new Set([name, ...aliases]);
   for (const part of header.split(",")) {
     const [service, ...version] = part.trim().split(/\s+/);
     if (names.has(service?.toLowerCase() ?? "")) return version.join(" ");
   }
-  throw new VersionRefused("not_named", header);
+  throw new MicroversionError("not_named", header);
 }
 
 /** Parses the requested version without a range check. Throws `MicroversionError` if it is malformed. */
 function readVersion(header: string | undefined, service: Service): Microversion {
-  const wanted = wantedOf(header, service);
-  if (wanted === null) return service.min;
-  if (wanted.toLowerCase() === "latest") return service.max;
-  const [, major, minor] = NUMBER.exec(wanted) ?? [];
-  if (major === undefined || minor === undefined) throw new VersionRefused("malformed", wanted);
+  const requested = requestedVersionText(header, service);
+  if (requested === null) return service.min;
+  if (requested.toLowerCase() === "latest") return service.max;
+  const [, major, minor] = NUMBER.exec(requested) ?? [];
+  if (major === undefined || minor === undefined) throw new MicroversionError("malformed", requested);
   return { major: Number(major), minor: Number(minor) };
 }
 
-function isServed(version: Microversion, { min, max }: Service): boolean {
-  return reaches(version, min) && reaches(max, version);
+function isSupported(version: Microversion, { min, max }: Service): boolean {
+  return isAtLeast(version, min) && isAtLeast(max, version);
 }
 
 /** Negotiates the microversion for all routes of this plugin and rejects unsupported ones. */
@@ -87,7 +87,7 @@ export function negotiateVersions(app: FastifyInstance, service: Service): void 
     const version = readVersion(headerOf(request.headers), service);
     // An unsupported minor version is still echoed in the error response's header.
     if (version.major === service.max.major) request.microversion = version;
-    if (!isServed(version, service)) throw new VersionRefused("unsupported", versionText(version));
+    if (!isSupported(version, service)) throw new MicroversionError("unsupported", versionText(version));
     done();
   });
 }
@@ -98,7 +98,11 @@ export function negotiateVersions(app: FastifyInstance, service: Service): void 
  *
  * @param idHeaders Header names for the request id.
  */
-export function markAnswers(app: FastifyInstance, service: Service, idHeaders: readonly string[]): void {
+export function addOpenStackHeaders(
+  app: FastifyInstance,
+  service: Service,
+  idHeaders: readonly string[],
+): void {
   app.decorateRequest("microversion", null);
   app.addHook("onSend", (request, reply, _payload, done) => {
     const id = request.id.startsWith("req-") ? request.id : `req-${request.id}`;

@@ -1,30 +1,30 @@
 /** Maximum length of a value echoed in an error message. */
-const SHOWN_CHARS_MAX = 1024;
+const ECHO_CHARS_MAX = 1024;
 
 /** Characters that Python's `repr` escapes: all invisible ones except the space. */
 const INVISIBLE = /[\p{C}\p{Zl}\p{Zp}]|(?! )\p{Zs}/gu;
-const SHORT: Readonly<Record<string, string>> = { "\n": "\\n", "\r": "\\r", "\t": "\\t" };
+const SHORT_ESCAPES: Readonly<Record<string, string>> = { "\n": "\\n", "\r": "\\r", "\t": "\\t" };
 
 /**
  * Formats a JSON value like Python's `repr`: `{'name': None}`. OpenStack errors quote values this way, and some clients
  * compare the messages.
  */
 export function repr(value: unknown): string {
-  return cut(whole(value));
+  return truncate(fullRepr(value));
 }
 
 /** Formats a value like Python's `str`: strings are not quoted. */
 export function str(value: unknown): string {
-  return typeof value === "string" ? cut(value) : repr(value);
+  return typeof value === "string" ? truncate(value) : repr(value);
 }
 
-function whole(value: unknown): string {
+function fullRepr(value: unknown): string {
   if (typeof value === "string") return quoted(value);
   if (typeof value === "number") return String(value);
   if (typeof value === "boolean") return value ? "True" : "False";
-  if (Array.isArray(value)) return `[${value.map(whole).join(", ")}]`;
+  if (Array.isArray(value)) return `[${value.map(fullRepr).join(", ")}]`;
   if (typeof value === "object" && value !== null) {
-    const pairs = Object.entries(value).map(([key, one]) => `${quoted(key)}: ${whole(one)}`);
+    const pairs = Object.entries(value).map(([key, one]) => `${quoted(key)}: ${fullRepr(one)}`);
     return `{${pairs.join(", ")}}`;
   }
   return "None";
@@ -35,7 +35,7 @@ function quoted(text: string): string {
   const escaped = text
     .replaceAll("\\", "\\\\")
     .replaceAll(quote, `\\${quote}`)
-    .replaceAll(INVISIBLE, (character) => SHORT[character] ?? escapeOf(character));
+    .replaceAll(INVISIBLE, (character) => SHORT_ESCAPES[character] ?? escapeOf(character));
   return `${quote}${escaped}${quote}`;
 }
 
@@ -46,6 +46,6 @@ function escapeOf(character: string): string {
   return code < 0x1_0000 ? `\\u${hex(4)}` : `\\U${hex(8)}`;
 }
 
-function cut(text: string): string {
-  return text.length <= SHOWN_CHARS_MAX ? text : `${text.slice(0, SHOWN_CHARS_MAX)}…`;
+function truncate(text: string): string {
+  return text.length <= ECHO_CHARS_MAX ? text : `${text.slice(0, ECHO_CHARS_MAX)}…`;
 }

@@ -6,7 +6,7 @@ import { preflight } from "#agent/bootstrap/preflight/preflight.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { ClusterIdentity } from "#agent/ports/store.ts";
 import type { BootstrapRequest } from "#shared/bootstrap/config.ts";
-import { LEVEL_KNOWN } from "#shared/registry/level.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/level.ts";
 import type { CommandOf } from "#shared/registry/commands.ts";
 import { POLICY_DEFAULT } from "#shared/registry/records/cluster.ts";
 import { AppError } from "#shared/errors/app-error.ts";
@@ -71,7 +71,7 @@ export async function createCluster(
 
 /** Raises the rules level to the highest this version supports; a new cluster has no older members. */
 async function raiseLevel(registry: Registry, signal: AbortSignal): Promise<void> {
-  for (let to = registry.state.level + 1; to <= LEVEL_KNOWN; to += 1) {
+  for (let to = registry.state.level + 1; to <= SUPPORTED_LEVEL; to += 1) {
     await registry.submit({ type: "level.raise", to }, { by: "agent", timeoutMs: COMMIT_MS_MAX, signal });
   }
 }

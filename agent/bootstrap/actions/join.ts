@@ -3,17 +3,17 @@ import type { BootstrapDeps } from "#agent/bootstrap/attempt/deps.ts";
 import { withRetries } from "#agent/bootstrap/attempt/retry.ts";
 import {
   authenticate,
-  receiveRehearsed,
+  receiveDryRunResult,
   receiveVerdict,
-  type Application,
-  type ProvenCluster,
+  type JoinApplication,
+  type AuthenticatedCluster,
 } from "#agent/bootstrap/joining/join-client.ts";
-import { proverOf } from "#agent/bootstrap/joining/prover.ts";
-import { trySponsors } from "#agent/bootstrap/joining/try-sponsors.ts";
+import { createJoinProver } from "#agent/bootstrap/joining/prover.ts";
+import { tryMembers } from "#agent/bootstrap/joining/try-sponsors.ts";
 import { preflight, type Preflight } from "#agent/bootstrap/preflight/preflight.ts";
-import type { JoinVerdict } from "#agent/bootstrap/protocol/join-messages.ts";
+import type { JoinResult } from "#agent/bootstrap/protocol/join-messages.ts";
 import type { ClusterIdentity } from "#agent/ports/store.ts";
-import type { StrangerChannel } from "#agent/ports/transport.ts";
+import type { NonMemberChannel } from "#agent/ports/transport.ts";
 import type { BootstrapRequest } from "#shared/bootstrap/config.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { NewMember } from "#shared/registry/records/member.ts";
@@ -37,14 +37,14 @@ import type { NewMember } from "#shared/registry/records/member.ts";
 /** Timeout for replicating the registry up to the entry that added this host. */
 const CATCH_UP_MS_MAX = 60_000;
 
-interface Admitted extends ProvenCluster {
-  readonly verdict: JoinVerdict;
+interface Admitted extends AuthenticatedCluster {
+  readonly verdict: JoinResult;
 }
 
 /**
  * Joins the cluster at one of the requested addresses. Resolves once the local registry includes this host's join.
  * Rolls back local changes on failure. A member record that was already committed is harmless: the host gets the same
- * uid next time and cannot vote until its bootstrap completes (see `Announcer`).
+ * uid next time and cannot vote until its bootstrap completes (see `MemberRecordUpdater`).
  */
 export async function joinCluster(
   deps: BootstrapDeps,
@@ -54,39 +54,39 @@ export async function joinCluster(
   const { step } = deps;
   const { member, chosen } = await step("preflight", () => preflight(deps, request, signal));
   const application = applicationOf(request, member);
-  const prover = proverOf(deps, request.credentials);
-  const converse = async (channel: StrangerChannel): Promise<Admitted> => {
+  const prover = createJoinProver(deps, request.credentials);
+  const runProtocol = async (channel: NonMemberChannel): Promise<Admitted> => {
     const cluster = await step("authenticate", () =>
       authenticate({ prover, clock: deps.clock }, channel, application, signal),
     );
     return { ...cluster, verdict: await step("admit", () => receiveVerdict(channel, signal)) };
   };
   return withRetries(deps, request, signal, async () => {
-    const admitted = await trySponsors(deps, request, prover, converse, signal);
+    const admitted = await tryMembers(deps, request, prover, runProtocol, signal);
     return step("catch_up", () => follow(deps, admitted, chosen, signal));
   });
 }
 
 /** Checks, without changing anything, whether the cluster would admit this host. Rejects with the reason if not. */
-export async function rehearseJoin(
+export async function dryRunJoin(
   deps: BootstrapDeps,
   request: BootstrapRequest,
   signal: AbortSignal,
 ): Promise<void> {
   const { member } = await preflight(deps, request, signal);
-  const application: Application = { ...applicationOf(request, member), rehearse: true };
-  const prover = proverOf(deps, request.credentials);
-  const converse = async (channel: StrangerChannel): Promise<void> => {
+  const application: JoinApplication = { ...applicationOf(request, member), rehearse: true };
+  const prover = createJoinProver(deps, request.credentials);
+  const runProtocol = async (channel: NonMemberChannel): Promise<void> => {
     await authenticate({ prover, clock: deps.clock }, channel, application, signal);
-    await receiveRehearsed(channel, signal);
+    await receiveDryRunResult(channel, signal);
   };
-  await trySponsors(deps, request, prover, converse, signal);
+  await tryMembers(deps, request, prover, runProtocol, signal);
 }
 
 function applicationOf(
   { clusterName, identity, requiredVersion }: BootstrapRequest,
   member: NewMember,
-): Application {
+): JoinApplication {
   const { uid, overrideRackId } = identity;
   return {
     member,

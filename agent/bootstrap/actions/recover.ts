@@ -2,13 +2,13 @@ import { randomUUID } from "node:crypto";
 
 import type { BootstrapDeps } from "#agent/bootstrap/attempt/deps.ts";
 import { preflight, type Preflight } from "#agent/bootstrap/preflight/preflight.ts";
-import { survey, type Found } from "#agent/bootstrap/recovery/survey.ts";
-import type { HeldCopy } from "#agent/ports/registry.ts";
+import { findRecoverySource, type RecoverySource } from "#agent/bootstrap/recovery/survey.ts";
+import type { LocalRegistryCopy } from "#agent/ports/registry.ts";
 import type { ClusterIdentity } from "#agent/ports/store.ts";
 import type { BootstrapRequest } from "#shared/bootstrap/config.ts";
-import { planOf, type RecoveryPlan } from "#shared/bootstrap/recovery.ts";
+import { buildRecoveryPlan, type RecoveryPlan } from "#shared/bootstrap/recovery.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { recovered } from "#shared/registry/recovery.ts";
+import { recoverState } from "#shared/registry/recovery.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 // Steps of a recovery, starting at `POST /v1/bootstrap/recover_cluster`:
@@ -27,7 +27,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 const START_MS_MAX = 15_000;
 
 /** Everything that a recovery decides before it changes anything. */
-interface Prepared extends Found {
+interface PreparedRecovery extends RecoverySource {
   readonly plan: RecoveryPlan;
   /** The registry as it will be after the recovery. */
   readonly after: RegistryState;
@@ -89,7 +89,7 @@ export async function recoverCluster(
 }
 
 /** Returns the recovery plan without changing anything. Queries agents and rejects as a real recovery would. */
-export async function rehearseRecovery(
+export async function dryRunRecovery(
   deps: BootstrapDeps,
   request: BootstrapRequest,
   signal: AbortSignal,
@@ -102,17 +102,17 @@ async function prepare(
   deps: BootstrapDeps,
   request: BootstrapRequest,
   signal: AbortSignal,
-): Promise<Prepared> {
+): Promise<PreparedRecovery> {
   const { step, clock } = deps;
   const { uid = null, overrideRackId = false } = request.identity;
   const { member, chosen } = await step("preflight", () => preflight(deps, request, signal));
-  const found = await step("survey", () => survey(deps, request, signal));
+  const found = await step("survey", () => findRecoverySource(deps, request, signal));
   await refuseWrongCredentials(deps, request, found.state);
   const { choice, state, unseen } = found;
   const { incarnation } = choice;
-  const after = recovered(state, { member, uid, overrideRackId, at: clock.now(), incarnation });
+  const after = recoverState(state, { member, uid, overrideRackId, at: clock.now(), incarnation });
   refuseToReplaceAlive(found, after, member.peer);
-  const plan = planOf(choice, after, { self: member.peer, unseen });
+  const plan = buildRecoveryPlan(choice, after, { self: member.peer, unseen });
   return { ...found, plan, after, chosen };
 }
 
@@ -131,13 +131,13 @@ async function refuseWrongCredentials(
 
 /** Refuses to take the uid of a responding member, which is not lost and could run the recovery itself. */
 function refuseToReplaceAlive(
-  { answered, state }: Found,
+  { responders, state }: RecoverySource,
   after: Readonly<RegistryState>,
   self: string,
 ): void {
   const uid = after.members.get(self)?.uid;
   const former = [...state.members.values()].find((member) => member.uid === uid);
-  const where = former === undefined ? undefined : answered.get(former.peer);
+  const where = former === undefined ? undefined : responders.get(former.peer);
   if (former === undefined || former.peer === self || where === undefined) return;
   const rule = `the node ${uid} (${former.name}) answers at ${where}; recover the cluster on that host, or name a node that is lost`;
   throw new AppError("config_error", { field: "node.identity.uid", rule });
@@ -146,7 +146,7 @@ function refuseToReplaceAlive(
 /** Backs up both what the recovery will replace on this host and the copy that it starts from. */
 async function backUp(
   { backups, log }: Pick<BootstrapDeps, "backups" | "log">,
-  { own, choice, state }: Found,
+  { own, choice, state }: RecoverySource,
 ): Promise<void> {
   if (own !== null) {
     const { path } = await backups.save(own.state, own.identity);
@@ -171,7 +171,7 @@ async function backUp(
  */
 async function refuseIfResumed(
   { runtime }: Pick<BootstrapDeps, "runtime">,
-  { own, choice, state }: Found,
+  { own, choice, state }: RecoverySource,
 ): Promise<void> {
   const now = own === null ? null : ((await runtime.copy())?.state ?? null);
   const unchanged = own === null || (now !== null && isCovered(now, own, { choice, state }));
@@ -183,8 +183,8 @@ async function refuseIfResumed(
 /** Whether the recovery keeps every entry that this host holds now. */
 function isCovered(
   { term, index }: Readonly<RegistryState>,
-  own: HeldCopy,
-  { choice: { chosen }, state }: Pick<Found, "choice" | "state">,
+  own: LocalRegistryCopy,
+  { choice: { chosen }, state }: Pick<RecoverySource, "choice" | "state">,
 ): boolean {
   if (term === own.state.term && index === own.state.index) return true;
   const { clusterId, incarnation } = own.identity;

@@ -1,22 +1,22 @@
-import { rehearseJoin } from "./join.ts";
-import { rehearseRecovery } from "./recover.ts";
+import { dryRunJoin } from "./join.ts";
+import { dryRunRecovery } from "./recover.ts";
 import { timeLimit } from "#agent/bootstrap/attempt/deadline.ts";
 import type { BootstrapDeps } from "#agent/bootstrap/attempt/deps.ts";
 import { AttemptFailed, failureOf } from "#agent/bootstrap/attempt/failure.ts";
-import { unrecorded } from "#agent/bootstrap/attempt/steps.ts";
-import { inspectFolder } from "#agent/bootstrap/preflight/check-folder.ts";
+import { runUnrecorded } from "#agent/bootstrap/attempt/steps.ts";
+import { inspectDirectory } from "#agent/bootstrap/preflight/check-folder.ts";
 import { preflight } from "#agent/bootstrap/preflight/preflight.ts";
 import type { Validation } from "#agent/ports/bootstrap.ts";
 import type { BootstrapRequest } from "#shared/bootstrap/config.ts";
 import type { BootstrapAction } from "#shared/bootstrap/machine.ts";
 
 /** A dry run is time-limited because an API caller waits for its result. */
-const REHEARSAL_MS_MAX = 60_000;
+const DRY_RUN_TIMEOUT_MS = 60_000;
 
-const TOO_LONG = new AttemptFailed({
+const TIMEOUT_ERROR = new AttemptFailed({
   code: "connect_error",
   details: {
-    message: `the agents that were asked gave no answer within ${REHEARSAL_MS_MAX / 1000} s; name fewer of them, or others`,
+    message: `the agents that were asked gave no answer within ${DRY_RUN_TIMEOUT_MS / 1000} s; name fewer of them, or others`,
   },
 });
 
@@ -24,24 +24,24 @@ const TOO_LONG = new AttemptFailed({
  * Runs all local and remote checks of a bootstrap action without changing anything. A failed check is returned as a
  * result; rejects only when the signal aborts.
  */
-export async function rehearse(
+export async function dryRunBootstrap(
   given: Omit<BootstrapDeps, "step">,
   action: BootstrapAction,
   request: BootstrapRequest,
   signal: AbortSignal,
 ): Promise<Validation> {
-  const deps = { ...given, checkFolder: given.checkFolder ?? inspectFolder, step: unrecorded };
-  await using limit = timeLimit(deps.clock, REHEARSAL_MS_MAX, signal, TOO_LONG);
+  const deps = { ...given, checkDirectory: given.checkDirectory ?? inspectDirectory, step: runUnrecorded };
+  await using limit = timeLimit(deps.clock, DRY_RUN_TIMEOUT_MS, signal, TIMEOUT_ERROR);
   try {
     switch (action) {
       case "create_cluster":
         await preflight(deps, request, limit.signal);
         return { ok: true };
       case "join_cluster":
-        await rehearseJoin(deps, request, limit.signal);
+        await dryRunJoin(deps, request, limit.signal);
         return { ok: true };
       case "recover_cluster":
-        return { ok: true, recovery: await rehearseRecovery(deps, request, limit.signal) };
+        return { ok: true, recovery: await dryRunRecovery(deps, request, limit.signal) };
     }
   } catch (error) {
     signal.throwIfAborted();

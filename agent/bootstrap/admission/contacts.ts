@@ -5,7 +5,7 @@ import type { Member } from "#shared/registry/records/member.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /** All members as contacts for a new host, best first: this agent, the voters, the other members, and failed members last. */
-export function contactsIn(
+export function rankedContacts(
   state: Readonly<RegistryState>,
   {
     self,

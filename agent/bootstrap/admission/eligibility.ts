@@ -1,6 +1,6 @@
 import type { JoinHello } from "#agent/bootstrap/protocol/join-messages.ts";
 import { isSameClusterName } from "#shared/bootstrap/cluster-name.ts";
-import { isOlder, isVendorsVersion } from "#shared/lib/compare-versions.ts";
+import { isOlder, isRedisEnterpriseVersion } from "#shared/lib/compare-versions.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { epochMs, type EpochMs } from "#shared/lib/time.ts";
@@ -30,7 +30,7 @@ export function refuseIneligible(
       rule: `the cluster there is called ${name}`,
     });
   }
-  if (required_version !== undefined && !isVendorsVersion(required_version))
+  if (required_version !== undefined && !isRedisEnterpriseVersion(required_version))
     refuseOldMembers(state, required_version);
   const replaced = membersByUid(state).find(({ uid, peer }) => uid === want_uid && peer !== member.peer);
   // A host that rejoins with a new key, e.g. after missing a recovery, may still appear alive under its old key.
@@ -50,7 +50,10 @@ export function refuseIneligible(
  * Returns the error for a joiner whose name belongs to an unresponsive member, usually the same host before a
  * reinstall.
  */
-export function silentNamesake({ name, uid }: Pick<Member, "name" | "uid">): AppError<"config_error"> {
+export function unresponsiveNameHolderError({
+  name,
+  uid,
+}: Pick<Member, "name" | "uid">): AppError<"config_error"> {
   const rule = `${name} is the node ${uid} of the cluster, which does not answer; if this host takes its place, as after it was installed anew, join with node.identity.uid ${uid} (\`muster join HOST --uid ${uid}\`) once \`muster members\` calls it failed, or take it out first (\`muster remove ${name}\`)`;
   return new AppError("config_error", { field: "node.identity.uid", rule });
 }

@@ -1,4 +1,4 @@
-import { contactsIn } from "./contacts.ts";
+import { rankedContacts } from "./contacts.ts";
 import { encodeToken } from "#agent/bootstrap/protocol/token.ts";
 import type { TokenSecrets } from "#agent/ports/credentials.ts";
 import type { Registry, SubmitOptions } from "#agent/ports/registry.ts";
@@ -28,7 +28,7 @@ export async function issueToken(
   { ttlMs, note }: { readonly ttlMs: number; readonly note: string },
   options: SubmitOptions,
 ): Promise<IssuedToken> {
-  const { id, secret, keys } = tokens.draw();
+  const { id, secret, keys } = tokens.generate();
   const { result } = await registry.submit(
     { type: "token.create", id, keys, note, ttl_ms: ttlMs, created_by: options.by },
     options,
@@ -37,7 +37,7 @@ export async function issueToken(
   const { cluster } = registry.state;
   if (cluster === null) throw new AppError("not_in_cluster", {});
   const { voters } = registry.status().config;
-  const peers = contactsIn(registry.state, { self, voters }).slice(0, TOKEN_PEERS_MAX);
+  const peers = rankedContacts(registry.state, { self, voters }).slice(0, TOKEN_PEERS_MAX);
   const token = encodeToken({ id, secret, clusterId: cluster.id, peers });
   return { id, token, expiresAt: epochMs(result.value.expires_at) };
 }

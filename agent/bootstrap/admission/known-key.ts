@@ -8,7 +8,7 @@ import type { Member, NewMember } from "#shared/registry/records/member.ts";
 const CONNECT_MS_MAX = 3000;
 
 export interface KnownKeyDeps {
-  readonly transport: Pick<Transport, "answers" | "onPeer">;
+  readonly transport: Pick<Transport, "isResponsive" | "onPeer">;
   readonly registry: Registry;
   readonly clock: Clock;
 }
@@ -20,7 +20,7 @@ export async function refuseKnownKey(deps: KnownKeyDeps, joiner: NewMember): Pro
   const { voters, outgoing, learners } = registry.status().config;
   const refusal = knownKeyRefusal({
     owner,
-    answers: owner !== null && (await answersElsewhere(deps, owner, joiner)),
+    isResponsive: owner !== null && (await isKeyInUseElsewhere(deps, owner, joiner)),
     votes: [...voters, ...outgoing, ...learners].includes(joiner.peer),
   });
   if (refusal !== null) throw refusal;
@@ -31,7 +31,7 @@ export async function refuseKnownKey(deps: KnownKeyDeps, joiner: NewMember): Pro
  * already closed its links. If two clones join concurrently the first may not be connected yet, so this waits for it
  * when the addresses differ.
  */
-async function answersElsewhere(
+async function isKeyInUseElsewhere(
   { transport, clock }: KnownKeyDeps,
   { peer, status, mesh_addrs }: Member,
   joiner: NewMember,
@@ -40,7 +40,7 @@ async function answersElsewhere(
   using _watch = transport.onPeer((event) => {
     if (event.type === "up" && event.peer === peer) connected.resolve(true);
   });
-  if (await transport.answers(peer)) return true;
+  if (await transport.isResponsive(peer)) return true;
   if (status === "active" || joiner.mesh_addrs.some((address) => mesh_addrs.includes(address))) return false;
   const over = new AbortController();
   const late = clock.sleep(CONNECT_MS_MAX, over.signal).then(

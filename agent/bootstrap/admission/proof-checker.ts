@@ -2,7 +2,7 @@ import type { JoinHello } from "#agent/bootstrap/protocol/join-messages.ts";
 import type { JoinProofs, Scram, ScramBinding } from "#agent/ports/credentials.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
-import { userCalled, usersByUid } from "#shared/registry/queries/users.ts";
+import { findUserByName, usersByUid } from "#shared/registry/queries/users.ts";
 import { loginOf } from "#shared/registry/rights.ts";
 import type { Login, User } from "#shared/registry/records/user.ts";
 
@@ -54,16 +54,16 @@ export async function proofCheckerFor(deps: Deps, hello: JoinHello): Promise<Pro
   const { means } = hello;
   switch (means.by) {
     case "password":
-      return forPassword(deps, means.username, hello.client_nonce);
+      return passwordChecker(deps, means.username, hello.client_nonce);
     case "token":
-      return forToken(deps, means.id);
+      return joinTokenChecker(deps, means.id);
     case "certificate":
-      return forCertificate(deps, means.chain);
+      return certificateChecker(deps, means.chain);
   }
 }
 
-function forPassword({ scram, registry }: Deps, username: string, nonce: string): ProofChecker {
-  const user = userCalled(registry.state.users, username);
+function passwordChecker({ scram, registry }: Deps, username: string, nonce: string): ProofChecker {
+  const user = findUserByName(registry.state.users, username);
   const [reference] = usersByUid(registry.state);
   if (reference === undefined) throw new AppError("not_in_cluster", {});
   const server = scram.server({ username, nonce }, user?.verifier ?? null, reference.verifier);
@@ -72,16 +72,16 @@ function forPassword({ scram, registry }: Deps, username: string, nonce: string)
     check: async (proof, binding) => {
       const signature = server.check(proof, binding);
       // The user may have been changed or deleted since the challenge.
-      const current = userCalled(registry.state.users, username);
+      const current = findUserByName(registry.state.users, username);
       if (signature === null || current?.verifier.stored_key !== user?.verifier.stored_key)
         throw new WrongProof();
-      const admin = administrator(current);
+      const admin = requireAdministrator(current);
       return { by: admin.name, login: loginOf(admin), signature };
     },
   };
 }
 
-async function forToken({ proofs, registry }: Deps, id: string): Promise<ProofChecker> {
+async function joinTokenChecker({ proofs, registry }: Deps, id: string): Promise<ProofChecker> {
   if (!registry.state.tokens.has(id)) await refresh(registry);
   return {
     challenge: { nonce: proofs.nonce() },
@@ -104,7 +104,7 @@ async function forToken({ proofs, registry }: Deps, id: string): Promise<ProofCh
   };
 }
 
-function forCertificate({ proofs, registry }: Deps, chain: string): ProofChecker {
+function certificateChecker({ proofs, registry }: Deps, chain: string): ProofChecker {
   return {
     challenge: { nonce: proofs.nonce() },
     check: async (signature, binding) => {
@@ -115,17 +115,17 @@ function forCertificate({ proofs, registry }: Deps, chain: string): ProofChecker
           "this cluster trusts no certificate authority yet: an administrator sets its mtls_trusted_ca (PUT /v1/cluster), or join with a password or a token";
         throw new AppError("access_denied", {}, text);
       }
-      const name = await countedAsGuess(() =>
+      const name = await countDenialAsWrongProof(() =>
         proofs.certificates.holderOf({ chain, signature, binding, trustedCa }),
       );
-      const user = administrator(state.users.get(name) ?? null, `the certificate is ${name}'s; `);
+      const user = requireAdministrator(state.users.get(name) ?? null, `the certificate is ${name}'s; `);
       return { by: name, login: loginOf(user) };
     },
   };
 }
 
 /** Converts `access_denied` (bad signature or rejected certificate) to the rate-limited `WrongProof`. */
-async function countedAsGuess(work: () => Promise<string>): Promise<string> {
+async function countDenialAsWrongProof(work: () => Promise<string>): Promise<string> {
   try {
     return await work();
   } catch (error) {
@@ -134,7 +134,7 @@ async function countedAsGuess(work: () => Promise<string>): Promise<string> {
   }
 }
 
-function administrator(user: User | null, prefix = ""): User {
+function requireAdministrator(user: User | null, prefix = ""): User {
   if (user?.role === "admin") return user;
   throw new AppError("access_denied", {}, `${prefix}only an administrator may let a host join`);
 }

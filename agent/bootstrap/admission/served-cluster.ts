@@ -13,7 +13,7 @@ export interface ServedClusterDeps {
  * Returns the identity of the cluster that this agent serves. Rejects with `not_in_cluster`, or with `overloaded` while
  * the local registry is quarantined.
  */
-export async function servedCluster({
+export async function requireServingCluster({
   registry,
   identity,
   isMember,

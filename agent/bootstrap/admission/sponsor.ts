@@ -1,11 +1,11 @@
 import { Value } from "typebox/value";
 
-import { contactsIn } from "./contacts.ts";
-import { logTime, refuseIneligible, silentNamesake, tokenRefusal } from "./eligibility.ts";
+import { rankedContacts } from "./contacts.ts";
+import { logTime, refuseIneligible, unresponsiveNameHolderError, tokenRefusal } from "./eligibility.ts";
 import { refuseKnownKey, type KnownKeyDeps } from "./known-key.ts";
-import { peerGuesses } from "./peer-guesses.ts";
+import { authRateLimitKeys } from "./peer-guesses.ts";
 import { proofCheckerFor, WrongProof, type Authenticated } from "./proof-checker.ts";
-import { servedCluster, type ServedClusterDeps } from "./served-cluster.ts";
+import { requireServingCluster, type ServedClusterDeps } from "./served-cluster.ts";
 import { joinBinding } from "#agent/bootstrap/protocol/channel-binding.ts";
 import {
   AnyVersion,
@@ -14,15 +14,15 @@ import {
   JoinProof,
   type JoinAcceptance,
   type JoinChallenge,
-  type JoinRehearsed,
-  type JoinVerdict,
+  type JoinDryRunResult,
+  type JoinResult,
 } from "#agent/bootstrap/protocol/join-messages.ts";
 import { receive } from "#agent/bootstrap/protocol/receive.ts";
 import type { Clock } from "#agent/ports/clock.ts";
-import type { GuessLimit, JoinProofs, Scram } from "#agent/ports/credentials.ts";
+import type { LoginThrottle, JoinProofs, Scram } from "#agent/ports/credentials.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { ClusterIdentity } from "#agent/ports/store.ts";
-import type { StrangerChannel } from "#agent/ports/transport.ts";
+import type { NonMemberChannel } from "#agent/ports/transport.ts";
 import { clockOffsetMs } from "#shared/bootstrap/clock-offset.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { Refusal } from "#shared/errors/kinds.ts";
@@ -32,7 +32,7 @@ import type { CommandOf } from "#shared/registry/commands.ts";
 import type { Expectation } from "#shared/registry/envelope.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import { NewMember } from "#shared/registry/records/member.ts";
-import { admission } from "#shared/registry/reducers/admission.ts";
+import { checkAdmission } from "#shared/registry/reducers/admission.ts";
 import { versionOf } from "#shared/registry/versions.ts";
 
 /** Timeout for the joiner's authentication proof, which requires computing a password hash. */
@@ -43,30 +43,30 @@ const PROOF_MS_MAX = 10_000;
  */
 const VERDICT_MS_MAX = 12_000;
 
-export interface SponsorDeps extends ServedClusterDeps, KnownKeyDeps {
+export interface JoinServerDeps extends ServedClusterDeps, KnownKeyDeps {
   /** This agent's own peer id. */
   readonly self: MemberId;
   readonly scram: Scram;
   readonly proofs: JoinProofs;
   /** Rate limiter for failed authentications by non-members. */
-  readonly guesses: GuessLimit;
+  readonly guesses: LoginThrottle;
   readonly clock: Clock;
   readonly log: Log;
   /** Whether this agent sees the member alive. */
   readonly isAlive: (peer: MemberId) => boolean;
 }
 
-export interface SponsorOptions {
+export interface JoinServerOptions {
   /** Maximum allowed clock offset between the joining host and this host. */
   readonly clockLimitMs?: number;
 }
 
 /** Server side of the join protocol (the sponsor): admits hosts that hold a password, join token or certificate. */
-export class Sponsor {
-  readonly #deps: SponsorDeps;
+export class JoinServer {
+  readonly #deps: JoinServerDeps;
   readonly #clockLimitMs: number;
 
-  constructor(deps: SponsorDeps, { clockLimitMs = JOIN_CLOCK_OFFSET_MS_MAX }: SponsorOptions = {}) {
+  constructor(deps: JoinServerDeps, { clockLimitMs = JOIN_CLOCK_OFFSET_MS_MAX }: JoinServerOptions = {}) {
     this.#deps = deps;
     this.#clockLimitMs = clockLimitMs;
   }
@@ -75,11 +75,11 @@ export class Sponsor {
    * Handles a join from its first message. Resolves when the host is admitted or passes a dry run; rejects with the
    * refusal.
    */
-  async answer(channel: StrangerChannel, opening: unknown): Promise<void> {
+  async handle(channel: NonMemberChannel, opening: unknown): Promise<void> {
     const { clock, registry, log } = this.#deps;
     const heardAt = clock.now();
-    const hello = helloIn(channel, opening);
-    const cluster = await servedCluster(this.#deps);
+    const hello = parseHello(channel, opening);
+    const cluster = await requireServingCluster(this.#deps);
     const { authenticated, offset } = await this.#authenticate(channel, hello, { cluster, heardAt });
     const { by, login, token, signature } = authenticated;
     await channel.send({
@@ -94,7 +94,7 @@ export class Sponsor {
     const until = clock.monotonicMs() + VERDICT_MS_MAX;
     if (hello.rehearse === true) {
       await this.#checkAdmission(hello, command, until);
-      await channel.send({ rehearsed: true } satisfies JoinRehearsed);
+      await channel.send({ rehearsed: true } satisfies JoinDryRunResult);
       log.info({ joiner: channel.remote, by }, "join dry run passed");
       return;
     }
@@ -107,13 +107,13 @@ export class Sponsor {
       ...(lineage === undefined ? {} : { lineage }),
       contacts: this.#contactsFor(channel.remote),
       join_index: index,
-    } satisfies JoinVerdict);
+    } satisfies JoinResult);
     log.info({ joiner: channel.remote, uid, index, by, tokenId: token }, "admitted a joining host");
   }
 
   /** Checks the joiner's proof. `offset`: how far its clock is ahead of this host's, in milliseconds. */
   async #authenticate(
-    channel: StrangerChannel,
+    channel: NonMemberChannel,
     hello: JoinHello,
     { cluster, heardAt }: { readonly cluster: ClusterIdentity; readonly heardAt: number },
   ): Promise<{ readonly authenticated: Authenticated; readonly offset: number }> {
@@ -122,16 +122,21 @@ export class Sponsor {
     const checker = await proofCheckerFor(this.#deps, hello);
     const { clusterId, incarnation } = cluster;
     const challenge: JoinChallenge = { ...checker.challenge, cluster_id: clusterId, incarnation };
-    const askedAt = clock.now();
+    const serverSentAt = clock.now();
     await channel.send(challenge);
     const { proof, clock_ms } = await receive(channel, JoinProof, { timeoutMs: PROOF_MS_MAX });
-    const found = await this.#deps.guesses.judge(
-      peerGuesses(channel, hello.means.by),
-      () => checker.check(proof, joinBinding(joiner, self, hello, challenge)).catch(wrongProof),
+    const found = await this.#deps.guesses.attempt(
+      authRateLimitKeys(channel, hello.means.by),
+      () => checker.check(proof, joinBinding(joiner, self, hello, challenge)).catch(catchWrongProof),
       (one) => one instanceof WrongProof,
     );
     if (found instanceof WrongProof) throw found.refusal;
-    const offset = clockOffsetMs({ sentAt: hello.clock_ms, heardAt, askedAt, gotAt: clock_ms });
+    const offset = clockOffsetMs({
+      clientSentAt: hello.clock_ms,
+      serverReceivedAt: heardAt,
+      serverSentAt,
+      clientReceivedAt: clock_ms,
+    });
     return { authenticated: found, offset };
   }
 
@@ -147,13 +152,17 @@ export class Sponsor {
     const { registry, clock, isAlive } = this.#deps;
     const check = async (): Promise<Expectation> => {
       const { peer: id } = hello.member;
-      const judged: Expectation = { topic: "members", id, version: versionOf(registry.state, "members", id) };
+      const checkedVersion: Expectation = {
+        topic: "members",
+        id,
+        version: versionOf(registry.state, "members", id),
+      };
       await refuseKnownKey(this.#deps, hello.member);
       const { state } = registry;
       refuseIneligible({ state, isAlive }, hello);
-      const admitted = admission(state, command, logTime(state, clock.now()));
-      if (!admitted.ok) throw await this.#explained(admitted.refusal, command);
-      return judged;
+      const admitted = checkAdmission(state, command, logTime(state, clock.now()));
+      if (!admitted.ok) throw await this.#explainRefusal(admitted.refusal, command);
+      return checkedVersion;
     };
     if (hello.rehearse !== true) {
       try {
@@ -182,18 +191,20 @@ export class Sponsor {
       const timeoutMs = until - clock.monotonicMs();
       const { index, result } = await registry.submit(command, { ...as, expect, timeoutMs });
       if (result.ok) return { index, uid: result.value.uid };
-      if (result.refusal.kind !== "precondition_failed") throw await this.#explained(result.refusal, command);
+      if (result.refusal.kind !== "precondition_failed")
+        throw await this.#explainRefusal(result.refusal, command);
     }
   }
 
   /** Converts a registry refusal to an error, adding why a token is invalid or which member holds the name. */
-  async #explained(refusal: Refusal, { token, member }: CommandOf<"member.add">): Promise<AppError> {
+  async #explainRefusal(refusal: Refusal, { token, member }: CommandOf<"member.add">): Promise<AppError> {
     const { registry, clock, transport, self } = this.#deps;
     const { state } = registry;
     if (refusal.kind === "member_name_exists") {
       const holder = membersByUid(state).find(({ name }) => name === refusal.facts.name);
-      const isThere = holder === undefined || holder.peer === self || (await transport.answers(holder.peer));
-      return isThere ? AppError.of(refusal) : silentNamesake(holder);
+      const isThere =
+        holder === undefined || holder.peer === self || (await transport.isResponsive(holder.peer));
+      return isThere ? AppError.of(refusal) : unresponsiveNameHolderError(holder);
     }
     const explained =
       refusal.kind === "access_denied" && token !== undefined
@@ -203,12 +214,12 @@ export class Sponsor {
   }
 
   /** Members from which the new one can pull the registry, as many as fit into a frame. */
-  #contactsFor(joiner: MemberId): JoinVerdict["contacts"] {
+  #contactsFor(joiner: MemberId): JoinResult["contacts"] {
     const { registry, self } = this.#deps;
     const { voters } = registry.status().config;
-    const contacts: JoinVerdict["contacts"] = [];
+    const contacts: JoinResult["contacts"] = [];
     let bytes = 0;
-    for (const { peer, meshAddrs } of contactsIn(registry.state, { self, voters, without: joiner })) {
+    for (const { peer, meshAddrs } of rankedContacts(registry.state, { self, voters, without: joiner })) {
       const one = { peer, mesh_addrs: [...meshAddrs] };
       bytes += JSON.stringify(one).length;
       if (bytes > JOIN_FRAME_BYTES_MAX / 2 && contacts.length > 0) break;
@@ -218,7 +229,7 @@ export class Sponsor {
   }
 }
 
-function wrongProof(error: unknown): WrongProof {
+function catchWrongProof(error: unknown): WrongProof {
   if (error instanceof WrongProof) return error;
   throw error;
 }
@@ -227,7 +238,7 @@ function wrongProof(error: unknown): WrongProof {
  * Validates the first message and its claimed peer id. Throws `peer_refused`, `node_config_mismatch` or
  * `access_denied`.
  */
-function helloIn(channel: StrangerChannel, opening: unknown): JoinHello {
+function parseHello(channel: NonMemberChannel, opening: unknown): JoinHello {
   if (!Value.Check(JoinHello, opening)) {
     const version = Value.Check(AnyVersion, opening) ? opening.v : JOIN_PROTOCOL_VERSION;
     if (version === JOIN_PROTOCOL_VERSION) {

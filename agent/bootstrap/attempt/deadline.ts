@@ -4,7 +4,7 @@ import type { Clock } from "#agent/ports/clock.ts";
  * Stops waiting for work that cannot be cancelled, such as a file call on a hung mount. Rejects with the error that `late` makes after
  * `ms` milliseconds, or with the signal's reason. The work itself continues in the background and its outcome is ignored.
  */
-export async function within<T>(
+export async function raceTimeout<T>(
   work: Promise<T>,
   options: {
     readonly clock: Clock;
@@ -28,7 +28,7 @@ export async function within<T>(
 }
 
 /** Waits at most `ms` milliseconds for another agent, then rejects and aborts the signal that the work was given. */
-export async function answerWithin<T>(
+export async function withResponseTimeout<T>(
   clock: Clock,
   ms: number,
   signal: AbortSignal,
@@ -37,7 +37,7 @@ export async function answerWithin<T>(
   const over = new AbortController();
   const late = (): Error => new Error(`it did not answer within ${ms / 1000} s`);
   try {
-    return await within(work(AbortSignal.any([signal, over.signal])), { clock, ms, signal, late });
+    return await raceTimeout(work(AbortSignal.any([signal, over.signal])), { clock, ms, signal, late });
   } finally {
     over.abort();
   }

@@ -8,11 +8,11 @@ import type { Inventory } from "#agent/ports/inventory.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { ClusterRuntime } from "#agent/ports/registry.ts";
 import type { BootstrapStore, IdentityStore } from "#agent/ports/store.ts";
-import type { StrangerTransport } from "#agent/ports/transport.ts";
+import type { JoinTransport } from "#agent/ports/transport.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
 /** What identifies this host, whether it is in a cluster or not. */
-interface HostSelf {
+interface LocalHost {
   /** Peer id, derived from the host's key. */
   readonly peer: MemberId;
   readonly uuid: string;
@@ -24,13 +24,13 @@ interface HostSelf {
  * Checks a storage directory, creating a missing one if `mayCreate` is set. Resolves with the file system size in bytes
  * (null if unknown); rejects with `path_error`.
  */
-export type CheckFolder = (
+export type CheckDirectory = (
   path: string,
-  options: { readonly mayMake: boolean },
+  options: { readonly mayCreate: boolean },
 ) => Promise<{ readonly totalBytes: number | null }>;
 
 /** Compresses a copy of the registry for its transfer. */
-export interface CopyPacking {
+export interface CopyCompression {
   pack(text: Uint8Array): Promise<Uint8Array>;
   /** Rejects when the result would be larger than `bytes`. */
   unpack(packed: Uint8Array, bytes: number): Promise<Uint8Array>;
@@ -40,7 +40,7 @@ export interface BootstrapDeps {
   readonly store: BootstrapStore;
   readonly identity: IdentityStore;
   readonly runtime: ClusterRuntime;
-  readonly transport: StrangerTransport;
+  readonly transport: JoinTransport;
   readonly inventory: Inventory;
   readonly passwords: Passwords;
   readonly scram: Scram;
@@ -48,20 +48,20 @@ export interface BootstrapDeps {
   readonly backups: Backups;
   readonly clock: Clock;
   readonly log: Log;
-  readonly host: HostSelf;
+  readonly host: LocalHost;
   readonly resolvePeer: ResolvePeer;
   /** Resolves a host name to all its IP addresses. If absent, each name is treated as one agent. */
   readonly lookUp?: LookUp;
   /** URLs of this agent's REST API at this moment: `https://10.0.0.1:9443`. */
   readonly apiUrls: () => readonly string[];
   /** Storage directory check. Defaults to checking the real file system. */
-  readonly checkFolder?: CheckFolder;
+  readonly checkDirectory?: CheckDirectory;
   /** The agent's data directory. Storage directories outside it must already exist. If absent, any may be created. */
   readonly dataDir?: string;
   /** Directory of the API's Unix socket. Absent if there is no socket or it is inside the data directory. */
   readonly socketDirectory?: string;
   /** Compression for registry transfers. Defaults to zstd. */
-  readonly packing?: CopyPacking;
+  readonly packing?: CopyCompression;
   /** Generates the id of a new cluster. Default: a random UUID. */
   readonly newClusterId?: () => string;
   /**

@@ -30,12 +30,15 @@ export function failureOf(error: unknown, log: Log): BootstrapFailure {
  * interrupted by a restart has no id yet.
  */
 export function withIncident(state: BootstrapState, log: Log): BootstrapState {
-  if (state.name === "error") return { ...state, failure: identified(state.failure, log) };
+  if (state.name === "error") return { ...state, failure: ensureIncidentId(state.failure, log) };
   if (state.name !== "completed" || state.recovery === undefined) return state;
-  return { ...state, recovery: { ...state.recovery, failure: identified(state.recovery.failure, log) } };
+  return {
+    ...state,
+    recovery: { ...state.recovery, failure: ensureIncidentId(state.recovery.failure, log) },
+  };
 }
 
-function identified(failure: BootstrapFailure, log: Log): BootstrapFailure {
+function ensureIncidentId(failure: BootstrapFailure, log: Log): BootstrapFailure {
   const { code, details } = failure;
   if (code !== "internal_error" || "incident" in details) return failure;
   const incident = randomUUID();

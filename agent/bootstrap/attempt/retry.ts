@@ -2,7 +2,7 @@ import { AttemptFailed, failureOf } from "./failure.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { BootstrapRequest } from "#shared/bootstrap/config.ts";
-import { mayPass } from "#shared/bootstrap/failure.ts";
+import { isTransientFailure } from "#shared/bootstrap/failure.ts";
 
 /** Delay before the first retry. Doubles each time, up to the request's `retry_time`. */
 const FIRST_WAIT_MS = 1000;
@@ -24,7 +24,7 @@ export async function withRetries<T>(
     } catch (error) {
       signal.throwIfAborted();
       const failure = failureOf(error, log);
-      if (!mayPass(failure) || tries >= maxRetries) throw new AttemptFailed(failure);
+      if (!isTransientFailure(failure) || tries >= maxRetries) throw new AttemptFailed(failure);
       const { code, details } = failure;
       log.warn({ code, details, tries: tries + 1 }, "bootstrap failed; retrying");
     }

@@ -6,7 +6,7 @@ import { BOOTSTRAP_STEPS_MAX } from "#shared/lib/limits.ts";
 export type RunStep = <T>(name: string, work: () => Promise<T>) => Promise<T>;
 
 /** Runs a bootstrap step without recording it, for dry runs. */
-export const unrecorded: RunStep = (_name, work) => work();
+export const runUnrecorded: RunStep = (_name, work) => work();
 
 /**
  * Records the steps of one attempt. Steps may overlap. A step that is tried again gets a record of its own, and beyond

@@ -1,4 +1,4 @@
-import { placesOf, type LookUp, type Place } from "./places.ts";
+import { resolveEndpoints, type LookUp, type AgentEndpoint } from "./places.ts";
 import { NoClusterYet, type ResolvePeer } from "./resolve-peer.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { PeerAddresses } from "#agent/ports/transport.ts";
@@ -13,17 +13,17 @@ export interface Discovered {
 /** Cause to report when an address leads to this host. */
 export const IS_SELF = "that is this host itself";
 
-const AT_ONCE_MAX = 8;
+const CONCURRENCY_MAX = 8;
 
 /**
  * How long to retry an agent that is not in a cluster yet. Scripts often start the creating host and the joining hosts
  * at the same time.
  */
 const NO_CLUSTER_MS_MAX = 5000;
-const ASK_AGAIN_MS = 200;
+const RETRY_INTERVAL_MS = 200;
 
 /** Either a discovery result or the endpoints that a host name resolved to. */
-type Told = { readonly key: string } & (Discovered | { readonly places: readonly Place[] });
+type QueryResult = { readonly key: string } & (Discovered | { readonly places: readonly AgentEndpoint[] });
 
 interface Deps {
   readonly resolvePeer: ResolvePeer;
@@ -44,39 +44,39 @@ export async function* discoverPeers(
   apiPort: number,
   signal: AbortSignal,
 ): AsyncGenerator<Discovered, void, undefined> {
-  const enough = new AbortController();
-  const either = AbortSignal.any([signal, enough.signal]);
+  const controller = new AbortController();
+  const combinedSignal = AbortSignal.any([signal, controller.signal]);
   const { lookUp } = deps;
-  const waiting: (string | Place)[] = [...addresses];
-  const asked = new Map<string, Promise<Told>>();
+  const waiting: (string | AgentEndpoint)[] = [...addresses];
+  const pending = new Map<string, Promise<QueryResult>>();
   try {
     for (;;) {
-      while (asked.size < AT_ONCE_MAX) {
+      while (pending.size < CONCURRENCY_MAX) {
         const next = waiting.shift();
         if (next === undefined) break;
         const isName = typeof next === "string" && lookUp !== undefined;
         const key = typeof next === "string" ? next : next.where;
         const place = typeof next === "string" ? { where: next, address: next } : next;
-        const told = isName
-          ? placesOf(next, lookUp, either).then((places) => ({ key, places }))
-          : discover(deps, place, apiPort, either).then((found) => ({ key, ...found }));
-        asked.set(key, told);
+        const query = isName
+          ? resolveEndpoints(next, lookUp, combinedSignal).then((places) => ({ key, places }))
+          : discover(deps, place, apiPort, combinedSignal).then((found) => ({ key, ...found }));
+        pending.set(key, query);
       }
-      if (asked.size === 0) return;
-      const result = await Promise.race(asked.values());
+      if (pending.size === 0) return;
+      const result = await Promise.race(pending.values());
       signal.throwIfAborted();
-      asked.delete(result.key);
+      pending.delete(result.key);
       if ("places" in result) waiting.unshift(...result.places);
       else yield { address: result.address, found: result.found };
     }
   } finally {
-    enough.abort();
+    controller.abort();
   }
 }
 
 async function discover(
   { resolvePeer, clock, self }: Deps,
-  { where, address: named, ip }: Place,
+  { where, address: named, ip }: AgentEndpoint,
   apiPort: number,
   signal: AbortSignal,
 ): Promise<Discovered> {
@@ -91,6 +91,6 @@ async function discover(
       const again = error instanceof NoClusterYet && clock.monotonicMs() < until;
       if (!again) return { address, found: error instanceof Error ? error : new Error(String(error)) };
     }
-    await clock.sleep(ASK_AGAIN_MS, signal).catch(() => undefined); // The next request reports the abort.
+    await clock.sleep(RETRY_INTERVAL_MS, signal).catch(() => undefined); // The next request reports the abort.
   }
 }

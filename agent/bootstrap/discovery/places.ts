@@ -5,12 +5,12 @@ import { parseNodeAddress } from "./node-address.ts";
 
 /** Maximum number of IP addresses tried per host name. */
 const ADDRESSES_MAX = 16;
-const LOOK_UP_MS_MAX = 5000;
+const DNS_TIMEOUT_MS = 5000;
 
 /** Resolves a host name to all its IP addresses. */
 export type LookUp = (host: string, signal: AbortSignal) => Promise<readonly string[]>;
 
-export interface Place {
+export interface AgentEndpoint {
   /** Label shown to users, e.g. `all.example` or `all.example (10.0.0.1)`. */
   readonly where: string;
   /** The address as given in the request. */
@@ -20,7 +20,7 @@ export interface Place {
 }
 
 export const lookUp: LookUp = async (host, signal) => {
-  const over = AbortSignal.any([signal, AbortSignal.timeout(LOOK_UP_MS_MAX)]);
+  const over = AbortSignal.any([signal, AbortSignal.timeout(DNS_TIMEOUT_MS)]);
   const { promise, reject } = Promise.withResolvers<never>();
   const stop = (): void => reject(over.reason);
   over.addEventListener("abort", stop, { once: true });
@@ -36,11 +36,11 @@ export const lookUp: LookUp = async (host, signal) => {
  * Expands one entry of `cluster.nodes` into endpoints. Never rejects: an unresolvable entry is returned as is, and the
  * error surfaces when connecting.
  */
-export async function placesOf(
+export async function resolveEndpoints(
   address: string,
   resolve: LookUp,
   signal: AbortSignal,
-): Promise<readonly Place[]> {
+): Promise<readonly AgentEndpoint[]> {
   const alone = [{ where: address, address }];
   try {
     const { host } = parseNodeAddress(address, 1);

@@ -12,7 +12,7 @@ import { CONTACT_BYTES_MAX } from "#shared/lib/limits.ts";
 
 /** Timeouts for connecting and then for the response; the agent may be busy with many concurrent joins. */
 const CONNECT_MS_MAX = 5000;
-const ANSWER_MS_MAX = 15_000;
+const RESPONSE_MS_MAX = 15_000;
 
 /** The part of `GET /muster/v1/mesh` that is read here. */
 const Identity = Type.Pick(MeshContact, ["peer_id", "mesh_addrs", "cluster_id"]);
@@ -29,7 +29,7 @@ export class NoClusterYet extends Error {
   }
 }
 
-interface How {
+interface ResolveOptions {
   /**
    * PEM CAs, one of which must have issued the agent's certificate for this address. If empty or absent, any
    * certificate is accepted.
@@ -47,7 +47,7 @@ export type ResolvePeer = (
   address: string,
   apiPort: number,
   signal: AbortSignal,
-  how?: How,
+  how?: ResolveOptions,
 ) => Promise<PeerAddresses>;
 
 /**
@@ -56,22 +56,22 @@ export type ResolvePeer = (
  *
  * In a certificate join the cluster does not authenticate on the mesh, so the joiner relies on this response alone.
  * With `trustedCa`, the API certificate must come from one of those CAs and match the queried address or name (RFC
- * 6125), since the CA may certify other servers. Without it, any agent reached is trusted (see `doubtOf`).
+ * 6125), since the CA may certify other servers. Without it, any agent reached is trusted (see `unverifiedClusterWarning`).
  */
 export const resolvePeer: ResolvePeer = async (address, apiPort, signal, how = {}) => {
   const { host, port } = parseNodeAddress(address, apiPort);
-  const silence = new AbortController();
+  const timeout = new AbortController();
   let limitMs = CONNECT_MS_MAX;
-  const giveUp = (): void => silence.abort(new Error(`no answer within ${limitMs / 1000} s`));
+  const giveUp = (): void => timeout.abort(new Error(`no answer within ${limitMs / 1000} s`));
   let timer = setTimeout(giveUp, limitMs);
   const onConnect = (): void => {
     clearTimeout(timer);
-    limitMs = ANSWER_MS_MAX;
+    limitMs = RESPONSE_MS_MAX;
     timer = setTimeout(giveUp, limitMs);
   };
   try {
     const body = await get(host, port, {
-      signal: AbortSignal.any([signal, silence.signal]),
+      signal: AbortSignal.any([signal, timeout.signal]),
       onConnect,
       ...how,
     });
@@ -83,7 +83,7 @@ export const resolvePeer: ResolvePeer = async (address, apiPort, signal, how = {
   } catch (error) {
     if (signal.aborted) throw signal.reason;
     if (error instanceof NoClusterYet) throw error;
-    if (silence.signal.aborted) throw silence.signal.reason;
+    if (timeout.signal.aborted) throw timeout.signal.reason;
     throw new Error(causeOf(error), { cause: error });
   } finally {
     clearTimeout(timer);
@@ -98,7 +98,7 @@ function get(
     onConnect,
     trustedCa = "",
     ip,
-  }: How & { readonly signal: AbortSignal; readonly onConnect: () => void },
+  }: ResolveOptions & { readonly signal: AbortSignal; readonly onConnect: () => void },
 ): Promise<string> {
   const trust =
     trustedCa === "" ? { rejectUnauthorized: false } : { rejectUnauthorized: true, ca: trustedCa };
@@ -112,12 +112,12 @@ function get(
       agent: false as const,
       signal,
     };
-    const asked = request(options, (response) => {
+    const outgoing = request(options, (response) => {
       read(response).then(resolve, reject);
     });
-    asked.on("socket", (socket) => socket.once("connect", onConnect));
-    asked.on("error", reject);
-    asked.end();
+    outgoing.on("socket", (socket) => socket.once("connect", onConnect));
+    outgoing.on("error", reject);
+    outgoing.end();
   });
 }
 

@@ -1,21 +1,21 @@
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { announcement, renaming, type OwnFacts } from "#shared/bootstrap/announcement.ts";
+import { nextMemberUpdate, planMemberRename, type OwnMemberFacts } from "#shared/bootstrap/announcement.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { CommandOf } from "#shared/registry/commands.ts";
 
-const COMMIT_MS_MAX = 15_000;
+const COMMIT_TIMEOUT_MS = 15_000;
 /** Retry delay after the first failure; doubles up to `LONGEST_WAIT_MS`. */
 const FIRST_WAIT_MS = 250;
 const LONGEST_WAIT_MS = 30_000;
 
-export interface AnnouncerDeps {
+export interface MemberRecordUpdaterDeps {
   readonly registry: Registry;
   readonly clock: Clock;
   readonly log: Log;
   /** Returns the desired contents of this host's member record, or null until bootstrap is `completed`. */
-  readonly own: () => OwnFacts | null;
+  readonly own: () => OwnMemberFacts | null;
 }
 
 /**
@@ -23,16 +23,16 @@ export interface AnnouncerDeps {
  * version, sizes and name. Does nothing before the bootstrap is `completed`: an active member may become a voter, and the log of a voter must
  * not be undone.
  */
-export class Announcer implements AsyncDisposable {
-  readonly #deps: AnnouncerDeps;
+export class MemberRecordUpdater implements AsyncDisposable {
+  readonly #deps: MemberRecordUpdaterDeps;
   readonly #stop = new AbortController();
   readonly #watches: Disposable[] = [];
   #work: Promise<void> | null = null;
-  #again = false;
+  #dirty = false;
   /** The conflicting host name that was last logged, to avoid repeating the warning. */
-  #taken: string | null = null;
+  #loggedNameConflict: string | null = null;
 
-  constructor(deps: AnnouncerDeps) {
+  constructor(deps: MemberRecordUpdaterDeps) {
     this.#deps = deps;
   }
 
@@ -52,7 +52,7 @@ export class Announcer implements AsyncDisposable {
 
   /** Updates the member record in the background if needed. Call whenever this host's details may have changed. */
   check(): void {
-    this.#again = true;
+    this.#dirty = true;
     this.#work ??= this.#run().finally(() => {
       this.#work = null;
     });
@@ -69,14 +69,14 @@ export class Announcer implements AsyncDisposable {
     const { clock, log } = this.#deps;
     const { signal } = this.#stop;
     let waitMs = FIRST_WAIT_MS;
-    while (this.#again && !signal.aborted) {
-      this.#again = false;
+    while (this.#dirty && !signal.aborted) {
+      this.#dirty = false;
       try {
         await this.#update(signal);
         waitMs = FIRST_WAIT_MS;
       } catch (error) {
         if (signal.aborted) return;
-        this.#again = true;
+        this.#dirty = true;
         log.warn({ err: error, waitMs }, "failed to update this host's member record; retrying");
         await clock.sleep(waitMs, signal).catch(() => undefined);
         waitMs = Math.min(2 * waitMs, LONGEST_WAIT_MS);
@@ -84,17 +84,17 @@ export class Announcer implements AsyncDisposable {
     }
   }
 
-  #renaming(facts: OwnFacts): CommandOf<"member.update"> | null {
+  #renameCommand(facts: OwnMemberFacts): CommandOf<"member.update"> | null {
     const { registry, log } = this.#deps;
-    const found = renaming(registry.state, facts);
+    const found = planMemberRename(registry.state, facts);
     if (found === null || !("taken" in found)) return found;
-    if (this.#taken !== facts.name) {
+    if (this.#loggedNameConflict !== facts.name) {
       const known = registry.state.members.get(facts.peer)?.name;
       const text =
         "this host is called like another member, and keeps its former name in the cluster; give it another one, or set `name`";
       log.warn({ name: facts.name, member: found.taken, known }, text);
     }
-    this.#taken = facts.name;
+    this.#loggedNameConflict = facts.name;
     return null;
   }
 
@@ -106,9 +106,13 @@ export class Announcer implements AsyncDisposable {
       const command =
         facts === null
           ? null
-          : (announcement(members.get(facts.peer), facts, level) ?? this.#renaming(facts));
+          : (nextMemberUpdate(members.get(facts.peer), facts, level) ?? this.#renameCommand(facts));
       if (command === null) return;
-      const { result } = await registry.submit(command, { by: "agent", timeoutMs: COMMIT_MS_MAX, signal });
+      const { result } = await registry.submit(command, {
+        by: "agent",
+        timeoutMs: COMMIT_TIMEOUT_MS,
+        signal,
+      });
       if (!result.ok) throw AppError.of(result.refusal);
       log.info({ command: command.type }, "updated this host's member record");
     }

@@ -1,27 +1,27 @@
 import type { Static, TSchema } from "typebox";
 
-import type { Prover } from "./prover.ts";
+import type { JoinProver } from "./prover.ts";
 import { joinBinding } from "#agent/bootstrap/protocol/channel-binding.ts";
 import {
   JOIN_PROTOCOL_VERSION,
   JoinAcceptance,
-  JoinRehearsed,
-  JoinVerdict,
+  JoinDryRunResult,
+  JoinResult,
   type JoinHello,
 } from "#agent/bootstrap/protocol/join-messages.ts";
-import { receiveAnswer } from "#agent/bootstrap/protocol/receive.ts";
+import { receiveResponse } from "#agent/bootstrap/protocol/receive.ts";
 import type { Clock } from "#agent/ports/clock.ts";
-import type { StrangerChannel } from "#agent/ports/transport.ts";
+import type { NonMemberChannel } from "#agent/ports/transport.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 
 /** Timeout for each response of the admitting member; the last one includes a commit. */
-const ANSWER_MS_MAX = 15_000;
+const RESPONSE_MS_MAX = 15_000;
 
 /** The join request: a `JoinHello` without the per-connection fields. */
-export type Application = Omit<JoinHello, "v" | "means" | "client_nonce" | "clock_ms">;
+export type JoinApplication = Omit<JoinHello, "v" | "means" | "client_nonce" | "clock_ms">;
 
 /** The admitting member's cluster, authenticated as far as the joiner's credential type allows. */
-export interface ProvenCluster {
+export interface AuthenticatedCluster {
   readonly clusterId: string;
   readonly incarnation: number;
 }
@@ -32,11 +32,11 @@ export interface ProvenCluster {
  * proof is wrong.
  */
 export async function authenticate(
-  { prover, clock }: { readonly prover: Prover; readonly clock: Clock },
-  channel: StrangerChannel,
-  application: Application,
+  { prover, clock }: { readonly prover: JoinProver; readonly clock: Clock },
+  channel: NonMemberChannel,
+  application: JoinApplication,
   signal: AbortSignal,
-): Promise<ProvenCluster> {
+): Promise<AuthenticatedCluster> {
   const handshake = prover.begin();
   const hello: JoinHello = {
     v: JOIN_PROTOCOL_VERSION,
@@ -47,14 +47,14 @@ export async function authenticate(
   };
   await channel.send(hello);
 
-  const challenge = await answer(channel, handshake.challenge, signal);
+  const challenge = await receiveFromSponsor(channel, handshake.challenge, signal);
   const clock_ms = clock.now();
   const binding = joinBinding(hello.member.peer, channel.remote, hello, challenge);
   const { proof, confirmedBy } = await handshake.prove(challenge, binding);
   signal.throwIfAborted();
   await channel.send({ proof, clock_ms });
 
-  const { server_signature } = await answer(channel, JoinAcceptance, signal);
+  const { server_signature } = await receiveFromSponsor(channel, JoinAcceptance, signal);
   if (!confirmedBy(server_signature)) {
     const text = `${channel.remote} did not prove that it knows these credentials; it is not of the cluster, or they are wrong`;
     throw new AppError("access_denied", {}, text);
@@ -63,19 +63,19 @@ export async function authenticate(
 }
 
 /** Waits for the admitting member to commit this host's membership. Rejects like `authenticate`. */
-export function receiveVerdict(channel: StrangerChannel, signal: AbortSignal): Promise<JoinVerdict> {
-  return answer(channel, JoinVerdict, signal);
+export function receiveVerdict(channel: NonMemberChannel, signal: AbortSignal): Promise<JoinResult> {
+  return receiveFromSponsor(channel, JoinResult, signal);
 }
 
 /** Resolves if the dry run shows that the cluster would admit this host. Rejects like `authenticate`. */
-export async function receiveRehearsed(channel: StrangerChannel, signal: AbortSignal): Promise<void> {
-  await answer(channel, JoinRehearsed, signal);
+export async function receiveDryRunResult(channel: NonMemberChannel, signal: AbortSignal): Promise<void> {
+  await receiveFromSponsor(channel, JoinDryRunResult, signal);
 }
 
-function answer<T extends TSchema>(
-  channel: StrangerChannel,
+function receiveFromSponsor<T extends TSchema>(
+  channel: NonMemberChannel,
   schema: T,
   signal: AbortSignal,
 ): Promise<Static<T>> {
-  return receiveAnswer(channel, schema, { timeoutMs: ANSWER_MS_MAX, signal });
+  return receiveResponse(channel, schema, { timeoutMs: RESPONSE_MS_MAX, signal });
 }

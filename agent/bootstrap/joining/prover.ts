@@ -2,7 +2,7 @@ import {
   CHAIN_CHARS_MAX,
   JoinChallenge,
   PasswordChallenge,
-  type JoinMeans,
+  type JoinAuthMethod,
 } from "#agent/bootstrap/protocol/join-messages.ts";
 import { decodeToken, type TokenContent } from "#agent/bootstrap/protocol/token.ts";
 import type { JoinProofs, Scram, ScramBinding } from "#agent/ports/credentials.ts";
@@ -18,7 +18,7 @@ interface Proof {
 
 /** Client-side state of one authentication exchange. */
 interface Handshake {
-  readonly means: JoinMeans;
+  readonly means: JoinAuthMethod;
   readonly nonce: string;
   /** Schema of the challenge expected from the admitting member. */
   readonly challenge: typeof JoinChallenge | typeof PasswordChallenge;
@@ -27,7 +27,7 @@ interface Handshake {
 }
 
 /** Proves the right to join, by a token, a certificate or a password. */
-export interface Prover {
+export interface JoinProver {
   /** The decoded join token, or null for other credentials. With a token, only its listed peers may be contacted. */
   readonly token: TokenContent | null;
   /** Starts an authentication exchange. Call once per connection. */
@@ -35,19 +35,19 @@ export interface Prover {
 }
 
 /** Throws config_error when the credentials cannot be used. */
-export function proverOf(
+export function createJoinProver(
   deps: { readonly scram: Scram; readonly proofs: JoinProofs },
   credentials: JoinCredentials,
-): Prover {
+): JoinProver {
   const { token, clientCert, clientKey = "", trustedCa } = credentials;
-  if (isGiven(trustedCa)) deps.proofs.certificates.demandAuthorities(trustedCa);
+  if (isGiven(trustedCa)) deps.proofs.certificates.requireAuthorities(trustedCa);
   if (isGiven(token)) return byToken(deps, decodeToken(token));
   if (isGiven(clientCert)) return byCertificate(deps, clientCert, clientKey);
   return { token: null, begin: () => byPassword(deps, credentials) };
 }
 
 /** Returns whether the join credentials allow contacting this peer. */
-export function mayContact({ token }: Prover, peer: MemberId): boolean {
+export function mayContact({ token }: JoinProver, peer: MemberId): boolean {
   return token === null || token.peers.some((one) => one.peer === peer);
 }
 
@@ -69,7 +69,7 @@ function byPassword({ scram }: { readonly scram: Scram }, credentials: JoinCrede
   };
 }
 
-function byToken({ proofs }: { readonly proofs: JoinProofs }, token: TokenContent): Prover {
+function byToken({ proofs }: { readonly proofs: JoinProofs }, token: TokenContent): JoinProver {
   const begin = (): Handshake => ({
     means: { by: "token", id: token.id },
     nonce: proofs.nonce(),
@@ -93,7 +93,7 @@ function byCertificate(
   { proofs }: { readonly proofs: JoinProofs },
   certificate: string,
   key: string,
-): Prover {
+): JoinProver {
   const holder = proofs.certificates.holder({ certificate, key });
   if (holder.chain.length > CHAIN_CHARS_MAX) {
     const rule = `may have at most ${CHAIN_CHARS_MAX} characters`;

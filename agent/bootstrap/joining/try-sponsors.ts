@@ -1,21 +1,21 @@
-import { mayContact, type Prover } from "./prover.ts";
+import { mayContact, type JoinProver } from "./prover.ts";
 import { timeLimit } from "#agent/bootstrap/attempt/deadline.ts";
 import type { BootstrapDeps } from "#agent/bootstrap/attempt/deps.ts";
 import { failureOf } from "#agent/bootstrap/attempt/failure.ts";
 import { discoverPeers, IS_SELF, type Discovered } from "#agent/bootstrap/discovery/discover-peers.ts";
 import type { ResolvePeer } from "#agent/bootstrap/discovery/resolve-peer.ts";
-import type { PeerAddresses, StrangerChannel } from "#agent/ports/transport.ts";
+import type { PeerAddresses, NonMemberChannel } from "#agent/ports/transport.ts";
 import type { BootstrapRequest } from "#shared/bootstrap/config.ts";
-import { mayPass } from "#shared/bootstrap/failure.ts";
-import { NEW_KEY } from "#shared/bootstrap/ways-out.ts";
+import { isTransientFailure } from "#shared/bootstrap/failure.ts";
+import { NEW_KEY_ADVICE } from "#shared/bootstrap/ways-out.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 
 /** Timeout for connecting to one agent, which may be busy with many concurrent joins. */
 const REACH_MS_MAX = 20_000;
 
-type Tried = { readonly address: string; readonly cause: string };
+type FailedAddress = { readonly address: string; readonly cause: string };
 
-const IS_COPY = `the host there has the same key as this one: one data folder is a copy of the other; ${NEW_KEY}, then join again`;
+const CLONED_HOST_CAUSE = `the host there has the same key as this one: one data folder is a copy of the other; ${NEW_KEY_ADVICE}, then join again`;
 
 type Deps = Pick<BootstrapDeps, "transport" | "clock" | "log" | "host" | "resolvePeer" | "lookUp" | "step">;
 
@@ -23,27 +23,27 @@ type Deps = Pick<BootstrapDeps, "transport" | "clock" | "log" | "host" | "resolv
  * Runs the join protocol against each member in discovery order until one succeeds or refuses permanently. Rejects with
  * `connect_error` when no address is left.
  */
-export async function trySponsors<T>(
+export async function tryMembers<T>(
   deps: Deps,
   request: BootstrapRequest,
-  prover: Prover,
-  converse: (channel: StrangerChannel) => Promise<T>,
+  prover: JoinProver,
+  runProtocol: (channel: NonMemberChannel) => Promise<T>,
   signal: AbortSignal,
 ): Promise<T> {
-  const tried: Tried[] = [];
+  const tried: FailedAddress[] = [];
   const found = candidates(deps, request, prover, signal);
   try {
     for (;;) {
       const { address, channel } = await deps.step("contact", () =>
-        nextReached(found, deps, { prover, tried }, signal),
+        connectToNext(found, deps, { prover, tried }, signal),
       );
       try {
         await using open = channel;
-        return await converse(open);
+        return await runProtocol(open);
       } catch (error) {
         signal.throwIfAborted();
         const failure = failureOf(error, deps.log);
-        if (!mayPass(failure)) throw error;
+        if (!isTransientFailure(failure)) throw error;
         tried.push({ address, cause: failure.details.message });
       }
     }
@@ -59,7 +59,7 @@ export async function trySponsors<T>(
 async function* candidates(
   deps: Deps,
   { nodes, clusterName, apiPort, credentials }: BootstrapRequest,
-  { token }: Prover,
+  { token }: JoinProver,
   signal: AbortSignal,
 ): AsyncGenerator<Discovered, void, undefined> {
   for (const found of token?.peers ?? []) yield { address: found.meshAddrs[0] ?? found.peer, found };
@@ -77,12 +77,12 @@ async function* candidates(
 }
 
 /** The next candidate that may be contacted and can be reached. Adds the others to `tried`. Rejects with connect_error at the end. */
-async function nextReached(
+async function connectToNext(
   candidates: AsyncGenerator<Discovered, void, undefined>,
   deps: Deps,
-  { prover, tried }: { readonly prover: Prover; readonly tried: Tried[] },
+  { prover, tried }: { readonly prover: JoinProver; readonly tried: FailedAddress[] },
   signal: AbortSignal,
-): Promise<{ readonly address: string; readonly channel: StrangerChannel }> {
+): Promise<{ readonly address: string; readonly channel: NonMemberChannel }> {
   for (;;) {
     const { done, value } = await candidates.next();
     if (done === true) throw new AppError("connect_error", { tried });
@@ -92,7 +92,7 @@ async function nextReached(
     else if (!mayContact(prover, found.peer)) {
       tried.push({ address, cause: `the agent there (${found.peer}) is none of those that the token names` });
     } else {
-      const channel = await reach(deps, found, signal);
+      const channel = await openChannel(deps, found, signal);
       if (!(channel instanceof Error)) return { address, channel };
       tried.push({ address, cause: channel.message });
     }
@@ -102,15 +102,15 @@ async function nextReached(
 /** Explains why an agent has this host's key: it is either this host or a clone listening at other addresses. */
 function ownKeyCause({ transport }: Pick<Deps, "transport">, { meshAddrs }: PeerAddresses): string {
   const own = transport.listenAddrs();
-  return meshAddrs.some((address) => own.includes(address)) ? IS_SELF : IS_COPY;
+  return meshAddrs.some((address) => own.includes(address)) ? IS_SELF : CLONED_HOST_CAUSE;
 }
 
 /** Opens a channel to the agent. Resolves with an Error when it cannot be reached. */
-async function reach(
+async function openChannel(
   { transport, clock }: Deps,
   target: PeerAddresses,
   signal: AbortSignal,
-): Promise<StrangerChannel | Error> {
+): Promise<NonMemberChannel | Error> {
   await using limit = timeLimit(clock, REACH_MS_MAX, signal);
   try {
     return await transport.openJoin(target, limit.signal);

@@ -1,13 +1,13 @@
 import { Value } from "typebox/value";
 
-import { askMember } from "./ask-member.ts";
-import { giveWay, type GiveWayDeps, type Remains } from "./give-way.ts";
-import { messageOf, type KnownSplit } from "./known-split.ts";
-import { GaveWay, SplitMessage } from "#agent/bootstrap/protocol/split-messages.ts";
-import type { Bootstrap, Yielded } from "#agent/ports/bootstrap.ts";
+import { queryMembership } from "./ask-member.ts";
+import { yieldToIncarnation, type YieldDeps, type HostYieldResult } from "./give-way.ts";
+import { toSplitMessage, type SplitBrainTracker } from "./known-split.ts";
+import { YieldResponse, SplitMessage } from "#agent/bootstrap/protocol/split-messages.ts";
+import type { Bootstrap, YieldResult } from "#agent/ports/bootstrap.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import type { StrangerTransport, Transport } from "#agent/ports/transport.ts";
+import type { JoinTransport, Transport } from "#agent/ports/transport.ts";
 import type { Split } from "#shared/bootstrap/split.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
@@ -15,19 +15,19 @@ import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
 
 const METHOD = "split.yield";
 /** Time allowed for a host to write its backup before leaving the cluster. */
-const GIVE_WAY_MS_MAX = 15_000;
+const YIELD_TIMEOUT_MS = 15_000;
 /**
  * Delay that lets the response be sent before this host leaves the mesh. Also the retry interval for persisting the
  * removal.
  */
-const GOODBYE_MS = 400;
+const LEAVE_DELAY_MS = 400;
 
-export interface ClusterYieldDeps extends GiveWayDeps {
+export interface ClusterYieldDeps extends YieldDeps {
   readonly self: MemberId;
-  readonly transport: Pick<Transport, "request" | "onRequest"> & Pick<StrangerTransport, "openJoin">;
+  readonly transport: Pick<Transport, "request" | "onRequest"> & Pick<JoinTransport, "openJoin">;
   readonly registry: Pick<Registry, "state">;
   readonly bootstrap: Pick<Bootstrap, "state"> & { removed(reason: string): Promise<void> };
-  readonly split: Pick<KnownSplit, "current" | "givesWay">;
+  readonly split: Pick<SplitBrainTracker, "current" | "isYielding">;
   readonly clock: Clock;
 }
 
@@ -48,10 +48,10 @@ export class ClusterYield implements AsyncDisposable {
         throw new AppError("bad_request", { field: "", rule: "is no request to give way" });
       }
       const { incarnation, peer, parted_at: partedAt } = body;
-      const remains = await this.#giveWay({ incarnation, peer, partedAt });
+      const remains = await this.#yieldLocally({ incarnation, peer, partedAt });
       this.#leave(remains);
       const { backup, onlyHere } = remains;
-      return { backup, only_here: onlyHere === null ? null : { ...onlyHere } } satisfies GaveWay;
+      return { backup, only_here: onlyHere === null ? null : { ...onlyHere } } satisfies YieldResponse;
     });
   }
 
@@ -60,24 +60,24 @@ export class ClusterYield implements AsyncDisposable {
     await this.#leaving;
   }
 
-  /** Implements `Departure.giveWay`, but resolves before this host is `idle`. */
-  async yield(): Promise<Yielded> {
+  /** Implements `Departure.yieldToIncarnation`, but resolves before this host is `idle`. */
+  async yield(): Promise<YieldResult> {
     const { registry, split, self } = this.#deps;
-    if (split.givesWay) throw refused("it gives way already");
-    split.givesWay = true;
+    if (split.isYielding) throw refused("it gives way already");
+    split.isYielding = true;
     try {
       const other = split.current;
       if (other === null) throw refused("no other incarnation of it is known to live");
-      await this.#demandAlive(other);
+      await this.#requireAlive(other);
       const members = membersByUid(registry.state).filter(({ peer }) => peer !== self && peer !== other.peer);
       const name = nameOf(registry.state, self);
       // Stop and back up this host first, so that a local failure leaves all other members untouched.
-      const remains = await this.#giveWay(other);
+      const remains = await this.#yieldLocally(other);
       const hosts = [{ host: name, backup: remains.backup, onlyHere: remains.onlyHere }];
       const notReached: string[] = [];
       const ask = async ({ peer, name: host, failedAt }: (typeof members)[number]): Promise<void> => {
-        const answer = await this.#ask(peer, other);
-        if (answer !== null) hosts.push({ host, backup: answer.backup, onlyHere: answer.only_here });
+        const response = await this.#requestYield(peer, other);
+        if (response !== null) hosts.push({ host, backup: response.backup, onlyHere: response.only_here });
         // Do not report a failed member as unreached: it may belong to the other side of the split.
         else if (failedAt === null) notReached.push(host);
       };
@@ -85,12 +85,12 @@ export class ClusterYield implements AsyncDisposable {
       this.#leave(remains);
       return { to: other.incarnation, hosts, notReached };
     } finally {
-      split.givesWay = false;
+      split.isYielding = false;
     }
   }
 
   /** Verifies that the other side of the split is live, so that both sides never shut down in favor of each other. */
-  async #demandAlive({ peer, incarnation }: Split): Promise<void> {
+  async #requireAlive({ peer, incarnation }: Split): Promise<void> {
     const { registry, participation } = this.#deps;
     const own = participation.identity;
     const meshAddrs = registry.state.members.get(peer)?.mesh_addrs ?? [];
@@ -101,7 +101,7 @@ export class ClusterYield implements AsyncDisposable {
       cluster_id: own.clusterId,
       incarnation: own.incarnation,
     } as const;
-    const reply = await askMember(this.#deps, { peer, meshAddrs }, question, this.#stop.signal);
+    const reply = await queryMembership(this.#deps, { peer, meshAddrs }, question, this.#stop.signal);
     const where = `${nameOf(registry.state, peer)} of incarnation ${incarnation}`;
     if (reply?.cluster_id !== own.clusterId || reply.incarnation !== incarnation) {
       throw refused(`${where} does not answer; make sure that it lives, and try again`);
@@ -110,35 +110,41 @@ export class ClusterYield implements AsyncDisposable {
     if (reply.lives === false) throw refused(`${where} has no leader, or gives way itself; look there first`);
   }
 
-  async #ask(peer: MemberId, other: Split): Promise<GaveWay | null> {
+  async #requestYield(peer: MemberId, other: Split): Promise<YieldResponse | null> {
     const { transport, log } = this.#deps;
     try {
-      const options = { timeoutMs: GIVE_WAY_MS_MAX, signal: this.#stop.signal };
-      const answer: unknown = await transport.request(peer, "control", METHOD, messageOf(other), options);
-      if (Value.Check(GaveWay, answer)) return answer;
+      const options = { timeoutMs: YIELD_TIMEOUT_MS, signal: this.#stop.signal };
+      const response: unknown = await transport.request(
+        peer,
+        "control",
+        METHOD,
+        toSplitMessage(other),
+        options,
+      );
+      if (Value.Check(YieldResponse, response)) return response;
     } catch (error) {
       log.warn({ peer, err: error }, "failed to request that a member yield");
     }
     return null;
   }
 
-  #giveWay(other: Split): Promise<Remains> {
+  #yieldLocally(other: Split): Promise<HostYieldResult> {
     const { bootstrap } = this.#deps;
     if (bootstrap.state.name !== "completed" || this.#leaving !== null)
       throw new AppError("not_in_cluster", {});
-    return giveWay(this.#deps, other);
+    return yieldToIncarnation(this.#deps, other);
   }
 
-  #leave({ reason }: Remains): void {
-    this.#leaving ??= this.#untilOut(reason);
+  #leave({ reason }: HostYieldResult): void {
+    this.#leaving ??= this.#persistRemoval(reason);
   }
 
   /** Persists this host's removal, retrying on failure. Never rejects. */
-  async #untilOut(reason: string): Promise<void> {
+  async #persistRemoval(reason: string): Promise<void> {
     const { bootstrap, clock, log } = this.#deps;
     const { signal } = this.#stop;
     while (bootstrap.state.name === "completed" && !signal.aborted) {
-      await clock.sleep(GOODBYE_MS, signal).catch(() => undefined);
+      await clock.sleep(LEAVE_DELAY_MS, signal).catch(() => undefined);
       if (signal.aborted) return;
       try {
         await bootstrap.removed(reason);

@@ -1,27 +1,27 @@
 import { ClusterYield } from "./cluster-yield.ts";
-import { Fence } from "./fence.ts";
-import { endPart, type Participation } from "./give-way.ts";
-import type { KnownSplit } from "./known-split.ts";
-import { MembershipCheck } from "./membership-check.ts";
+import { PostRecoveryFence } from "./fence.ts";
+import { stopAndBackUp, type Participation } from "./give-way.ts";
+import type { SplitBrainTracker } from "./known-split.ts";
+import { RemovalDetector } from "./membership-check.ts";
 import type { Backups } from "#agent/ports/backup.ts";
-import type { Bootstrap, Departure as DeparturePort, Yielded } from "#agent/ports/bootstrap.ts";
+import type { Bootstrap, Departure as DeparturePort, YieldResult } from "#agent/ports/bootstrap.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry, SubmitOptions, Voting } from "#agent/ports/registry.ts";
 import type { IdentityStore } from "#agent/ports/store.ts";
-import type { StrangerTransport, Transport } from "#agent/ports/transport.ts";
-import { GIVE_UP } from "#shared/bootstrap/ways-out.ts";
+import type { JoinTransport, Transport } from "#agent/ports/transport.ts";
+import { DISSOLVE_CLUSTER_ADVICE } from "#shared/bootstrap/ways-out.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { REFUSAL_NAMES_MAX } from "#shared/registry/limits.ts";
-import { instancesByName, isIrreplaceable, placeOf } from "#shared/registry/queries/instances.ts";
+import { instancesByName, hasUnreplicatedData, assignedHostOf } from "#shared/registry/queries/instances.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 
 /** Timeout for this host to return to `idle` after its removal from the cluster. */
 const IDLE_MS_MAX = 10_000;
 /** Time for this host's leave announcement to reach the other members before it is removed. */
-const GOODBYE_MS = 400;
-const COMMIT_MS_MAX = 10_000;
+const LEAVE_DELAY_MS = 400;
+const COMMIT_TIMEOUT_MS = 10_000;
 
 const REASONS = {
   left: "this host left its cluster; it can create or join one anew",
@@ -31,11 +31,11 @@ const REASONS = {
 
 export interface DepartureDeps {
   readonly self: MemberId;
-  readonly transport: Pick<StrangerTransport, "openJoin"> &
+  readonly transport: Pick<JoinTransport, "openJoin"> &
     Pick<Transport, "connected" | "refusing" | "onPeer" | "request" | "onRequest">;
   readonly registry: Registry;
   readonly participation: Participation;
-  readonly split: Pick<KnownSplit, "current" | "givesWay" | "met">;
+  readonly split: Pick<SplitBrainTracker, "current" | "isYielding" | "report">;
   readonly backups: Pick<Backups, "save">;
   readonly voting: Voting;
   readonly identity: Pick<IdentityStore, "cluster">;
@@ -49,27 +49,27 @@ export interface DepartureDeps {
 
 /**
  * Handles every way of leaving a cluster: leaving voluntarily, removing a member, being removed, missing a recovery
- * (`Fence`), and resolving a split brain (`ClusterYield`). A member that leaves or is removed loses its vote first, so
+ * (`PostRecoveryFence`), and resolving a split brain (`ClusterYield`). A member that leaves or is removed loses its vote first, so
  * quorum never depends on a departed host.
  */
 export class Departure implements DeparturePort, AsyncDisposable {
   readonly #deps: DepartureDeps;
-  readonly #membershipCheck: MembershipCheck;
-  readonly #fence: Fence;
+  readonly #membershipCheck: RemovalDetector;
+  readonly #fence: PostRecoveryFence;
   readonly #yield: ClusterYield;
   readonly #watches: Disposable[] = [];
   #leaving = false;
 
   constructor(deps: DepartureDeps) {
     this.#deps = deps;
-    this.#fence = new Fence(deps);
+    this.#fence = new PostRecoveryFence(deps);
     this.#yield = new ClusterYield(deps);
-    this.#membershipCheck = new MembershipCheck({
+    this.#membershipCheck = new RemovalDetector({
       ...deps,
       isMember: () => deps.bootstrap.state.name === "completed",
       onRemoved: () =>
         deps.bootstrap.removed(this.#leaving ? REASONS.left : REASONS.away, { clusterGoesOn: true }),
-      onOutlived: (peer, incarnation) => this.#fence.outlived(peer, incarnation),
+      onSuperseded: (peer, incarnation) => this.#fence.onNewerIncarnation(peer, incarnation),
     });
   }
 
@@ -79,11 +79,12 @@ export class Departure implements DeparturePort, AsyncDisposable {
     this.#watches.push(
       registry.watch(["members"], (changes) => {
         // A snapshot, or the entries replayed at startup, may already contain this host's removal.
-        if (changes === null) this.#lookForRemoval();
-        else if (changes.some(({ op, id }) => op === "delete" && id === self)) this.#removed(REASONS.removed);
+        if (changes === null) this.#checkForRemoval();
+        else if (changes.some(({ op, id }) => op === "delete" && id === self))
+          this.#onRemoved(REASONS.removed);
       }),
     );
-    this.#lookForRemoval();
+    this.#checkForRemoval();
     this.#fence.start();
     this.#yield.start();
     this.#membershipCheck.start();
@@ -101,20 +102,21 @@ export class Departure implements DeparturePort, AsyncDisposable {
     const refuse = (reason: string): AppError =>
       new AppError("change_refused", { what: "leave the cluster", reason });
     const isLast = registry.state.members.size === 1;
-    if (isLast && force !== true) throw refuse(`this host is the last member of it; ${GIVE_UP}`);
+    if (isLast && force !== true)
+      throw refuse(`this host is the last member of it; ${DISSOLVE_CLUSTER_ADVICE}`);
     if (this.#leaving) throw refuse("it is leaving already");
-    if (force !== true) this.#demandNoDisks(self, "leave the cluster");
+    if (force !== true) this.#requireNoDisks(self, "leave the cluster");
     this.#leaving = true;
     try {
       if (isLast) {
-        await this.#giveUp();
+        await this.#dissolveCluster();
         return;
       }
       const { leader, config } = registry.status();
       if (leader === self && config.voters.length > 1) await voting.lead(null);
-      await voting.voteOut(self);
+      await voting.revokeVote(self);
       membership.leave();
-      await clock.sleep(GOODBYE_MS);
+      await clock.sleep(LEAVE_DELAY_MS);
       await this.#removeMember(self, options).catch((error: unknown) => {
         // The removal succeeded, but the other members disconnected before responding.
         if (bootstrap.state.name === "idle") return;
@@ -123,7 +125,7 @@ export class Departure implements DeparturePort, AsyncDisposable {
         membership.stay();
         throw error;
       });
-      await this.#untilIdle();
+      await this.#waitUntilIdle();
     } finally {
       this.#leaving = false;
     }
@@ -137,7 +139,7 @@ export class Departure implements DeparturePort, AsyncDisposable {
     const { members } = registry.state;
     const name = nameOf(registry.state, peer);
     if (members.size === 1 && members.has(peer)) {
-      const reason = `it is the last member of the cluster; ${GIVE_UP}`;
+      const reason = `it is the last member of the cluster; ${DISSOLVE_CLUSTER_ADVICE}`;
       throw new AppError("change_refused", { what: `remove ${name}`, reason });
     }
     if (members.size > 1) {
@@ -146,24 +148,24 @@ export class Departure implements DeparturePort, AsyncDisposable {
         const reason = "it is alive; let it leave by itself, or force its removal";
         throw new AppError("change_refused", { what: `remove ${name}`, reason });
       }
-      if (!force) this.#demandNoDisks(peer, `remove ${name}`);
+      if (!force) this.#requireNoDisks(peer, `remove ${name}`);
       if (peer === self) return this.leave({ ...options, force });
       const { voters, outgoing, learners } = registry.status().config;
-      if ([...voters, ...outgoing, ...learners].includes(peer)) await voting.voteOut(peer);
+      if ([...voters, ...outgoing, ...learners].includes(peer)) await voting.revokeVote(peer);
     }
     await this.#removeMember(peer, options);
   }
 
-  async giveWay(): Promise<Yielded> {
+  async yieldIncarnation(): Promise<YieldResult> {
     const yielded = await this.#yield.yield();
-    await this.#untilIdle();
+    await this.#waitUntilIdle();
     return yielded;
   }
 
   /** Throws if the member holds the only copy of any instance's disks. */
-  #demandNoDisks(peer: MemberId, what: string): void {
+  #requireNoDisks(peer: MemberId, what: string): void {
     const instances = instancesByName(this.#deps.registry.state);
-    const bound = instances.filter((one) => isIrreplaceable(one) && placeOf(one) === peer);
+    const bound = instances.filter((one) => hasUnreplicatedData(one) && assignedHostOf(one) === peer);
     if (bound.length === 0) return;
     const names = bound.slice(0, REFUSAL_NAMES_MAX).map(({ name }) => name);
     const more = bound.length > names.length ? ` and ${bound.length - names.length} more` : "";
@@ -175,9 +177,9 @@ export class Departure implements DeparturePort, AsyncDisposable {
   }
 
   /** Dissolves a cluster whose only member is this host. */
-  async #giveUp(): Promise<void> {
+  async #dissolveCluster(): Promise<void> {
     const { participation, bootstrap, log } = this.#deps;
-    const { identity, path } = await endPart(this.#deps);
+    const { identity, path } = await stopAndBackUp(this.#deps);
     log.warn({ backup: path }, "dissolving the cluster; this host is its last member");
     try {
       await bootstrap.removed(`this host gave its cluster up; what it held is in the backup ${path}`);
@@ -185,25 +187,25 @@ export class Departure implements DeparturePort, AsyncDisposable {
       await participation.resume(identity);
       throw error;
     }
-    await this.#untilIdle();
+    await this.#waitUntilIdle();
   }
 
   async #removeMember(peer: MemberId, options: SubmitOptions): Promise<void> {
     const { registry } = this.#deps;
     const { result } = await registry.submit(
       { type: "member.remove", peer },
-      { timeoutMs: COMMIT_MS_MAX, ...options },
+      { timeoutMs: COMMIT_TIMEOUT_MS, ...options },
     );
     if (!result.ok) throw AppError.of(result.refusal);
   }
 
-  #lookForRemoval(): void {
+  #checkForRemoval(): void {
     const { registry, bootstrap, self } = this.#deps;
     if (bootstrap.state.name === "completed" && registry.state.tombstones.has(self))
-      this.#removed(REASONS.away);
+      this.#onRemoved(REASONS.away);
   }
 
-  #removed(how: string): void {
+  #onRemoved(how: string): void {
     const { bootstrap, log } = this.#deps;
     const reason = this.#leaving ? REASONS.left : how;
     log.warn({ reason }, "no longer a cluster member");
@@ -213,7 +215,7 @@ export class Departure implements DeparturePort, AsyncDisposable {
   }
 
   /** Resolves when this host has saved that it is in no cluster. */
-  async #untilIdle(): Promise<void> {
+  async #waitUntilIdle(): Promise<void> {
     const { bootstrap, clock } = this.#deps;
     const idle = Promise.withResolvers<void>();
     using _watch = bootstrap.onChange(({ name }) => {

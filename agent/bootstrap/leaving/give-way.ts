@@ -1,6 +1,6 @@
 import type { Backups } from "#agent/ports/backup.ts";
 import type { Log } from "#agent/ports/log.ts";
-import type { HeldCopy } from "#agent/ports/registry.ts";
+import type { LocalRegistryCopy } from "#agent/ports/registry.ts";
 import type { ClusterIdentity } from "#agent/ports/store.ts";
 import type { Split } from "#shared/bootstrap/split.ts";
 import { AppError } from "#shared/errors/app-error.ts";
@@ -11,24 +11,24 @@ export interface Participation {
   /** The cluster identity, or null if this host is not in a cluster. */
   readonly identity: ClusterIdentity | null;
   /** Reads this host's copy of the registry from disk. */
-  copy(): Promise<HeldCopy | null>;
+  copy(): Promise<LocalRegistryCopy | null>;
   /** Stops consensus at once. The data on the disk stays. */
   stop(): Promise<void>;
   /** Restarts consensus from the data on disk. */
   resume(cluster: ClusterIdentity): Promise<void>;
 }
 
-interface EndPartDeps {
+interface StopAndBackUpDeps {
   readonly participation: Participation;
   readonly backups: Pick<Backups, "save">;
 }
 
-export interface GiveWayDeps extends EndPartDeps {
+export interface YieldDeps extends StopAndBackUpDeps {
   readonly log: Log;
 }
 
 /** Result of a host leaving its side of a split cluster. */
-export interface Remains {
+export interface HostYieldResult {
   /** Path of the backup of the host's registry. */
   readonly backup: string;
   /** Changes on this host that the other side of the split lacks, or null if unknown. */
@@ -41,8 +41,8 @@ export interface Remains {
  * Stops participating in favor of another cluster incarnation and backs up the registry. The data stays on disk until
  * the caller makes the host `idle`. If the backup fails, resumes participation and rejects.
  */
-export async function giveWay(deps: GiveWayDeps, other: Split): Promise<Remains> {
-  const { identity, held, path } = await endPart(deps);
+export async function yieldToIncarnation(deps: YieldDeps, other: Split): Promise<HostYieldResult> {
+  const { identity, held, path } = await stopAndBackUp(deps);
   const onlyHere = other.partedAt === null ? null : changesSince(held.state, other.partedAt);
   const fields = { own: identity.incarnation, incarnation: other.incarnation, backup: path, onlyHere };
   deps.log.warn(fields, "this host is yielding to another incarnation of its cluster");
@@ -50,9 +50,9 @@ export async function giveWay(deps: GiveWayDeps, other: Split): Promise<Remains>
 }
 
 /** Stops participating in the cluster and backs up the registry. If the backup fails, resumes and rejects. */
-export async function endPart({ participation, backups }: EndPartDeps): Promise<{
+export async function stopAndBackUp({ participation, backups }: StopAndBackUpDeps): Promise<{
   readonly identity: ClusterIdentity;
-  readonly held: HeldCopy;
+  readonly held: LocalRegistryCopy;
   readonly path: string;
 }> {
   const { identity } = participation;

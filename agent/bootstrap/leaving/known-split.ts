@@ -11,9 +11,9 @@ import { nameOf } from "#shared/registry/queries/members.ts";
 
 const TOPIC = "split";
 /** Maximum members notified per split-brain report; the next report continues with the others. */
-const TOLD_MAX = 16;
+const FANOUT_MAX = 16;
 /** A split brain is considered over after this long without a report. Members that detect it report every 30 s. */
-const FORGET_MS = 120_000;
+const EXPIRY_MS = 120_000;
 
 interface Deps {
   readonly transport: Pick<Transport, "send" | "onMessage" | "connected">;
@@ -28,12 +28,12 @@ interface Deps {
  * Tracks another live incarnation of this cluster (a split brain). A member that detects it notifies its own side,
  * because hosts that joined after the split are unknown to the other side and cannot detect it.
  */
-export class KnownSplit {
+export class SplitBrainTracker {
   readonly #deps: Deps;
-  #known: { readonly split: Split; readonly own: ClusterIdentity; readonly heardMs: number } | null = null;
-  #turn = 0;
+  #known: { readonly split: Split; readonly own: ClusterIdentity; readonly reportedMs: number } | null = null;
+  #nextPeerIndex = 0;
   /** True while this host is shutting down its side of a split; the other side must not do the same meanwhile. */
-  givesWay = false;
+  isYielding = false;
 
   constructor(deps: Deps) {
     this.#deps = deps;
@@ -43,7 +43,7 @@ export class KnownSplit {
   start(): void {
     this.#deps.transport.onMessage(TOPIC, (_from, body) => {
       if (!Value.Check(SplitMessage, body)) return;
-      this.#note({ incarnation: body.incarnation, peer: body.peer, partedAt: body.parted_at });
+      this.#record({ incarnation: body.incarnation, peer: body.peer, partedAt: body.parted_at });
     });
   }
 
@@ -55,30 +55,30 @@ export class KnownSplit {
       known !== null &&
       known.own === identity() &&
       registry.state.members.has(known.split.peer) &&
-      clock.monotonicMs() - known.heardMs < FORGET_MS;
+      clock.monotonicMs() - known.reportedMs < EXPIRY_MS;
     return valid ? known.split : null;
   }
 
   /** Records a split brain that this host detected directly, and notifies other members. */
-  met(split: Split): void {
-    this.#note(split);
+  report(split: Split): void {
+    this.#record(split);
     if (this.current === null) return;
     const { transport } = this.#deps;
     const connected = transport.connected();
-    const from = connected.length === 0 ? 0 : this.#turn % connected.length;
-    this.#turn = from + TOLD_MAX;
-    for (const peer of [...connected.slice(from), ...connected.slice(0, from)].slice(0, TOLD_MAX)) {
-      transport.send(peer, "control", TOPIC, messageOf(split));
+    const from = connected.length === 0 ? 0 : this.#nextPeerIndex % connected.length;
+    this.#nextPeerIndex = from + FANOUT_MAX;
+    for (const peer of [...connected.slice(from), ...connected.slice(0, from)].slice(0, FANOUT_MAX)) {
+      transport.send(peer, "control", TOPIC, toSplitMessage(split));
     }
   }
 
-  #note(split: Split): void {
+  #record(split: Split): void {
     const { clock, registry, identity, log } = this.#deps;
     const own = identity();
     const { incarnation, peer } = split;
     if (own === null || !registry.state.members.has(peer)) return;
     const before = this.current;
-    this.#known = { split, own, heardMs: clock.monotonicMs() };
+    this.#known = { split, own, reportedMs: clock.monotonicMs() };
     if (before?.incarnation === incarnation) return;
     log.error(
       { own: own.incarnation, incarnation, peer, host: nameOf(registry.state, peer) },
@@ -87,6 +87,6 @@ export class KnownSplit {
   }
 }
 
-export function messageOf({ incarnation, peer, partedAt }: Split): SplitMessage {
+export function toSplitMessage({ incarnation, peer, partedAt }: Split): SplitMessage {
   return { v: 1, incarnation, peer, parted_at: partedAt };
 }

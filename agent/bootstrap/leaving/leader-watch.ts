@@ -1,7 +1,7 @@
 import type { Participation } from "./give-way.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import type { Leadership } from "#shared/bootstrap/split.ts";
+import type { LeaderEvidence } from "#shared/bootstrap/split.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 
 interface Deps {
@@ -11,7 +11,7 @@ interface Deps {
 }
 
 /** Tracks when this host's cluster last had a leader, starting when a newer incarnation is detected. */
-export class LeaderWatch {
+export class LeaderMonitor {
   readonly #deps: Deps;
   /** Monotonic time since which there has been no leader. */
   #leaderlessSinceMs: number | null = null;
@@ -22,7 +22,7 @@ export class LeaderWatch {
     this.#deps = deps;
   }
 
-  look(): Leadership {
+  check(): LeaderEvidence {
     const { registry, clock } = this.#deps;
     const { leader, quorum, ageMs } = registry.status();
     const led = leader !== null && quorum;
@@ -40,8 +40,8 @@ export class LeaderWatch {
   /**
    * Like `check`, but also reads the log once: after a restart it is the only evidence of a leader since the recovery.
    */
-  async lookAtLog(): Promise<Leadership> {
+  async checkWithLog(): Promise<LeaderEvidence> {
     this.#newestEntryAt ??= (await this.#deps.participation.copy())?.state.at ?? null;
-    return this.look();
+    return this.check();
   }
 }

@@ -1,16 +1,16 @@
-import { askMember } from "./ask-member.ts";
-import type { MembershipQuestion } from "#agent/bootstrap/protocol/membership-messages.ts";
+import { queryMembership } from "./ask-member.ts";
+import type { MembershipQuery } from "#agent/bootstrap/protocol/membership-messages.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { IdentityStore } from "#agent/ports/store.ts";
-import type { StrangerTransport, Transport } from "#agent/ports/transport.ts";
-import { isRemoved, outlivedBy, type MembershipAnswer } from "#shared/bootstrap/removal.ts";
+import type { JoinTransport, Transport } from "#agent/ports/transport.ts";
+import { isRemoved, findNewerIncarnation, type MembershipResponse } from "#shared/bootstrap/removal.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
 /** Interval between checks for lost cluster contact, and the initial delay between membership queries. */
-const LOOK_EVERY_MS = 3000;
+const POLL_INTERVAL_MS = 3000;
 /**
  * Maximum backoff between queries. Every agent of a leaderless cluster queries, and the load must not hinder an
  * election.
@@ -19,13 +19,13 @@ const PAUSE_MS_MAX = 12_000;
 /** Staleness of the local registry beyond which contact with the cluster counts as lost. */
 const STALE_MS = 5000;
 /** Members queried per iteration. The next iteration continues with others. */
-const SOUNDED_MAX = 4;
+const PROBED_MAX = 4;
 /** Members queried for confirmation once one of them reports that this host was removed. */
-const ASKED_MAX = 16;
+const QUERIED_MAX = 16;
 
 interface Deps {
   readonly self: MemberId;
-  readonly transport: Pick<StrangerTransport, "openJoin"> & Pick<Transport, "refusing">;
+  readonly transport: Pick<JoinTransport, "openJoin"> & Pick<Transport, "refusing">;
   readonly registry: Registry;
   readonly identity: Pick<IdentityStore, "cluster">;
   readonly clock: Clock;
@@ -35,7 +35,7 @@ interface Deps {
   /** Called when enough members report that this host was removed. */
   readonly onRemoved: () => Promise<void>;
   /** Called when a member reports that the cluster was recovered without this host. */
-  readonly onOutlived: (peer: MemberId, incarnation: number) => void;
+  readonly onSuperseded: (peer: MemberId, incarnation: number) => void;
 }
 
 /**
@@ -46,15 +46,15 @@ interface Deps {
  * It probes members that are reachable but refuse a mesh link. Links exist only within one incarnation, so a linked
  * peer still regards this host as a member.
  */
-export class MembershipCheck implements AsyncDisposable {
+export class RemovalDetector implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #stop = new AbortController();
   #ticking: Disposable | null = null;
   #round: Promise<void> | null = null;
-  #turn = 0;
+  #rotation = 0;
   /** When contact with the cluster was lost. Monotonic. */
   #lostSinceMs: number | null = null;
-  #pauseMs = LOOK_EVERY_MS;
+  #pauseMs = POLL_INTERVAL_MS;
   /** Earliest monotonic time for the next membership queries. */
   #nextMs = 0;
 
@@ -64,11 +64,11 @@ export class MembershipCheck implements AsyncDisposable {
 
   start(): void {
     const { clock } = this.#deps;
-    this.#ticking = clock.every(LOOK_EVERY_MS, () => {
+    this.#ticking = clock.every(POLL_INTERVAL_MS, () => {
       const nowMs = clock.monotonicMs();
       if (!this.#isLost()) {
         this.#lostSinceMs = null;
-        this.#pauseMs = LOOK_EVERY_MS;
+        this.#pauseMs = POLL_INTERVAL_MS;
         this.#nextMs = nowMs;
         return;
       }
@@ -76,7 +76,7 @@ export class MembershipCheck implements AsyncDisposable {
       if (this.#round !== null || nowMs < this.#nextMs) return;
       this.#nextMs = nowMs + this.#pauseMs;
       this.#pauseMs = Math.min(2 * this.#pauseMs, PAUSE_MS_MAX);
-      this.#round = this.#ask()
+      this.#round = this.#queryMembers()
         .catch((error: unknown) => {
           if (!this.#stop.signal.aborted)
             this.#deps.log.warn({ err: error }, "failed to query this host's membership");
@@ -100,23 +100,23 @@ export class MembershipCheck implements AsyncDisposable {
     return leader === null && halted === null && (ageMs === null || ageMs > STALE_MS);
   }
 
-  async #ask(): Promise<void> {
-    const { registry, identity, self, clock, log, onRemoved, onOutlived } = this.#deps;
+  async #queryMembers(): Promise<void> {
+    const { registry, identity, self, clock, log, onRemoved, onSuperseded } = this.#deps;
     const cluster = await identity.cluster();
     if (cluster === null) return;
     const others = [...registry.state.members.values()].filter(({ peer }) => peer !== self);
-    const inTurn = this.#inTurn(others);
+    const rotated = this.#rotated(others);
     const { clusterId, incarnation } = cluster;
-    const question: MembershipQuestion = { v: 1, ask: "membership", cluster_id: clusterId, incarnation };
-    const ask = async (members: readonly Member[]): Promise<MembershipAnswer[]> => {
-      const answers = await Promise.all(members.map((member) => this.#askOne(member, question)));
-      return answers.filter((answer) => answer !== null);
+    const question: MembershipQuery = { v: 1, ask: "membership", cluster_id: clusterId, incarnation };
+    const query = async (members: readonly Member[]): Promise<MembershipResponse[]> => {
+      const responses = await Promise.all(members.map((member) => this.#queryMember(member, question)));
+      return responses.filter((response) => response !== null);
     };
-    const sounded = this.#sound(inTurn);
-    let heard = await ask(sounded);
-    if (heard.some(({ removedAt }) => removedAt !== null)) {
-      const rest = inTurn.slice(0, ASKED_MAX).filter((member) => !sounded.includes(member));
-      heard = [...heard, ...(await ask(rest))];
+    const probed = this.#pickProbeTargets(rotated);
+    let replies = await query(probed);
+    if (replies.some(({ removedAt }) => removedAt !== null)) {
+      const rest = rotated.slice(0, QUERIED_MAX).filter((member) => !probed.includes(member));
+      replies = [...replies, ...(await query(rest))];
     }
     const own = {
       clusterId,
@@ -126,37 +126,37 @@ export class MembershipCheck implements AsyncDisposable {
       lostForMs: clock.monotonicMs() - (this.#lostSinceMs ?? clock.monotonicMs()),
     };
     if (this.#stop.signal.aborted) return;
-    const outlived = outlivedBy(own, heard);
+    const outlived = findNewerIncarnation(own, replies);
     if (outlived !== null) {
-      onOutlived(outlived.peer, outlived.incarnation);
+      onSuperseded(outlived.peer, outlived.incarnation);
       return;
     }
-    if (!isRemoved(own, heard)) return;
-    log.warn({ cluster: clusterId, witnesses: heard.length }, "members report that this host was removed");
+    if (!isRemoved(own, replies)) return;
+    log.warn({ cluster: clusterId, witnesses: replies.length }, "members report that this host was removed");
     await onRemoved();
   }
 
   /** Rotates the member list to start with those not queried last time. */
-  #inTurn(others: readonly Member[]): readonly Member[] {
-    const from = this.#turn % others.length;
+  #rotated(others: readonly Member[]): readonly Member[] {
+    const from = this.#rotation % others.length;
     return [...others.slice(from), ...others.slice(0, from)];
   }
 
   /** Returns the first few members that refuse a mesh link. */
-  #sound(inTurn: readonly Member[]): readonly Member[] {
+  #pickProbeTargets(rotated: readonly Member[]): readonly Member[] {
     const refusing = new Set(this.#deps.transport.refusing());
-    const sounded = inTurn.filter(({ peer }) => refusing.has(peer)).slice(0, SOUNDED_MAX);
-    const last = sounded.at(-1);
-    if (last !== undefined) this.#turn = (this.#turn + inTurn.indexOf(last) + 1) % inTurn.length;
-    return sounded;
+    const probed = rotated.filter(({ peer }) => refusing.has(peer)).slice(0, PROBED_MAX);
+    const last = probed.at(-1);
+    if (last !== undefined) this.#rotation = (this.#rotation + rotated.indexOf(last) + 1) % rotated.length;
+    return probed;
   }
 
   /** Queries one member. Returns null without a valid response. */
-  async #askOne(
+  async #queryMember(
     { peer, mesh_addrs: meshAddrs }: Member,
-    question: MembershipQuestion,
-  ): Promise<MembershipAnswer | null> {
-    const reply = await askMember(this.#deps, { peer, meshAddrs }, question, this.#stop.signal);
+    question: MembershipQuery,
+  ): Promise<MembershipResponse | null> {
+    const reply = await queryMembership(this.#deps, { peer, meshAddrs }, question, this.#stop.signal);
     if (reply === null) return null;
     const { cluster_id: clusterId, incarnation, removed_at: removedAt } = reply;
     return { peer, clusterId, incarnation, removedAt };

@@ -1,15 +1,15 @@
-import type { KnownSplit } from "./known-split.ts";
-import { servedCluster, type ServedClusterDeps } from "#agent/bootstrap/admission/served-cluster.ts";
-import type { MembershipQuestion, MembershipReply } from "#agent/bootstrap/protocol/membership-messages.ts";
+import type { SplitBrainTracker } from "./known-split.ts";
+import { requireServingCluster, type ServedClusterDeps } from "#agent/bootstrap/admission/served-cluster.ts";
+import type { MembershipQuery, MembershipReply } from "#agent/bootstrap/protocol/membership-messages.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { ClusterIdentity } from "#agent/ports/store.ts";
-import type { StrangerChannel } from "#agent/ports/transport.ts";
-import { hasOutlived, partingFrom } from "#shared/bootstrap/split.ts";
+import type { NonMemberChannel } from "#agent/ports/transport.ts";
+import { hadLeaderAfterRecovery, findDivergingRecovery } from "#shared/bootstrap/split.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { RECOVERY_INDEX_GAP } from "#shared/lib/limits.ts";
 
 export interface MembershipServerDeps extends ServedClusterDeps {
-  readonly split: Pick<KnownSplit, "current" | "givesWay" | "met">;
+  readonly split: Pick<SplitBrainTracker, "current" | "isYielding" | "report">;
   readonly clock: Clock;
 }
 
@@ -25,36 +25,40 @@ export class MembershipServer {
     this.#deps = deps;
   }
 
-  /** Responds to a membership query. Rejects like `servedCluster`. */
-  async answer(channel: StrangerChannel, question: MembershipQuestion): Promise<void> {
+  /** Responds to a membership query. Rejects like `requireServingCluster`. */
+  async handle(channel: NonMemberChannel, question: MembershipQuery): Promise<void> {
     const { registry, split } = this.#deps;
-    const asker = channel.remote;
-    const own = await servedCluster(this.#deps);
+    const client = channel.remote;
+    const own = await requireServingCluster(this.#deps);
     const { clusterId, incarnation } = own;
     const earlier = question.cluster_id === clusterId && question.incarnation < incarnation;
     const { leader, quorum } = registry.status();
     await channel.send({
       cluster_id: clusterId,
       incarnation,
-      removed_at: registry.state.tombstones.get(asker) ?? null,
-      lives: leader !== null && quorum && !split.givesWay,
-      ...(earlier ? { parting: this.#partingFrom(asker, question, own) } : {}),
+      removed_at: registry.state.tombstones.get(client) ?? null,
+      lives: leader !== null && quorum && !split.isYielding,
+      ...(earlier ? { parting: this.#describeDivergence(client, question, own) } : {}),
     } satisfies MembershipReply);
   }
 
-  #partingFrom(
-    asker: MemberId,
-    { incarnation, led_ms_ago: ledMsAgo }: MembershipQuestion,
+  #describeDivergence(
+    client: MemberId,
+    { incarnation, led_ms_ago: ledMsAgo }: MembershipQuery,
     { recoveries = [] }: ClusterIdentity,
   ): NonNullable<MembershipReply["parting"]> {
     const { registry, clock, split } = this.#deps;
-    const parting = partingFrom(incarnation, recoveries);
+    const parting = findDivergingRecovery(incarnation, recoveries);
     const recoveredAt = parting?.at ?? registry.state.cluster?.recoveredAt ?? null;
     const recoveredMsAgo = recoveredAt === null ? null : Math.max(0, clock.now() - recoveredAt);
     // The index is meaningful only if the recovery started from the client's own incarnation.
     const index = parting?.incarnation === incarnation ? parting.index : null;
-    if (recoveredMsAgo !== null && hasOutlived(ledMsAgo ?? null, recoveredMsAgo)) {
-      split.met({ incarnation, peer: asker, partedAt: index === null ? null : index + RECOVERY_INDEX_GAP });
+    if (recoveredMsAgo !== null && hadLeaderAfterRecovery(ledMsAgo ?? null, recoveredMsAgo)) {
+      split.report({
+        incarnation,
+        peer: client,
+        partedAt: index === null ? null : index + RECOVERY_INDEX_GAP,
+      });
     }
     const knowsSplit = split.current?.incarnation === incarnation;
     return { recovered_ms_ago: recoveredMsAgo, index, knows_split: knowsSplit };

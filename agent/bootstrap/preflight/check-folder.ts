@@ -2,21 +2,21 @@ import { randomUUID } from "node:crypto";
 import { access, constants, lstat, open, rm, stat } from "node:fs/promises";
 import { dirname, join, resolve } from "node:path";
 
-import { makeFolder } from "#agent/files/make-folder.ts";
-import { spaceUnder } from "#agent/files/space.ts";
-import type { CheckFolder } from "#agent/bootstrap/attempt/deps.ts";
+import { makeDirectory } from "#agent/files/make-folder.ts";
+import { readDiskSpace } from "#agent/files/space.ts";
+import type { CheckDirectory } from "#agent/bootstrap/attempt/deps.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 
 /** Minimum free disk space; the registry log alone needs this much. */
 const FREE_BYTES_MIN = 16 * 1024 * 1024;
 /** Access for the agent and its group only. */
-const FOLDER_MODE = 0o750;
+const DIRECTORY_MODE = 0o750;
 
 /** Creates the directory if allowed, writes, syncs and deletes a test file in it, and checks the free space. */
-export const probeFolder: CheckFolder = (path, { mayMake }) =>
+export const probeDirectory: CheckDirectory = (path, { mayCreate }) =>
   withPathError(path, async () => {
-    if (mayMake) await makeFolder(path, FOLDER_MODE);
-    else await demandFolder(path);
+    if (mayCreate) await makeDirectory(path, DIRECTORY_MODE);
+    else await requireDirectory(path);
     const probe = join(path, `.muster-${randomUUID()}`);
     try {
       await using file = await open(probe, "wx", 0o600);
@@ -29,24 +29,24 @@ export const probeFolder: CheckFolder = (path, { mayMake }) =>
   });
 
 /** Checks permissions and free space where the directory is or would be, without writing. Used for dry runs. */
-export const inspectFolder: CheckFolder = (path, { mayMake }) =>
+export const inspectDirectory: CheckDirectory = (path, { mayCreate }) =>
   withPathError(path, async () => {
-    if (!mayMake) await demandFolder(path);
-    const folder = await nearestFolder(resolve(path));
-    await access(folder, constants.W_OK | constants.X_OK);
-    return checkSpace(folder);
+    if (!mayCreate) await requireDirectory(path);
+    const directory = await nearestDirectory(resolve(path));
+    await access(directory, constants.W_OK | constants.X_OK);
+    return checkSpace(directory);
   });
 
 /**
  * Throws unless the directory exists. It may be on an unmounted disk, and creating it would fill the parent file
  * system.
  */
-async function demandFolder(path: string): Promise<void> {
+async function requireDirectory(path: string): Promise<void> {
   if (!(await stat(path)).isDirectory()) throw new PathProblem("ENOTDIR", `${path} is no folder`);
 }
 
 /** Returns the directory itself or its nearest existing ancestor. */
-async function nearestFolder(path: string): Promise<string> {
+async function nearestDirectory(path: string): Promise<string> {
   try {
     const found = await stat(path);
     if (found.isDirectory()) return path;
@@ -55,13 +55,13 @@ async function nearestFolder(path: string): Promise<string> {
     if (errnoOf(error) !== "ENOENT" || dirname(path) === path) throw error;
     const dangling = await lstat(path).catch(() => null);
     if (dangling !== null) throw new PathProblem("ENOENT", `${path} is a link that leads nowhere`);
-    return nearestFolder(dirname(path));
+    return nearestDirectory(dirname(path));
   }
 }
 
 /** Resolves with the size of the file system in bytes. */
-async function checkSpace(folder: string): Promise<{ totalBytes: number }> {
-  const { totalBytes, freeBytes, hasFreeFiles } = await spaceUnder(folder);
+async function checkSpace(directory: string): Promise<{ totalBytes: number }> {
+  const { totalBytes, freeBytes, hasFreeFiles } = await readDiskSpace(directory);
   if (totalBytes === 0) throw new PathProblem("ENOENT", "nothing can be stored on its file system");
   if (freeBytes < FREE_BYTES_MIN) {
     const text = `${freeBytes} bytes are free on its file system, and at least ${FREE_BYTES_MIN} are needed`;
@@ -103,18 +103,18 @@ function causeOf(error: unknown): string {
   return error.message.replace(/, \w+ '.*$/s, "");
 }
 
-const OTHER_USER = "give it to the user that the agent runs as, or choose another path";
-const MAKE_ROOM = "make room there, or choose another path";
-const IN_THE_WAY = "a file is in the way: choose another path";
+const PERMISSION_ADVICE = "give it to the user that the agent runs as, or choose another path";
+const NO_SPACE_ADVICE = "make room there, or choose another path";
+const FILE_EXISTS_ADVICE = "a file is in the way: choose another path";
 
 /** Advice for the operator, by errno. */
 const ADVICE: Readonly<Record<string, string>> = {
   ENOENT: "mount its disk or make the folder, or choose another path",
-  EACCES: OTHER_USER,
-  EPERM: OTHER_USER,
+  EACCES: PERMISSION_ADVICE,
+  EPERM: PERMISSION_ADVICE,
   EROFS: "mount it for writing, or choose another path",
-  ENOSPC: MAKE_ROOM,
-  EDQUOT: MAKE_ROOM,
-  EEXIST: IN_THE_WAY,
-  ENOTDIR: IN_THE_WAY,
+  ENOSPC: NO_SPACE_ADVICE,
+  EDQUOT: NO_SPACE_ADVICE,
+  EEXIST: FILE_EXISTS_ADVICE,
+  ENOTDIR: FILE_EXISTS_ADVICE,
 };

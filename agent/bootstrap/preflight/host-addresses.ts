@@ -1,7 +1,7 @@
 import ipaddr from "ipaddr.js";
 
 import type { HostAddress } from "#shared/model/hardware.ts";
-import type { Candidate } from "#shared/bootstrap/address.ts";
+import type { AddressCandidate } from "#shared/bootstrap/address.ts";
 
 // Addresses are compared in canonical form, because one address can be written in many ways.
 
@@ -18,7 +18,7 @@ export function addressOfMultiaddr(multiaddr: string): string | null {
 }
 
 /** Converts the host inventory's addresses to candidates for the member address. */
-export function hostCandidates(addresses: readonly HostAddress[]): readonly Candidate[] {
+export function hostCandidates(addresses: readonly HostAddress[]): readonly AddressCandidate[] {
   return addresses.flatMap((one) => {
     const candidate = candidateOf(one.address);
     return candidate === null ? [] : [{ ...candidate, private: one.private, bridge: one.bridge }];
@@ -26,7 +26,7 @@ export function hostCandidates(addresses: readonly HostAddress[]): readonly Cand
 }
 
 /** Converts the mesh listen addresses to candidates for the member address. */
-export function meshCandidates(multiaddrs: readonly string[]): readonly Candidate[] {
+export function meshCandidates(multiaddrs: readonly string[]): readonly AddressCandidate[] {
   return multiaddrs.flatMap((multiaddr) => {
     const address = addressOfMultiaddr(multiaddr);
     const candidate = address === null ? null : candidateOf(address);
@@ -34,7 +34,7 @@ export function meshCandidates(multiaddrs: readonly string[]): readonly Candidat
   });
 }
 
-function candidateOf(text: string): Candidate | null {
+function candidateOf(text: string): AddressCandidate | null {
   const canonical = canonicalAddress(text);
   if (canonical === null) return null;
   const parsed = ipaddr.parse(canonical);

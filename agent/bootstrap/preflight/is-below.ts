@@ -1,7 +1,7 @@
 import { relative, sep } from "node:path";
 
 /** Returns whether the path is inside the directory, by lexical comparison only. */
-export function isBelow(folder: string, path: string): boolean {
-  const way = relative(folder, path);
-  return way !== "" && way.split(sep)[0] !== "..";
+export function isSubpath(directory: string, path: string): boolean {
+  const relativePath = relative(directory, path);
+  return relativePath !== "" && relativePath.split(sep)[0] !== "..";
 }

@@ -32,12 +32,12 @@ export function memberRecordOf(
     name: identity.name ?? deps.host.name,
     addr,
     external_addrs: [...new Set(external)],
-    mesh_addrs: preferring(addr, listening),
+    mesh_addrs: preferredFirst(addr, listening),
     api_urls: [...deps.apiUrls()],
     rack_id: identity.rackId ?? null,
     software_version: deps.host.softwareVersion,
     memory_bytes: Math.floor(deps.inventory.current().static.memory_total),
-    ...defined({
+    ...omitUndefined({
       second_rack_id: identity.secondRackId,
       accept_servers: identity.acceptServers,
       // If `use_internal_ipv6` is absent, the cluster's setting applies.
@@ -51,7 +51,7 @@ export function memberRecordOf(
   };
 }
 
-function defined<T extends object>(fields: T): { [K in keyof T]?: Exclude<T[K], undefined> } {
+function omitUndefined<T extends object>(fields: T): { [K in keyof T]?: Exclude<T[K], undefined> } {
   const entries = Object.entries(fields).filter(([, value]) => value !== undefined);
   return Object.fromEntries(entries) as { [K in keyof T]?: Exclude<T[K], undefined> };
 }
@@ -59,13 +59,13 @@ function defined<T extends object>(fields: T): { [K in keyof T]?: Exclude<T[K], 
 /** The address that other members use: the requested one, or else the best that the host has. */
 function addrOf(
   deps: Pick<BootstrapDeps, "inventory">,
-  { addr: asked, useInternalIpv6 = false }: BootstrapRequest["identity"],
+  { addr: requestedText, useInternalIpv6 = false }: BootstrapRequest["identity"],
   listening: readonly string[],
 ): string {
   const field = "node.identity.addr";
-  const requested = asked === undefined ? null : canonicalAddress(asked);
-  if (asked !== undefined && requested === null) {
-    throw new AppError("config_error", { field, rule: `${asked} is no IP address` });
+  const requested = requestedText === undefined ? null : canonicalAddress(requestedText);
+  if (requestedText !== undefined && requested === null) {
+    throw new AppError("config_error", { field, rule: `${requestedText} is no IP address` });
   }
   const host = hostCandidates(deps.inventory.current().static.addresses);
   const family = useInternalIpv6 ? "ipv6" : null;
@@ -73,7 +73,7 @@ function addrOf(
   if (chosen.ok) return chosen.address;
   const kind = useInternalIpv6 ? "IPv6 address" : "address";
   if (chosen.allowed.length > 0) {
-    const rule = `${asked} is no ${kind} of this host; it has ${chosen.allowed.join(", ")}`;
+    const rule = `${requestedText} is no ${kind} of this host; it has ${chosen.allowed.join(", ")}`;
     throw new AppError("config_error", { field, rule });
   }
   throw new AppError("config_error", {
@@ -83,7 +83,7 @@ function addrOf(
 }
 
 /** Multiaddrs on the chosen address first, because other members dial in this order. */
-function preferring(addr: string, multiaddrs: readonly string[]): string[] {
+function preferredFirst(addr: string, multiaddrs: readonly string[]): string[] {
   const chosen = new Set(multiaddrs.filter((one) => meshCandidates([one])[0]?.text === addr));
   return [...chosen, ...multiaddrs.filter((one) => !chosen.has(one))].slice(0, HOST_ADDRESSES_MAX);
 }

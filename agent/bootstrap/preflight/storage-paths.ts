@@ -1,14 +1,14 @@
 import { dirname, join, resolve } from "node:path";
 
-import { isBelow } from "./is-below.ts";
-import { probeFolder } from "./check-folder.ts";
-import { within } from "#agent/bootstrap/attempt/deadline.ts";
+import { isSubpath } from "./is-below.ts";
+import { probeDirectory } from "./check-folder.ts";
+import { raceTimeout } from "#agent/bootstrap/attempt/deadline.ts";
 import type { BootstrapDeps } from "#agent/bootstrap/attempt/deps.ts";
 import type { StoragePaths } from "#agent/ports/inventory.ts";
 import type { BootstrapRequest } from "#shared/bootstrap/config.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 
-const CHECK_MS_MAX = 5000;
+const DIRECTORY_CHECK_TIMEOUT_MS = 5000;
 
 const KINDS = ["persistent", "ephemeral", "bigstore"] as const;
 
@@ -48,7 +48,7 @@ function defaultBigstore({ bigstore }: BootstrapRequest, persistent: string): st
  * bigstore or the size is unknown. Rejects with `path_error`.
  */
 export async function checkStoragePaths(
-  deps: Pick<BootstrapDeps, "checkFolder" | "clock" | "dataDir" | "inventory">,
+  deps: Pick<BootstrapDeps, "checkDirectory" | "clock" | "dataDir" | "inventory">,
   request: BootstrapRequest,
   paths: StoragePaths,
   signal: AbortSignal,
@@ -59,13 +59,13 @@ export async function checkStoragePaths(
     const path = paths[kind];
     if (path === null) continue;
     // A path that was neither configured nor requested cannot be a forgotten mount, so it may be created.
-    const mayMake = deps.dataDir === undefined || named[kind] === null || isBelow(deps.dataDir, path);
-    const { totalBytes } = await within((deps.checkFolder ?? probeFolder)(path, { mayMake }), {
+    const mayCreate = deps.dataDir === undefined || named[kind] === null || isSubpath(deps.dataDir, path);
+    const { totalBytes } = await raceTimeout((deps.checkDirectory ?? probeDirectory)(path, { mayCreate }), {
       clock: deps.clock,
-      ms: CHECK_MS_MAX,
+      ms: DIRECTORY_CHECK_TIMEOUT_MS,
       signal,
       late: () => {
-        const cause = `gave no answer within ${CHECK_MS_MAX / 1000} s; look at its mount`;
+        const cause = `gave no answer within ${DIRECTORY_CHECK_TIMEOUT_MS / 1000} s; look at its mount`;
         return new AppError("path_error", { path, cause, errno: "ETIMEDOUT" });
       },
     });

@@ -20,12 +20,12 @@ export function joinBinding(
 
 /** Returns the data that both sides sign in a registry download. */
 export function copyBinding(
-  asker: MemberId,
-  holder: MemberId,
+  client: MemberId,
+  server: MemberId,
   hello: CopyHello,
   challenge: CopyChallenge,
 ): ScramBinding {
-  return binding("muster copy", asker, holder, hello, challenge);
+  return binding("muster copy", client, server, hello, challenge);
 }
 
 function binding(

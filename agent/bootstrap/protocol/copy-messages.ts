@@ -16,15 +16,15 @@ export const COPY_PROTOCOL_VERSION = 1;
  * Chunk size before base64 encoding, chosen so that the message fits `JOIN_FRAME_BYTES_MAX`. A multiple of 3, so only
  * the last chunk needs padding.
  */
-export const COPY_PIECE_BYTES = 45 * 1024;
+export const COPY_CHUNK_BYTES = 45 * 1024;
 /** Includes headroom because compression slightly enlarges incompressible data. */
 const PACKED_BYTES_MAX = SNAPSHOT_BYTES_MAX + 1024 * 1024;
 
 const Count = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
 
 /** Client query for the server's cluster and whether it has a leader. */
-export const CopyQuestion = Type.Object({ v: Version, ask: Type.Literal("copy") });
-export type CopyQuestion = Static<typeof CopyQuestion>;
+export const CopyQuery = Type.Object({ v: Version, ask: Type.Literal("copy") });
+export type CopyQuery = Static<typeof CopyQuery>;
 
 /** Server reply with the cluster status that requires no authentication. */
 export const CopyReply = Type.Object({
@@ -73,11 +73,11 @@ export type CopyHead = Static<typeof CopyHead>;
 export const CopyPull = Type.Object({ offset: Type.Integer({ minimum: 0, maximum: PACKED_BYTES_MAX }) });
 
 /** Server response with up to `COPY_CHUNK_BYTES` of the compressed registry. */
-export const CopyPiece = Type.Object({
+export const CopyChunk = Type.Object({
   /** Size and SHA-256 (hex) of the uncompressed state, and its compressed size. */
   bytes: Type.Integer({ minimum: 1, maximum: SNAPSHOT_BYTES_MAX }),
   sha256: Type.String({ minLength: 64, maxLength: 64 }),
   packed_bytes: Type.Integer({ minimum: 1, maximum: PACKED_BYTES_MAX }),
-  data: Base64(COPY_PIECE_BYTES),
+  data: Base64(COPY_CHUNK_BYTES),
 });
-export type CopyPiece = Static<typeof CopyPiece>;
+export type CopyChunk = Static<typeof CopyChunk>;

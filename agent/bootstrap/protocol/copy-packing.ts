@@ -2,8 +2,8 @@ import { createHash } from "node:crypto";
 import { promisify } from "node:util";
 import { zstdCompress, zstdDecompress } from "node:zlib";
 
-import { COPY_PIECE_BYTES, type CopyPiece } from "./copy-messages.ts";
-import type { CopyPacking } from "#agent/bootstrap/attempt/deps.ts";
+import { COPY_CHUNK_BYTES, type CopyChunk } from "./copy-messages.ts";
+import type { CopyCompression } from "#agent/bootstrap/attempt/deps.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { SNAPSHOT_BYTES_MAX } from "#shared/lib/limits.ts";
@@ -14,7 +14,7 @@ const compress = promisify(zstdCompress);
 const decompress = promisify(zstdDecompress);
 
 /** Asynchronous, because compressing a large state would block the main thread. */
-export const ZSTD: CopyPacking = {
+export const ZSTD: CopyCompression = {
   pack: (text) => compress(text),
   unpack: (packed, bytes) => decompress(packed, { maxOutputLength: bytes }),
 };
@@ -30,7 +30,7 @@ export interface PackedCopy {
 /** Rejects with too_large when the state is larger than any agent accepts. */
 export async function packCopy(
   state: Readonly<RegistryState>,
-  packing: CopyPacking,
+  packing: CopyCompression,
   clock: Clock,
   { bytesMax = SNAPSHOT_BYTES_MAX } = {},
 ): Promise<PackedCopy> {
@@ -42,16 +42,16 @@ export async function packCopy(
 }
 
 /** Returns the chunk at this byte offset of the compressed registry, or null past the end. */
-export function pieceAt({ bytes, sha256: hash, packed }: PackedCopy, offset: number): CopyPiece | null {
+export function chunkAt({ bytes, sha256: hash, packed }: PackedCopy, offset: number): CopyChunk | null {
   if (offset >= packed.length) return null;
-  const data = Buffer.from(packed.subarray(offset, offset + COPY_PIECE_BYTES)).toString("base64");
+  const data = Buffer.from(packed.subarray(offset, offset + COPY_CHUNK_BYTES)).toString("base64");
   return { bytes, sha256: hash, packed_bytes: packed.length, data };
 }
 
 /** Decompresses, verifies and parses a registry copy. Rejects with an Error describing any damage. */
 export async function unpackCopy(
   { bytes, sha256: hash, packed }: PackedCopy,
-  packing: CopyPacking,
+  packing: CopyCompression,
   clock: Clock,
 ): Promise<RegistryState> {
   const text = await packing.unpack(packed, bytes);

@@ -29,7 +29,7 @@ export const CHAIN_CHARS_MAX = 32 * 1024;
 /** Milliseconds since the epoch, by the sender's clock when it sent the message. */
 const WallClockMs = Type.Integer({ minimum: 0 });
 
-export const JoinMeans = Type.Union([
+export const JoinAuthMethod = Type.Union([
   Type.Object({
     by: Type.Literal("password"),
     username: Type.String({ minLength: 1, maxLength: USER_NAME_CHARS_MAX }),
@@ -40,12 +40,12 @@ export const JoinMeans = Type.Union([
     chain: Type.String({ minLength: 1, maxLength: CHAIN_CHARS_MAX }),
   }),
 ]);
-export type JoinMeans = Static<typeof JoinMeans>;
+export type JoinAuthMethod = Static<typeof JoinAuthMethod>;
 
 /** The joiner's first message: its identity, authentication method and requirements for the cluster. */
 export const JoinHello = Type.Object({
   v: Type.Literal(JOIN_PROTOCOL_VERSION),
-  means: JoinMeans,
+  means: JoinAuthMethod,
   client_nonce: Base64(64),
   clock_ms: WallClockMs,
   member: NewMember,
@@ -90,7 +90,7 @@ export const JoinAcceptance = Type.Object({
 export type JoinAcceptance = Static<typeof JoinAcceptance>;
 
 /** Final message of a successful join: the host is now a member. */
-export const JoinVerdict = Type.Object({
+export const JoinResult = Type.Object({
   uid: Uid,
   cluster_name: Type.String({ maxLength: 64 }),
   lineage: Type.Optional(Lineage),
@@ -102,8 +102,8 @@ export const JoinVerdict = Type.Object({
   /** Log index of the command that made the host a member. */
   join_index: LogIndex,
 });
-export type JoinVerdict = Static<typeof JoinVerdict>;
+export type JoinResult = Static<typeof JoinResult>;
 
 /** Final message of a successful dry run: the host would be admitted. */
-export const JoinRehearsed = Type.Object({ rehearsed: Type.Literal(true) });
-export type JoinRehearsed = Static<typeof JoinRehearsed>;
+export const JoinDryRunResult = Type.Object({ rehearsed: Type.Literal(true) });
+export type JoinDryRunResult = Static<typeof JoinDryRunResult>;

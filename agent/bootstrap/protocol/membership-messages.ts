@@ -6,7 +6,7 @@ import { ClusterId, Incarnation, LogIndex, Version } from "./fields.ts";
 // fields.
 
 /** Query from a host checking whether it is still a cluster member. */
-export const MembershipQuestion = Type.Object({
+export const MembershipQuery = Type.Object({
   v: Version,
   ask: Type.Literal("membership"),
   cluster_id: ClusterId,
@@ -14,7 +14,7 @@ export const MembershipQuestion = Type.Object({
   /** Time since the host last had evidence of a leader with quorum. Absent if it never had any. */
   led_ms_ago: Type.Optional(Type.Number({ minimum: 0 })),
 });
-export type MembershipQuestion = Static<typeof MembershipQuestion>;
+export type MembershipQuery = Static<typeof MembershipQuery>;
 
 /** Response to a membership query. `removed_at` is null if the host is still a member or never was one. */
 export const MembershipReply = Type.Object({

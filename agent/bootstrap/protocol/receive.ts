@@ -2,7 +2,7 @@ import { Type, type Static, type TSchema } from "typebox";
 import { Value } from "typebox/value";
 
 import { AttemptFailed } from "#agent/bootstrap/attempt/failure.ts";
-import type { StrangerChannel } from "#agent/ports/transport.ts";
+import type { NonMemberChannel } from "#agent/ports/transport.ts";
 import { BOOTSTRAP_ERROR_CODES } from "#shared/bootstrap/machine.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 
@@ -16,7 +16,7 @@ const Refused = Type.Object({
 
 /** The next message of the channel. Rejects with peer_refused when it does not match the schema. */
 export async function receive<T extends TSchema>(
-  channel: StrangerChannel,
+  channel: NonMemberChannel,
   schema: T,
   options: { readonly timeoutMs: number; readonly signal?: AbortSignal },
 ): Promise<Static<T>> {
@@ -32,16 +32,16 @@ export async function receive<T extends TSchema>(
  * Receives a member's next response. Rejects with `AttemptFailed` on a refusal, and with `peer_unreachable`,
  * `peer_timeout` or `peer_refused` if the exchange breaks.
  */
-export async function receiveAnswer<T extends TSchema>(
-  channel: StrangerChannel,
+export async function receiveResponse<T extends TSchema>(
+  channel: NonMemberChannel,
   schema: T,
   options: { readonly timeoutMs: number; readonly signal: AbortSignal },
 ): Promise<Static<T>> {
-  const answer: unknown = await receive(channel, Type.Union([Refused, schema]), options);
-  if (isRefusal(answer)) throw new AttemptFailed(answer.refused);
-  return answer as Static<T>;
+  const response: unknown = await receive(channel, Type.Union([Refused, schema]), options);
+  if (isRefusal(response)) throw new AttemptFailed(response.refused);
+  return response as Static<T>;
 }
 
-function isRefusal(answer: unknown): answer is Static<typeof Refused> {
-  return typeof answer === "object" && answer !== null && "refused" in answer;
+function isRefusal(response: unknown): response is Static<typeof Refused> {
+  return typeof response === "object" && response !== null && "refused" in response;
 }

@@ -16,7 +16,7 @@ export const SplitMessage = Type.Object({
 export type SplitMessage = Static<typeof SplitMessage>;
 
 /** Response of a host that leaves its side of a split brain. */
-export const GaveWay = Type.Object({
+export const YieldResponse = Type.Object({
   backup: Type.String({ minLength: 1, maxLength: 4096 }),
   only_here: Type.Union([
     Type.Object({
@@ -27,4 +27,4 @@ export const GaveWay = Type.Object({
     Type.Null(),
   ]),
 });
-export type GaveWay = Static<typeof GaveWay>;
+export type YieldResponse = Static<typeof YieldResponse>;

@@ -2,7 +2,7 @@ import { Type } from "typebox";
 
 import type { PeerAddresses } from "#agent/ports/transport.ts";
 import { JOIN_TOKEN_PREFIX } from "#shared/contract/bootstrap.ts";
-import { checked } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/check.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { TOKEN_CHARS_MAX, TOKEN_PEERS_MAX } from "#shared/lib/limits.ts";
 
@@ -50,7 +50,7 @@ export function encodeToken({ id, secret, clusterId, peers }: TokenContent): str
 
 /** Reads a token. Throws config_error, which never contains the text that was given. */
 export function decodeToken(text: string): TokenContent {
-  const content = checked(Content, jsonIn(text.trim()));
+  const content = validOrNull(Content, parsePayload(text.trim()));
   if (content === null) {
     const rule = `is no join token: it must be the whole text that begins with ${JOIN_TOKEN_PREFIX}`;
     throw new AppError("config_error", { field: "credentials.token", rule });
@@ -63,7 +63,7 @@ export function decodeToken(text: string): TokenContent {
   };
 }
 
-function jsonIn(text: string): unknown {
+function parsePayload(text: string): unknown {
   if (!text.startsWith(JOIN_TOKEN_PREFIX) || text.length > TOKEN_CHARS_MAX) return null;
   try {
     return JSON.parse(Buffer.from(text.slice(JOIN_TOKEN_PREFIX.length), "base64url").toString("utf8"));

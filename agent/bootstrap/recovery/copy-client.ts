@@ -3,14 +3,14 @@ import {
   COPY_PROTOCOL_VERSION,
   CopyChallenge,
   CopyHead,
-  CopyPiece,
+  CopyChunk,
   CopyReply,
   type CopyHello,
-  type CopyQuestion,
+  type CopyQuery,
 } from "#agent/bootstrap/protocol/copy-messages.ts";
-import { receiveAnswer } from "#agent/bootstrap/protocol/receive.ts";
+import { receiveResponse } from "#agent/bootstrap/protocol/receive.ts";
 import type { Credentials, Scram } from "#agent/ports/credentials.ts";
-import type { StrangerChannel } from "#agent/ports/transport.ts";
+import type { NonMemberChannel } from "#agent/ports/transport.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
@@ -18,36 +18,36 @@ import type { MemberId } from "#shared/lib/ids.ts";
 // a refusal, and with `peer_unreachable`, `peer_timeout` or `peer_refused` if the exchange breaks.
 
 /** Timeout for each response of the remote agent, which may have to read its whole log. */
-const HOLDER_MS_MAX = 15_000;
+const RESPONSE_TIMEOUT_MS = 15_000;
 
 /** Queries which cluster the remote agent belongs to and whether it has a leader. */
-export async function askForCopy(channel: StrangerChannel, signal: AbortSignal): Promise<CopyReply> {
-  await channel.send({ v: COPY_PROTOCOL_VERSION, ask: "copy" } satisfies CopyQuestion);
-  return receiveAnswer(channel, CopyReply, inTime(signal));
+export async function queryCopyStatus(channel: NonMemberChannel, signal: AbortSignal): Promise<CopyReply> {
+  await channel.send({ v: COPY_PROTOCOL_VERSION, ask: "copy" } satisfies CopyQuery);
+  return receiveResponse(channel, CopyReply, receiveOptions(signal));
 }
 
 /**
  * Authenticates by password and returns a description of the agent's registry copy. Rejects with `access_denied` if the
  * server's proof is wrong.
  */
-export async function proveToHolder(
+export async function authenticateForCopy(
   deps: { readonly scram: Scram; readonly self: MemberId },
-  channel: StrangerChannel,
+  channel: NonMemberChannel,
   { credentials, reply }: { readonly credentials: Credentials; readonly reply: CopyReply },
   signal: AbortSignal,
 ): Promise<CopyHead> {
   const client = deps.scram.client(credentials);
   const hello: CopyHello = { username: client.first.username, client_nonce: client.first.nonce };
   await channel.send(hello);
-  const challenge = await receiveAnswer(channel, CopyChallenge, inTime(signal));
+  const challenge = await receiveResponse(channel, CopyChallenge, receiveOptions(signal));
   if (challenge.cluster_id !== reply.cluster_id || challenge.incarnation !== reply.incarnation) {
-    throw unusable(channel.remote, "two different clusters in one conversation");
+    throw badResponseError(channel.remote, "two different clusters in one conversation");
   }
   const binding = copyBinding(deps.self, channel.remote, hello, challenge);
   const { proof, confirmedBy } = await client.prove(challenge, binding);
   signal.throwIfAborted();
   await channel.send({ proof });
-  const head = await receiveAnswer(channel, CopyHead, inTime(signal));
+  const head = await receiveResponse(channel, CopyHead, receiveOptions(signal));
   if (!confirmedBy(head.server_signature)) {
     const text = `${channel.remote} did not prove that it knows this user; it is not of the cluster, or the password is wrong`;
     throw new AppError("access_denied", {}, text);
@@ -56,19 +56,19 @@ export async function proveToHolder(
 }
 
 /** Fetches the chunk of the compressed registry at this byte offset. */
-export async function pullPiece(
-  channel: StrangerChannel,
+export async function pullChunk(
+  channel: NonMemberChannel,
   offset: number,
   signal: AbortSignal,
-): Promise<CopyPiece> {
+): Promise<CopyChunk> {
   await channel.send({ offset });
-  return receiveAnswer(channel, CopyPiece, inTime(signal));
+  return receiveResponse(channel, CopyChunk, receiveOptions(signal));
 }
 
-export function unusable(peer: MemberId, what: string): AppError<"peer_refused"> {
+export function badResponseError(peer: MemberId, what: string): AppError<"peer_refused"> {
   return new AppError("peer_refused", { peer, reason: `it sent ${what}` });
 }
 
-function inTime(signal: AbortSignal): { readonly timeoutMs: number; readonly signal: AbortSignal } {
-  return { timeoutMs: HOLDER_MS_MAX, signal };
+function receiveOptions(signal: AbortSignal): { readonly timeoutMs: number; readonly signal: AbortSignal } {
+  return { timeoutMs: RESPONSE_TIMEOUT_MS, signal };
 }

@@ -1,5 +1,5 @@
-import { peerGuesses } from "#agent/bootstrap/admission/peer-guesses.ts";
-import type { CopyPacking } from "#agent/bootstrap/attempt/deps.ts";
+import { authRateLimitKeys } from "#agent/bootstrap/admission/peer-guesses.ts";
+import type { CopyCompression } from "#agent/bootstrap/attempt/deps.ts";
 import { copyBinding } from "#agent/bootstrap/protocol/channel-binding.ts";
 import {
   COPY_PROTOCOL_VERSION,
@@ -8,17 +8,17 @@ import {
   CopyPull,
   type CopyChallenge,
   type CopyHead,
-  type CopyQuestion,
+  type CopyQuery,
   type CopyReply,
 } from "#agent/bootstrap/protocol/copy-messages.ts";
-import { packCopy, pieceAt, ZSTD, type PackedCopy } from "#agent/bootstrap/protocol/copy-packing.ts";
+import { packCopy, chunkAt, ZSTD, type PackedCopy } from "#agent/bootstrap/protocol/copy-packing.ts";
 import { receive } from "#agent/bootstrap/protocol/receive.ts";
 import type { Clock } from "#agent/ports/clock.ts";
-import type { GuessLimit, Scram } from "#agent/ports/credentials.ts";
+import type { LoginThrottle, Scram } from "#agent/ports/credentials.ts";
 import type { Log } from "#agent/ports/log.ts";
-import type { ClusterRuntime, HeldCopy } from "#agent/ports/registry.ts";
+import type { ClusterRuntime, LocalRegistryCopy } from "#agent/ports/registry.ts";
 import type { ClusterIdentity, IdentityStore } from "#agent/ports/store.ts";
-import type { StrangerChannel } from "#agent/ports/transport.ts";
+import type { NonMemberChannel } from "#agent/ports/transport.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { usersByUid } from "#shared/registry/queries/users.ts";
@@ -27,7 +27,7 @@ import type { User } from "#shared/registry/records/user.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /** Timeout for each client message; the proof requires computing a password hash. */
-const ASKER_MS_MAX = 10_000;
+const CLIENT_TIMEOUT_MS = 10_000;
 /** How long the users are cached before they are read from the disk again. Milliseconds. */
 const USERS_CACHED_MS = 60_000;
 
@@ -38,14 +38,14 @@ interface Deps {
   readonly identity: Pick<IdentityStore, "cluster">;
   readonly scram: Scram;
   /** Rate limiter for failed password attempts by non-members. */
-  readonly guesses: GuessLimit;
+  readonly guesses: LoginThrottle;
   readonly clock: Clock;
   readonly log: Log;
   /** Whether this host is a member. A join or create in progress can still be rolled back. */
   readonly isMember: () => boolean;
   /** Whether this host itself is recovering the cluster now. */
   readonly isRecovering: () => boolean;
-  readonly packing?: CopyPacking;
+  readonly packing?: CopyCompression;
 }
 
 /**
@@ -54,10 +54,10 @@ interface Deps {
  *
  * Unauthenticated clients cause at most one disk read per minute, and failed proofs are rate-limited.
  */
-export class CopyServer {
+export class RegistryCopyServer {
   readonly #deps: Deps;
   #users: { readonly users: RegistryState["users"]; readonly atMs: number } | null = null;
-  #reading: Promise<HeldCopy> | null = null;
+  #reading: Promise<LocalRegistryCopy> | null = null;
 
   constructor(deps: Deps) {
     this.#deps = deps;
@@ -66,7 +66,7 @@ export class CopyServer {
   /**
    * Handles a registry download from its first message. Resolves when the client disconnects; rejects with the refusal.
    */
-  async answer(channel: StrangerChannel, question: CopyQuestion): Promise<void> {
+  async handle(channel: NonMemberChannel, question: CopyQuery): Promise<void> {
     if (question.v !== COPY_PROTOCOL_VERSION) {
       throw new AppError("node_config_mismatch", {
         setting: "copy protocol version",
@@ -83,7 +83,7 @@ export class CopyServer {
       const copy = await this.#authenticate(channel, identity);
       if (copy === null) return;
       const began = clock.monotonicMs();
-      const bytes = await this.#sendPieces(channel, copy);
+      const bytes = await this.#sendChunks(channel, copy);
       if (bytes === 0) return;
       const tookMs = Math.round(clock.monotonicMs() - began);
       log.warn({ asker: channel.remote, bytes, tookMs }, "sent a copy of the registry for a recovery");
@@ -116,26 +116,26 @@ export class CopyServer {
 
   /** Verifies the client's administrator password and sends it a description of the registry copy. */
   async #authenticate(
-    channel: StrangerChannel,
+    channel: NonMemberChannel,
     { clusterId, incarnation }: ClusterIdentity,
-  ): Promise<HeldCopy | null> {
+  ): Promise<LocalRegistryCopy | null> {
     const { scram, self, guesses } = this.#deps;
-    const asker = channel.remote;
-    const hello = await receive(channel, CopyHello, { timeoutMs: ASKER_MS_MAX });
+    const client = channel.remote;
+    const hello = await receive(channel, CopyHello, { timeoutMs: CLIENT_TIMEOUT_MS });
     const users = await this.#knownUsers();
     const user = users.get(hello.username) ?? null;
     const server = scram.server(
       { username: hello.username, nonce: hello.client_nonce },
       user?.verifier ?? null,
-      referenceOf(users),
+      referenceVerifier(users),
     );
     const challenge: CopyChallenge = { ...server.challenge, cluster_id: clusterId, incarnation };
     await channel.send(challenge);
 
-    const { proof } = await receive(channel, CopyProof, { timeoutMs: ASKER_MS_MAX });
-    const signature = await guesses.judge(
-      peerGuesses(channel, "password"),
-      async () => server.check(proof, copyBinding(asker, self, hello, challenge)),
+    const { proof } = await receive(channel, CopyProof, { timeoutMs: CLIENT_TIMEOUT_MS });
+    const signature = await guesses.attempt(
+      authRateLimitKeys(channel, "password"),
+      async () => server.check(proof, copyBinding(client, self, hello, challenge)),
       (found) => found === null,
     );
     if (signature === null) throw new AppError("access_denied", {});
@@ -144,11 +144,11 @@ export class CopyServer {
     }
     // Read from disk, not the cache: a short-lived leader may have written entries since.
     const copy = await this.#read();
-    this.#refuseWhileLed();
+    this.#requireNoLeader();
     const { term, index, at } = copy.state;
     const head: CopyHead = {
       server_signature: signature,
-      cluster_name: infoOf(copy).name,
+      cluster_name: requireClusterInfo(copy).name,
       term,
       index,
       at_ms: at,
@@ -158,23 +158,23 @@ export class CopyServer {
   }
 
   /** Serves chunk requests until the client disconnects. Resolves with the number of bytes sent. */
-  async #sendPieces(channel: StrangerChannel, copy: HeldCopy): Promise<number> {
+  async #sendChunks(channel: NonMemberChannel, copy: LocalRegistryCopy): Promise<number> {
     const { packing = ZSTD, clock } = this.#deps;
     let packed: PackedCopy | null = null;
     let bytes = 0;
     for (;;) {
       let offset: number;
       try {
-        ({ offset } = await receive(channel, CopyPull, { timeoutMs: ASKER_MS_MAX }));
+        ({ offset } = await receive(channel, CopyPull, { timeoutMs: CLIENT_TIMEOUT_MS }));
       } catch (error) {
         if (isKind(error, "peer_unreachable")) return bytes;
         throw error;
       }
       packed ??= await packCopy(copy.state, packing, clock);
-      const piece = pieceAt(packed, offset);
-      if (piece === null) throw new AppError("not_found", { what: "a piece of the copy beyond its end" });
-      await channel.send(piece);
-      bytes += piece.data.length;
+      const chunk = chunkAt(packed, offset);
+      if (chunk === null) throw new AppError("not_found", { what: "a piece of the copy beyond its end" });
+      await channel.send(chunk);
+      bytes += chunk.data.length;
     }
   }
 
@@ -191,21 +191,21 @@ export class CopyServer {
    * Reads the registry from disk, sharing one read among concurrent callers. Rejects with `not_in_cluster` if there is
    * none.
    */
-  #read(): Promise<HeldCopy> {
+  #read(): Promise<LocalRegistryCopy> {
     this.#reading ??= this.#readOnce().finally(() => {
       this.#reading = null;
     });
     return this.#reading;
   }
 
-  async #readOnce(): Promise<HeldCopy> {
+  async #readOnce(): Promise<LocalRegistryCopy> {
     const copy = await this.#deps.runtime.copy();
     if (copy === null) throw new AppError("not_in_cluster", {});
-    infoOf(copy);
+    requireClusterInfo(copy);
     return copy;
   }
 
-  #refuseWhileLed(): void {
+  #requireNoLeader(): void {
     if (this.#deps.runtime.registry.status().leader === null) return;
     throw new AppError(
       "already_in_cluster",
@@ -216,13 +216,13 @@ export class CopyServer {
 }
 
 /** Throws not_in_cluster when this host joined but had not received the registry yet. */
-function infoOf({ state }: HeldCopy): ClusterInfo {
+function requireClusterInfo({ state }: LocalRegistryCopy): ClusterInfo {
   if (state.cluster === null) throw new AppError("not_in_cluster", {});
   return state.cluster;
 }
 
 /** The `reference` of Scram.server: the verifier of the first user, which is the same on all agents. Throws not_in_cluster without users. */
-function referenceOf(users: RegistryState["users"]): User["verifier"] {
+function referenceVerifier(users: RegistryState["users"]): User["verifier"] {
   const [first] = usersByUid({ users });
   if (first === undefined) throw new AppError("not_in_cluster", {});
   return first.verifier;

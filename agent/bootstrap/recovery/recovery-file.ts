@@ -40,10 +40,10 @@ async function readFirst(
   filename: string,
   { persistent, ephemeral }: BootstrapRequest["paths"],
 ): ReturnType<Backups["read"]> {
-  const chosen = [persistent, ephemeral].filter((folder) => folder !== undefined);
-  for (const folder of isAbsolute(filename) ? [] : chosen) {
+  const chosen = [persistent, ephemeral].filter((directory) => directory !== undefined);
+  for (const directory of isAbsolute(filename) ? [] : chosen) {
     try {
-      return await backups.read(join(folder, filename));
+      return await backups.read(join(directory, filename));
     } catch (error) {
       if (!isKind(error, "path_error")) throw error;
     }

@@ -1,35 +1,35 @@
-import { askForCopy, proveToHolder } from "./copy-client.ts";
-import { answerWithin, timeLimit } from "#agent/bootstrap/attempt/deadline.ts";
+import { queryCopyStatus, authenticateForCopy } from "./copy-client.ts";
+import { withResponseTimeout, timeLimit } from "#agent/bootstrap/attempt/deadline.ts";
 import { AttemptFailed } from "#agent/bootstrap/attempt/failure.ts";
 import type { CopyHead, CopyReply } from "#agent/bootstrap/protocol/copy-messages.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Credentials, Scram } from "#agent/ports/credentials.ts";
 import type { Log } from "#agent/ports/log.ts";
-import type { PeerAddresses, StrangerTransport } from "#agent/ports/transport.ts";
-import type { Unseen } from "#shared/bootstrap/recovery.ts";
+import type { PeerAddresses, JoinTransport } from "#agent/ports/transport.ts";
+import type { UnavailableCopy } from "#shared/bootstrap/recovery.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
-const AT_ONCE_MAX = 8;
+const CONCURRENCY_MAX = 8;
 /** Timeout for each step before authentication: resolving the address, connecting and receiving the reply. */
-const ASK_MS_MAX = 5000;
+const STEP_TIMEOUT_MS = 5000;
 /** Timeout for authentication, which includes a local password hash and a remote log read. */
-const PROVE_MS_MAX = 10_000;
-const ROUND_MS_MAX = 20_000;
+const AUTH_TIMEOUT_MS = 10_000;
+const TOTAL_TIMEOUT_MS = 20_000;
 /** Time allowed for an election. A cluster that had a leader this recently may be about to elect another. */
 export const ELECTION_MS = 5000;
 
 const NO_CREDENTIALS = "it shows its copy only to an administrator of the cluster; give credentials";
 
 interface Deps {
-  readonly transport: Pick<StrangerTransport, "openJoin">;
+  readonly transport: Pick<JoinTransport, "openJoin">;
   readonly scram: Scram;
   readonly clock: Clock;
   readonly log: Log;
   readonly self: MemberId;
 }
 
-export interface Target {
+export interface QueryTarget {
   /** The agent's name and address, for display. */
   readonly where: string;
   /** The agent's peer id, or null if `find` must resolve it. */
@@ -37,7 +37,7 @@ export interface Target {
   readonly find: (signal: AbortSignal) => Promise<PeerAddresses>;
 }
 
-export interface Answer {
+export interface AgentResponse {
   readonly where: string;
   readonly holder: PeerAddresses;
   readonly reply: CopyReply;
@@ -48,9 +48,9 @@ export interface Answer {
 }
 
 /** Results of querying agents. An agent that responded but refused its registry copy is in both lists. */
-export interface Round {
-  readonly answers: readonly Answer[];
-  readonly unseen: readonly Unseen[];
+export interface QueryResults {
+  readonly responses: readonly AgentResponse[];
+  readonly unseen: readonly UnavailableCopy[];
 }
 
 interface Options {
@@ -59,44 +59,44 @@ interface Options {
   /** Request only registry copies of this cluster; null accepts any. */
   readonly clusterId: string | null;
   /** Agents already queried, including this host. `queryAgents` adds to the set. */
-  readonly asked: Set<MemberId>;
+  readonly queried: Set<MemberId>;
 }
 
 /** Queries all targets, up to `CONCURRENCY_MAX` at a time. Failures are part of the result; rejects only on abort. */
-export async function askAgents(
+export async function queryAgents(
   deps: Deps,
-  targets: readonly Target[],
+  targets: readonly QueryTarget[],
   options: Options,
   signal: AbortSignal,
-): Promise<Round> {
-  const answers: Answer[] = [];
-  const unseen: Unseen[] = [];
+): Promise<QueryResults> {
+  const responses: AgentResponse[] = [];
+  const unseen: UnavailableCopy[] = [];
   const noTimeLeft = new Error("there was no time left to ask it");
-  await using limit = timeLimit(deps.clock, ROUND_MS_MAX, signal, noTimeLeft);
+  await using limit = timeLimit(deps.clock, TOTAL_TIMEOUT_MS, signal, noTimeLeft);
   const waiting = [...targets];
   const work = async (): Promise<void> => {
     for (let target = waiting.shift(); target !== undefined; target = waiting.shift()) {
       const { where } = target;
       try {
         limit.signal.throwIfAborted();
-        const answer = await askOne(deps, target, options, limit.signal);
-        if (answer === null) continue;
-        answers.push(answer);
-        if (answer.refusal !== null) unseen.push(unseenAt(where, answer.refusal));
+        const response = await queryAgent(deps, target, options, limit.signal);
+        if (response === null) continue;
+        responses.push(response);
+        if (response.refusal !== null) unseen.push(unavailableCopyAt(where, response.refusal));
       } catch (error) {
         const reason: unknown = limit.signal.aborted ? limit.signal.reason : error;
         deps.log.info({ where, err: reason }, "failed to query an agent for its registry copy");
-        unseen.push(unseenAt(where, reason));
+        unseen.push(unavailableCopyAt(where, reason));
       }
     }
   };
-  await Promise.all(Array.from({ length: AT_ONCE_MAX }, work));
+  await Promise.all(Array.from({ length: CONCURRENCY_MAX }, work));
   signal.throwIfAborted();
-  return { answers, unseen };
+  return { responses, unseen };
 }
 
 /** Describes why the registry copy at this address is unavailable. */
-export function unseenAt(address: string, error: unknown): Unseen {
+export function unavailableCopyAt(address: string, error: unknown): UnavailableCopy {
   const denied =
     isKind(error, "access_denied") ||
     (error instanceof AttemptFailed && error.failure.code === "access_denied");
@@ -107,40 +107,42 @@ export function unseenAt(address: string, error: unknown): Unseen {
  * Queries one agent, or returns null if it was already queried at another address. If it recently had a leader, waits
  * for a possible election and queries again.
  */
-async function askOne(
+async function queryAgent(
   deps: Deps,
-  { where, find }: Target,
+  { where, find }: QueryTarget,
   options: Options,
   signal: AbortSignal,
-): Promise<Answer | null> {
-  const holder = await answerWithin(deps.clock, ASK_MS_MAX, signal, find);
-  if (options.asked.has(holder.peer)) return null;
-  options.asked.add(holder.peer);
-  let answer = await converse(deps, holder, options, signal);
-  const { leader, age_ms } = answer.reply;
+): Promise<AgentResponse | null> {
+  const holder = await withResponseTimeout(deps.clock, STEP_TIMEOUT_MS, signal, find);
+  if (options.queried.has(holder.peer)) return null;
+  options.queried.add(holder.peer);
+  let response = await runQuery(deps, holder, options, signal);
+  const { leader, age_ms } = response.reply;
   if (!leader && age_ms !== null && age_ms < ELECTION_MS) {
     await deps.clock.sleep(ELECTION_MS - age_ms, signal);
-    answer = await converse(deps, holder, options, signal);
+    response = await runQuery(deps, holder, options, signal);
   }
-  return { where, holder, ...answer };
+  return { where, holder, ...response };
 }
 
-async function converse(
+async function runQuery(
   { transport, scram, clock, self }: Deps,
   holder: PeerAddresses,
   { credentials, clusterId }: Options,
   signal: AbortSignal,
-): Promise<Pick<Answer, "reply" | "head" | "refusal">> {
-  await using channel = await answerWithin(clock, ASK_MS_MAX, signal, (inTime) =>
-    transport.openJoin(holder, inTime),
+): Promise<Pick<AgentResponse, "reply" | "head" | "refusal">> {
+  await using channel = await withResponseTimeout(clock, STEP_TIMEOUT_MS, signal, (stepSignal) =>
+    transport.openJoin(holder, stepSignal),
   );
-  const reply = await answerWithin(clock, ASK_MS_MAX, signal, (inTime) => askForCopy(channel, inTime));
+  const reply = await withResponseTimeout(clock, STEP_TIMEOUT_MS, signal, (stepSignal) =>
+    queryCopyStatus(channel, stepSignal),
+  );
   const foreign = clusterId !== null && clusterId !== reply.cluster_id;
   if (reply.leader || reply.recovering || foreign) return { reply, head: null, refusal: null };
   if (credentials === null) return { reply, head: null, refusal: new Error(NO_CREDENTIALS) };
   try {
-    const head = await answerWithin(clock, PROVE_MS_MAX, signal, (inTime) =>
-      proveToHolder({ scram, self }, channel, { credentials, reply }, inTime),
+    const head = await withResponseTimeout(clock, AUTH_TIMEOUT_MS, signal, (stepSignal) =>
+      authenticateForCopy({ scram, self }, channel, { credentials, reply }, stepSignal),
     );
     return { reply, head, refusal: null };
   } catch (error) {

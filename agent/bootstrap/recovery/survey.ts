@@ -1,28 +1,34 @@
-import { placesOf } from "#agent/bootstrap/discovery/places.ts";
+import { resolveEndpoints } from "#agent/bootstrap/discovery/places.ts";
 import { readRecoveryFile } from "./recovery-file.ts";
 import { fetchCopy } from "./fetch-copy.ts";
-import { askAgents, ELECTION_MS, unseenAt, type Answer, type Target } from "./survey-round.ts";
-import { answerWithin } from "#agent/bootstrap/attempt/deadline.ts";
+import {
+  queryAgents,
+  ELECTION_MS,
+  unavailableCopyAt,
+  type AgentResponse,
+  type QueryTarget,
+} from "./survey-round.ts";
+import { withResponseTimeout } from "#agent/bootstrap/attempt/deadline.ts";
 import type { BootstrapDeps } from "#agent/bootstrap/attempt/deps.ts";
 import type { Credentials } from "#agent/ports/credentials.ts";
-import type { HeldCopy } from "#agent/ports/registry.ts";
+import type { LocalRegistryCopy } from "#agent/ports/registry.ts";
 import { StoreDamaged, type ClusterIdentity } from "#agent/ports/store.ts";
 import type { PeerAddresses } from "#agent/ports/transport.ts";
 import type { BootstrapRequest } from "#shared/bootstrap/config.ts";
 import {
   chooseCopy,
-  type Choice,
+  type CopyChoice,
   type CopyInfo,
   type Survey,
-  type Unseen,
-  type Witness,
+  type UnavailableCopy,
+  type AgentClusterStatus,
 } from "#shared/bootstrap/recovery.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-const FETCH_MS_MAX = 60_000;
+const DOWNLOAD_TIMEOUT_MS = 60_000;
 
 export type SurveyDeps = Pick<
   BootstrapDeps,
@@ -39,15 +45,15 @@ export type SurveyDeps = Pick<
   | "lookUp"
 >;
 
-export interface Found {
-  readonly choice: Choice;
+export interface RecoverySource {
+  readonly choice: CopyChoice;
   /** State of the chosen registry copy. */
   readonly state: RegistryState;
   /** The local registry copy; null if this host is not a member or the copy is unreadable. */
-  readonly own: HeldCopy | null;
+  readonly own: LocalRegistryCopy | null;
   /** Addresses of the agents that responded, with or without a registry copy. */
-  readonly answered: ReadonlyMap<MemberId, string>;
-  readonly unseen: readonly Unseen[];
+  readonly responders: ReadonlyMap<MemberId, string>;
+  readonly unseen: readonly UnavailableCopy[];
 }
 
 /**
@@ -55,21 +61,25 @@ export interface Found {
  * queries the given addresses and all members that the copies list. Changes nothing. Rejects like `chooseCopy` and
  * `Backups.read`.
  */
-export function survey(deps: SurveyDeps, request: BootstrapRequest, signal: AbortSignal): Promise<Found> {
-  return new Surveyor(deps, request, signal).run();
+export function findRecoverySource(
+  deps: SurveyDeps,
+  request: BootstrapRequest,
+  signal: AbortSignal,
+): Promise<RecoverySource> {
+  return new CopyFinder(deps, request, signal).run();
 }
 
-class Surveyor {
+class CopyFinder {
   readonly #deps: SurveyDeps;
   readonly #request: BootstrapRequest;
   readonly #signal: AbortSignal;
   readonly #credentials: Credentials | null;
   /** The state of each copy, or the agent to download it from. */
   readonly #copies = new Map<CopyInfo, RegistryState | PeerAddresses>();
-  readonly #witnesses: Witness[] = [];
-  readonly #answered = new Map<MemberId, Answer>();
-  readonly #unseen: Unseen[] = [];
-  readonly #asked: Set<MemberId>;
+  readonly #witnesses: AgentClusterStatus[] = [];
+  readonly #responses = new Map<MemberId, AgentResponse>();
+  readonly #unseen: UnavailableCopy[] = [];
+  readonly #queried: Set<MemberId>;
   #own: Survey["own"] = null;
   #waitedForElection = false;
   /** The cluster to recover, once it is known. */
@@ -81,32 +91,32 @@ class Surveyor {
     this.#signal = signal;
     const { username, password } = request.credentials;
     this.#credentials = username === "" ? null : { username, password };
-    this.#asked = new Set([deps.host.peer]);
+    this.#queried = new Set([deps.host.peer]);
   }
 
-  async run(): Promise<Found> {
+  async run(): Promise<RecoverySource> {
     const own = await this.#readOwn();
     await this.#readFile();
     const states = [...this.#copies.values()].filter((held) => "members" in held);
-    await this.#ask([...(await this.#namedAgents()), ...states.flatMap(membersOf)]);
+    await this.#query([...(await this.#namedAgents()), ...states.flatMap(membersOf)]);
     for (;;) {
       this.#signal.throwIfAborted();
       const choice = this.#choose();
       const state = await this.#stateOf(choice.chosen);
       if (state === null) continue; // The download failed; choose another copy.
-      const more = membersOf(state).filter(({ peer }) => !this.#asked.has(peer));
+      const more = membersOf(state).filter(({ peer }) => !this.#queried.has(peer));
       if (more.length === 0 && this.#mayElect(state)) {
         await this.#waitForElection();
       } else if (more.length === 0) {
-        const answered = new Map([...this.#answered].map(([peer, { where }]) => [peer, where]));
-        return { choice, state, own, answered, unseen: this.#unseen };
+        const responders = new Map([...this.#responses].map(([peer, { where }]) => [peer, where]));
+        return { choice, state, own, responders, unseen: this.#unseen };
       } else {
-        await this.#ask(more);
+        await this.#query(more);
       }
     }
   }
 
-  #choose(): Choice {
+  #choose(): CopyChoice {
     const { nodes, clusterName } = this.#request;
     const seen = { own: this.#own, witnesses: this.#witnesses, unseen: this.#unseen };
     const named = clusterName === undefined ? {} : { clusterName };
@@ -114,7 +124,7 @@ class Surveyor {
   }
 
   /** This host's own copy. Null when there is none or it cannot be used; the latter is reported in `unseen`. */
-  async #readOwn(): Promise<HeldCopy | null> {
+  async #readOwn(): Promise<LocalRegistryCopy | null> {
     const { identity, host, log } = this.#deps;
     const cluster = await identity.cluster();
     if (cluster === null) return null;
@@ -132,7 +142,7 @@ class Surveyor {
     } catch (error) {
       if (!(error instanceof StoreDamaged)) throw error;
       log.warn({ err: error }, "local registry copy is unusable for recovery");
-      this.#unseen.push(unseenAt(host.name, error));
+      this.#unseen.push(unavailableCopyAt(host.name, error));
     }
     return null;
   }
@@ -167,13 +177,13 @@ class Surveyor {
     this.#copies.set(info, state);
   }
 
-  async #namedAgents(): Promise<Target[]> {
+  async #namedAgents(): Promise<QueryTarget[]> {
     const { resolvePeer, lookUp } = this.#deps;
     const { nodes, apiPort } = this.#request;
     const places =
       lookUp === undefined
         ? nodes.map((address) => ({ where: address, address }))
-        : (await Promise.all(nodes.map((node) => placesOf(node, lookUp, this.#signal)))).flat();
+        : (await Promise.all(nodes.map((node) => resolveEndpoints(node, lookUp, this.#signal)))).flat();
     return places.map(({ where, address, ...how }) => ({
       where,
       peer: null,
@@ -181,13 +191,13 @@ class Surveyor {
     }));
   }
 
-  async #ask(targets: readonly Target[]): Promise<void> {
+  async #query(targets: readonly QueryTarget[]): Promise<void> {
     const deps = { ...this.#deps, self: this.#deps.host.peer };
-    const options = { credentials: this.#credentials, clusterId: this.#clusterId, asked: this.#asked };
-    const { answers, unseen } = await askAgents(deps, targets, options, this.#signal);
+    const options = { credentials: this.#credentials, clusterId: this.#clusterId, queried: this.#queried };
+    const { responses, unseen } = await queryAgents(deps, targets, options, this.#signal);
     // Mark unresponsive agents as queried too, so that each is tried only once.
-    for (const { peer } of targets) if (peer !== null) this.#asked.add(peer);
-    for (const answer of answers) this.#add(answer);
+    for (const { peer } of targets) if (peer !== null) this.#queried.add(peer);
+    for (const response of responses) this.#add(response);
     this.#unseen.push(...unseen);
   }
 
@@ -196,8 +206,8 @@ class Surveyor {
    * is about to elect a leader and is not lost.
    */
   #mayElect({ members }: Readonly<RegistryState>): boolean {
-    if (this.#waitedForElection || this.#answered.size === 0) return false;
-    const present = [...this.#answered.values()].filter(({ holder }) => members.has(holder.peer));
+    if (this.#waitedForElection || this.#responses.size === 0) return false;
+    const present = [...this.#responses.values()].filter(({ holder }) => members.has(holder.peer));
     const ages = present.map(({ reply }) => reply.age_ms);
     if (this.#own !== null) ages.push(this.#deps.runtime.registry.status().ageMs);
     return ages.includes(null) && 2 * ages.length > members.size;
@@ -209,20 +219,25 @@ class Surveyor {
     this.#waitedForElection = true;
     await clock.sleep(ELECTION_MS, this.#signal);
     if (this.#own !== null) this.#own = { ...this.#own, leader: runtime.registry.status().leader !== null };
-    const targets = [...this.#answered.values()].map(({ where, holder }) => ({
+    const targets = [...this.#responses.values()].map(({ where, holder }) => ({
       where,
       peer: holder.peer,
       find: () => Promise.resolve(holder),
     }));
-    const options = { credentials: null, clusterId: this.#clusterId, asked: new Set([host.peer]) };
-    const { answers } = await askAgents({ ...this.#deps, self: host.peer }, targets, options, this.#signal);
-    for (const answer of answers) this.#addWitness(answer);
+    const options = { credentials: null, clusterId: this.#clusterId, queried: new Set([host.peer]) };
+    const { responses } = await queryAgents(
+      { ...this.#deps, self: host.peer },
+      targets,
+      options,
+      this.#signal,
+    );
+    for (const response of responses) this.#addWitness(response);
   }
 
-  #add(answer: Answer): void {
-    const { where, holder, reply, head } = answer;
-    this.#addWitness(answer);
-    this.#answered.set(holder.peer, answer);
+  #add(response: AgentResponse): void {
+    const { where, holder, reply, head } = response;
+    this.#addWitness(response);
+    this.#responses.set(holder.peer, response);
     const { cluster_id: clusterId, incarnation, lineage, age_ms: ageMs } = reply;
     if (head === null) return;
     const { cluster_name: clusterName, term, index, at_ms } = head;
@@ -233,7 +248,7 @@ class Surveyor {
     this.#copies.set(info, holder);
   }
 
-  #addWitness({ where, reply }: Answer): void {
+  #addWitness({ where, reply }: AgentResponse): void {
     const { cluster_id: clusterId, incarnation, leader, recovering } = reply;
     this.#witnesses.push({ where, clusterId, incarnation, leader, recovering });
   }
@@ -244,10 +259,10 @@ class Surveyor {
     if (held === undefined || "members" in held) return held ?? null;
     const { host, scram, transport, packing, clock, log } = this.#deps;
     const deps = { self: host.peer, scram, transport, clock, packing };
-    const wanted = { info, credentials: this.#credentials ?? { username: "", password: "" } };
+    const desired = { info, credentials: this.#credentials ?? { username: "", password: "" } };
     try {
-      const state = await answerWithin(clock, FETCH_MS_MAX, this.#signal, (inTime) =>
-        fetchCopy(deps, held, wanted, inTime),
+      const state = await withResponseTimeout(clock, DOWNLOAD_TIMEOUT_MS, this.#signal, (downloadSignal) =>
+        fetchCopy(deps, held, desired, downloadSignal),
       );
       this.#copies.set(info, state);
       return state;
@@ -255,14 +270,14 @@ class Surveyor {
       this.#signal.throwIfAborted();
       log.warn({ where: info.where, err: error }, "failed to download a registry copy");
       this.#copies.delete(info);
-      this.#unseen.push(unseenAt(info.where, error));
+      this.#unseen.push(unavailableCopyAt(info.where, error));
       return null;
     }
   }
 }
 
 /** Returns a query target for each member in the registry state, at its recorded addresses. */
-function membersOf(state: Readonly<RegistryState>): (Target & { readonly peer: MemberId })[] {
+function membersOf(state: Readonly<RegistryState>): (QueryTarget & { readonly peer: MemberId })[] {
   return membersByUid(state).map(({ peer, name, addr, mesh_addrs }) => ({
     where: `${name} (${addr})`,
     peer,

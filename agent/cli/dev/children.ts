@@ -4,7 +4,7 @@ import { open, readFile, rm, writeFile } from "node:fs/promises";
 import { join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
 
-import { DevRefused, type DevAgent } from "./layout.ts";
+import { DevClusterError, type DevAgent } from "./layout.ts";
 
 const MAIN = fileURLToPath(new URL("../../main.ts", import.meta.url));
 
@@ -12,17 +12,17 @@ const MAIN = fileURLToPath(new URL("../../main.ts", import.meta.url));
 const STOP_MS_MAX = 7000;
 
 /** How an agent exited, such as `signal SIGKILL` or `exit code 1`, followed by its final error message if any. */
-export type Ending = string;
+export type ExitDescription = string;
 
 /** The running agents of one development cluster. */
-export class Children {
+export class DevAgentProcesses {
   readonly #running = new Map<string, { readonly process: ChildProcess; readonly ended: Promise<null> }>();
 
   /**
    * Starts an agent that logs to its own directory. The agent gets its own process group, so Ctrl-C reaches only the
    * parent. It stops when the IPC channel closes, however the parent exits.
    */
-  async start(agent: DevAgent, onEnd: (ending: Ending) => void): Promise<void> {
+  async start(agent: DevAgent, onEnd: (ending: ExitDescription) => void): Promise<void> {
     const log = await open(agent.logFile, "a", 0o600);
     const child = spawn(process.execPath, [MAIN, "--config", agent.configFile, "--log-format", "json"], {
       stdio: ["ignore", log.fd, log.fd, "ipc"],
@@ -31,7 +31,7 @@ export class Children {
     const ended = once(child, "exit").then(async ([code, signal]) => {
       this.#running.delete(agent.name);
       const how = signal === null ? `exit code ${String(code)}` : `signal ${String(signal)}`;
-      onEnd(how + (await lastWords(agent.logFile)));
+      onEnd(how + (await lastErrorMessage(agent.logFile)));
       return null;
     });
     this.#running.set(agent.name, { process: child, ended });
@@ -51,9 +51,9 @@ export class Children {
   async stop(): Promise<void> {
     const all = [...this.#running.values()];
     for (const { process: child } of all) child.kill("SIGTERM");
-    const impatience = setTimeout(() => this.kill(), STOP_MS_MAX);
+    const killTimer = setTimeout(() => this.kill(), STOP_MS_MAX);
     await Promise.all(all.map(({ ended }) => ended));
-    clearTimeout(impatience);
+    clearTimeout(killTimer);
   }
 
   kill(): void {
@@ -62,13 +62,13 @@ export class Children {
 }
 
 /** Returns the log's last line if it is a plain error message rather than a JSON event. */
-async function lastWords(logFile: string): Promise<string> {
+async function lastErrorMessage(logFile: string): Promise<string> {
   const last = (await readFile(logFile, "utf8").catch(() => "")).trimEnd().split("\n").at(-1) ?? "";
   return last.startsWith("muster: ") ? `, ${last.slice("muster: ".length, 500)}` : "";
 }
 
 /** Stores a development cluster's process ids, so that the next run in the same directory can clean up. */
-export class RunRecord {
+export class DevPidFile {
   readonly #file: string;
   readonly #dir: string;
 
@@ -81,15 +81,17 @@ export class RunRecord {
    * Ensures that no other cluster uses the directory, and stops agents orphaned by a killed `npm start`. A process is
    * signalled only if its command line contains this directory.
    */
-  async takeOver(tell: (line: string) => void): Promise<void> {
+  async takeOver(report: (line: string) => void): Promise<void> {
     const former = await this.#load();
     if (former === null) return;
     if (former.parent !== process.pid && (await commandOf(former.parent)).includes("muster.js")) {
-      throw new DevRefused(`process ${former.parent} already runs a cluster in ${this.#dir}; end it first`);
+      throw new DevClusterError(
+        `process ${former.parent} already runs a cluster in ${this.#dir}; end it first`,
+      );
     }
     for (const pid of former.agents) {
       if (!(await commandOf(pid)).includes(this.#dir)) continue;
-      tell(`stopping agent ${pid}, left over from an earlier run`);
+      report(`stopping agent ${pid}, left over from an earlier run`);
       process.kill(pid, "SIGTERM");
       const deadline = Date.now() + STOP_MS_MAX;
       while ((await commandOf(pid)) !== "" && Date.now() < deadline)

@@ -1,9 +1,9 @@
-import { call, NoAnswer, type Answer, type Credentials, type Target } from "#agent/cli/client.ts";
+import { call, CliError, type ApiResponse, type Credentials, type Target } from "#agent/cli/client.ts";
 
-import { DevRefused, type DevAgent } from "./layout.ts";
+import { DevClusterError, type DevAgent } from "./layout.ts";
 
 /** Timeout for bootstrapping the whole development cluster, which takes a few seconds on an idle machine. */
-const FORM_MS_MAX = 90_000;
+const BOOTSTRAP_MS_MAX = 90_000;
 const POLL_MS = 100;
 
 /** The fields used from the `GET /v1/bootstrap` response. */
@@ -13,74 +13,75 @@ interface BootstrapStatus {
 }
 
 /** Bootstraps the cluster through the public API unless it already exists. Returns whether it is new. */
-export async function form(
+export async function bootstrapDevCluster(
   agents: readonly DevAgent[],
   credentials: Credentials,
   signal: AbortSignal,
 ): Promise<{ readonly isNew: boolean }> {
-  const limit = AbortSignal.any([signal, AbortSignal.timeout(FORM_MS_MAX)]);
-  const states = await Promise.all(agents.map((agent) => untilState(agent, credentials, limit, isSettled)));
+  const limit = AbortSignal.any([signal, AbortSignal.timeout(BOOTSTRAP_MS_MAX)]);
+  const states = await Promise.all(agents.map((agent) => waitForState(agent, credentials, limit, isSettled)));
   const isNew = states.every((status) => status.state !== "completed");
   const members = agents.filter((_, index) => states[index]?.state === "completed");
-  let strangers = agents.filter((_, index) => states[index]?.state !== "completed");
+  let nonMembers = agents.filter((_, index) => states[index]?.state !== "completed");
 
   if (members.length === 0) {
-    const [first, ...others] = strangers as [DevAgent, ...DevAgent[]];
+    const [first, ...others] = nonMembers as [DevAgent, ...DevAgent[]];
     await post(first, "create_cluster", {
       action: "create_cluster",
       cluster: { nodes: [], name: "dev.muster.local" },
       credentials,
     });
-    await untilState(first, credentials, limit, ({ state }) => state === "completed");
+    await waitForState(first, credentials, limit, ({ state }) => state === "completed");
     members.push(first);
-    strangers = others;
+    nonMembers = others;
   }
   const nodes = members.map(({ address, apiPort }) => `${address}:${apiPort}`);
   // Join sequentially, so that a new cluster assigns member uids in name order.
-  for (const agent of strangers) {
+  for (const agent of nonMembers) {
     await post(agent, "join_cluster", { action: "join_cluster", cluster: { nodes }, credentials });
-    await untilState(agent, credentials, limit, ({ state }) => state === "completed");
+    await waitForState(agent, credentials, limit, ({ state }) => state === "completed");
   }
   return { isNew };
 }
 
 /** Polls until the agent's bootstrap status satisfies `isExpected`. `signal` aborts if an agent process exits. */
-async function untilState(
+async function waitForState(
   agent: DevAgent,
   credentials: Credentials,
   signal: AbortSignal,
-  wanted: (status: BootstrapStatus) => boolean,
+  isExpected: (status: BootstrapStatus) => boolean,
 ): Promise<BootstrapStatus> {
   let last = "it gives no answer";
   while (!signal.aborted) {
     const status = await bootstrapStatus(agent, credentials);
     if (status !== null) {
-      if (wanted(status)) return status;
-      if (status.state === "error") throw new DevRefused(`${agent.name} could not join: ${status.reason}`);
+      if (isExpected(status)) return status;
+      if (status.state === "error")
+        throw new DevClusterError(`${agent.name} could not join: ${status.reason}`);
       last = `its bootstrap is still ${status.state}`;
     }
     await new Promise((go) => setTimeout(go, POLL_MS));
   }
-  throw signal.reason instanceof DevRefused
+  throw signal.reason instanceof DevClusterError
     ? signal.reason
-    : new DevRefused(`${agent.name}: ${last}; see ${agent.logFile}`);
+    : new DevClusterError(`${agent.name}: ${last}; see ${agent.logFile}`);
 }
 
 /** Returns the agent's bootstrap status, or null if it does not respond yet. */
 async function bootstrapStatus(agent: DevAgent, credentials: Credentials): Promise<BootstrapStatus | null> {
-  let answer: Answer;
+  let response: ApiResponse;
   try {
-    answer = await call(targetOf(agent, credentials), "GET", "/v1/bootstrap");
+    response = await call(targetOf(agent, credentials), "GET", "/v1/bootstrap");
   } catch (error) {
-    if (error instanceof NoAnswer) return null;
+    if (error instanceof CliError) return null;
     throw error;
   }
-  if (answer.status === 401) {
-    throw new DevRefused(
+  if (response.status === 401) {
+    throw new DevClusterError(
       `${agent.name} belongs to a cluster with other credentials; remove its folder ${agent.dir} to start anew`,
     );
   }
-  const body = answer.json as {
+  const body = response.json as {
     bootstrap_status?: { state?: unknown; error_details?: { message?: unknown } };
   } | null;
   const status = body?.bootstrap_status;
@@ -91,7 +92,7 @@ async function bootstrapStatus(agent: DevAgent, credentials: Credentials): Promi
 
 async function post(agent: DevAgent, action: string, body: object): Promise<void> {
   const { status, text } = await call(targetOf(agent, null), "POST", `/v1/bootstrap/${action}`, body);
-  if (status !== 200) throw new DevRefused(`${agent.name} refused ${action}: ${text.slice(0, 500)}`);
+  if (status !== 200) throw new DevClusterError(`${agent.name} refused ${action}: ${text.slice(0, 500)}`);
 }
 
 /** Returns true if no bootstrap is in progress: the agent will accept one or is already a member. */

@@ -19,12 +19,12 @@ export interface DevAgent {
 }
 
 /** An expected failure of the development cluster. The message is one sentence for the user. */
-export class DevRefused extends Error {
-  override readonly name = "DevRefused";
+export class DevClusterError extends Error {
+  override readonly name = "DevClusterError";
 }
 
 /** Assigns agent N the address 127.0.0.N, so that all agents can use the same two ports, as on separate hosts. */
-export function layOut(options: {
+export function planDevAgents(options: {
   readonly dir: string;
   readonly agents: number;
   readonly basePort: number;
@@ -47,7 +47,7 @@ export function layOut(options: {
 }
 
 /** Creates the agent's directory and its muster.json, which can also be used to start it manually. */
-export async function prepare(agent: DevAgent): Promise<void> {
+export async function prepareDevAgent(agent: DevAgent): Promise<void> {
   await mkdir(agent.dir, { recursive: true, mode: 0o700 });
   const socket = join(agent.dir, "muster.sock");
   const settings = {
@@ -68,11 +68,11 @@ export async function checkPorts(agents: readonly DevAgent[]): Promise<void> {
     for (const port of [apiPort, meshPort]) {
       const code = await tryListen(address, port);
       if (code === "EADDRINUSE") {
-        throw new DevRefused(
+        throw new DevClusterError(
           `${address}:${port} is in use by another process; end it, or choose other ports with --base-port`,
         );
       }
-      if (code !== null) throw new DevRefused(`${address}:${port} cannot be listened on (${code})`);
+      if (code !== null) throw new DevClusterError(`${address}:${port} cannot be listened on (${code})`);
     }
   }
 }
@@ -90,17 +90,17 @@ export async function loadCredentials(dir: string): Promise<Credentials> {
   const file = join(resolve(dir), "credentials.json");
   const text = await readFile(file, "utf8").catch(() => null);
   if (text === null) {
-    const made = { username: "admin", password: randomBytes(12).toString("base64url") };
+    const generated = { username: "admin", password: randomBytes(12).toString("base64url") };
     await mkdir(resolve(dir), { recursive: true, mode: 0o700 });
-    await writeFile(file, `${JSON.stringify(made, null, 2)}\n`, { mode: 0o600 });
-    return made;
+    await writeFile(file, `${JSON.stringify(generated, null, 2)}\n`, { mode: 0o600 });
+    return generated;
   }
   await chmod(file, 0o600);
   const read = parse(text);
   if (typeof read?.["username"] === "string" && typeof read["password"] === "string") {
     return { username: read["username"], password: read["password"] };
   }
-  throw new DevRefused(`${file} is damaged; remove ${resolve(dir)} to start anew`);
+  throw new DevClusterError(`${file} is damaged; remove ${resolve(dir)} to start anew`);
 }
 
 function parse(text: string): Record<string, unknown> | null {

@@ -2,16 +2,23 @@ import { X509Certificate } from "node:crypto";
 import { mkdir, readFile, writeFile } from "node:fs/promises";
 import { join, resolve } from "node:path";
 
-import { shellWord } from "#shared/lib/wording.ts";
+import { shellQuote } from "#shared/lib/wording.ts";
 
 import type { Credentials } from "#agent/cli/client.ts";
 import { listMembers, membersTable } from "#agent/cli/members.ts";
-import { say } from "#agent/cli/terminal.ts";
+import { printLine } from "#agent/cli/terminal.ts";
 import type { Member } from "#shared/contract/native.ts";
 
-import { Children, RunRecord, type Ending } from "./children.ts";
-import { form, targetOf } from "./form.ts";
-import { checkPorts, DevRefused, layOut, loadCredentials, prepare, type DevAgent } from "./layout.ts";
+import { DevAgentProcesses, DevPidFile, type ExitDescription } from "./children.ts";
+import { bootstrapDevCluster, targetOf } from "./form.ts";
+import {
+  checkPorts,
+  DevClusterError,
+  planDevAgents,
+  loadCredentials,
+  prepareDevAgent,
+  type DevAgent,
+} from "./layout.ts";
 
 export interface DevOptions {
   readonly dir: string;
@@ -20,79 +27,79 @@ export interface DevOptions {
 }
 
 /** npm and the terminal both forward a Ctrl-C, so signals within this interval count as one. */
-const SAME_KEY_MS = 1000;
+const DUPLICATE_SIGNAL_MS = 1000;
 /** Maximum wait for agents to get their Raft roles before the member table is printed. */
 const ROLES_MS_MAX = 20_000;
 const POLL_MS = 100;
 /** Certificate bundle with which curl can verify all agents. */
-const TRUSTED = "ca.pem";
+const CA_FILE = "ca.pem";
 
 /**
  * Runs a local development cluster until Ctrl-C, with one process per agent, bootstrapped through the public API.
- * Returns the exit code. Throws `DevRefused` for errors that the user can fix.
+ * Returns the exit code. Throws `DevClusterError` for errors that the user can fix.
  */
 export async function runDev(options: DevOptions): Promise<number> {
   const dir = resolve(options.dir);
-  const agents = layOut(options);
-  const record = new RunRecord(dir);
+  const agents = planDevAgents(options);
+  const record = new DevPidFile(dir);
   await mkdir(dir, { recursive: true, mode: 0o700 });
-  await record.takeOver(say);
+  await record.takeOver(printLine);
   await checkPorts(agents);
   const credentials = await loadCredentials(dir);
 
-  const children = new Children();
+  const children = new DevAgentProcesses();
   const ended = Promise.withResolvers<"stopped" | "all ended">();
   const forming = new AbortController();
   let phase: "forming" | "running" | "stopping" = "forming";
   onSignal(
     () => {
       phase = "stopping";
-      forming.abort(new DevRefused("stopped"));
+      forming.abort(new DevClusterError("stopped"));
       ended.resolve("stopped");
     },
     () => children.kill(),
   );
-  const onEnd = (agent: DevAgent, ending: Ending): void => {
+  const onEnd = (agent: DevAgent, ending: ExitDescription): void => {
     if (phase === "stopping") return;
     if (phase === "forming")
-      forming.abort(new DevRefused(`${agent.name} ended: ${ending}; see ${agent.logFile}`));
-    else say(`\n${agent.name} has ended (${ending}). To start it again:\n  ${startAgain(agent)}`);
+      forming.abort(new DevClusterError(`${agent.name} ended: ${ending}; see ${agent.logFile}`));
+    else printLine(`\n${agent.name} has ended (${ending}). To start it again:\n  ${restartCommand(agent)}`);
     if (children.count === 0) ended.resolve("all ended");
   };
 
   try {
-    say(`Starting ${agents.length} agents; their data and logs are in ${dir}`);
+    printLine(`Starting ${agents.length} agents; their data and logs are in ${dir}`);
     for (const agent of agents) {
-      await prepare(agent);
+      await prepareDevAgent(agent);
       await children.start(agent, (ending) => onEnd(agent, ending));
     }
     await record.save(agents.flatMap(({ name }) => children.pid(name) ?? []));
-    const { isNew } = await form(agents, credentials, forming.signal);
-    const members = await untilRoles(agents, credentials, forming.signal);
-    await writeTrusted(agents, join(dir, TRUSTED), { isNew, signal: forming.signal });
+    const { isNew } = await bootstrapDevCluster(agents, credentials, forming.signal);
+    const members = await waitForRoles(agents, credentials, forming.signal);
+    await writeCaFile(agents, join(dir, CA_FILE), { isNew, signal: forming.signal });
     phase = "running";
-    say(`${isNew ? "A new cluster" : "The same cluster as before"}:\n\n${membersTable(members)}\n`);
-    say(instructions(agents, credentials, children, dir));
+    printLine(`${isNew ? "A new cluster" : "The same cluster as before"}:\n\n${membersTable(members)}\n`);
+    printLine(instructions(agents, credentials, children, dir));
     if ((await ended.promise) === "stopped") return 0;
-    say("All agents have ended.");
+    printLine("All agents have ended.");
     return 1;
   } catch (error) {
     if (forming.signal.aborted && forming.signal.reason !== error) throw forming.signal.reason;
     throw error;
   } finally {
-    say("\nStopping …");
+    printLine("\nStopping …");
     phase = "stopping";
     await children.stop();
     await record.clear();
   }
 }
 
-function startAgain(agent: DevAgent): string {
+function restartCommand(agent: DevAgent): string {
   return `npm run agent -- --config ${agent.configFile}`;
 }
 
 /** Returns the members once all have reported their facts and the expected number are voters, or on timeout. */
-async function untilRoles(
+async function waitForRoles(
   agents: readonly DevAgent[],
   credentials: Credentials,
   signal: AbortSignal,
@@ -115,7 +122,7 @@ async function untilRoles(
  * Writes the agents' certificate chains, which include the CA's, to one file. For a new cluster, first waits for the CA
  * to issue them.
  */
-async function writeTrusted(
+async function writeCaFile(
   agents: readonly DevAgent[],
   path: string,
   { isNew, signal }: { readonly isNew: boolean; readonly signal: AbortSignal },
@@ -137,10 +144,10 @@ async function writeTrusted(
 function instructions(
   agents: readonly DevAgent[],
   { username, password }: Credentials,
-  children: Children,
+  children: DevAgentProcesses,
   dir: string,
 ): string {
-  const login = `--cacert ${shellWord(join(dir, TRUSTED))} -u '${username}:${password}'`;
+  const login = `--cacert ${shellQuote(join(dir, CA_FILE))} -u '${username}:${password}'`;
   const url = (index: number): string => (agents[index % agents.length] as DevAgent).url;
   const killed = agents[agents.length - 1] as DevAgent;
   return [
@@ -166,7 +173,7 @@ function onSignal(first: () => void, second: () => void): void {
       if (firstAt === null) {
         firstAt = now;
         first();
-      } else if (now - firstAt > SAME_KEY_MS) {
+      } else if (now - firstAt > DUPLICATE_SIGNAL_MS) {
         second();
       }
     });

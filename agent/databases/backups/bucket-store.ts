@@ -8,16 +8,16 @@ import type { BucketSetting } from "#agent/ports/database-backups.ts";
 import { UNFINISHED_MS_MAX } from "#shared/databases/backup-ids.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { DatabaseBackup } from "#shared/model/database-backups.ts";
-import { BucketClient, BucketRefused, textsIn } from "./bucket-client.ts";
-import { ABOUT, aboutIn, withFiles, type BackupStore, type NewBackup } from "./store.ts";
+import { BucketClient, BucketError, xmlTexts } from "./bucket-client.ts";
+import { MANIFEST_FILE, parseManifest, completeManifest, type BackupStore, type NewBackup } from "./store.ts";
 
 /** Size of an upload part, which is buffered in memory. Increased if a file would exceed `PARTS_MAX`. */
 const PART_BYTES = 16 * 2 ** 20;
 const PARTS_MAX = 9000;
 /** Size of a download chunk, which must fit into one response to another host. */
-const PIECE_BYTES = 2 * 2 ** 20;
+const CHUNK_BYTES = 2 * 2 ** 20;
 /** Timeout for cleaning up a failed upload. Any remainder is deleted later. */
-const CLEAN_MS_MAX = 5000;
+const CLEANUP_MS_MAX = 5000;
 /** Maximum number of backup manifests read concurrently. */
 const READS_MAX = 8;
 
@@ -31,55 +31,60 @@ interface Upload {
 
 /** Stores backups in an S3-compatible bucket, each under its id. */
 export class BucketStore implements BackupStore {
-  readonly place: string;
+  readonly location: string;
   readonly #clock: Clock;
   readonly #client: BucketClient;
   readonly #prefix: string;
   /** Manifests by backup id. Safe to cache because they are immutable. */
-  readonly #known = new Map<string, DatabaseBackup>();
+  readonly #manifestCache = new Map<string, DatabaseBackup>();
 
   constructor(deps: { readonly clock: Clock }, setting: BucketSetting) {
     this.#clock = deps.clock;
     this.#client = new BucketClient(deps, setting);
     const prefix = setting.prefix.replaceAll(/^\/+|\/+$/g, "");
     this.#prefix = prefix === "" ? "" : `${prefix}/`;
-    this.place = `s3://${setting.bucket}/${this.#prefix}`;
+    this.location = `s3://${setting.bucket}/${this.#prefix}`;
   }
 
   async list(signal: AbortSignal): Promise<readonly DatabaseBackup[]> {
     const found: DatabaseBackup[] = [];
-    const ids = await this.#ids(signal);
+    const ids = await this.#listIds(signal);
     for (let from = 0; from < ids.length; from += READS_MAX) {
-      const some = await Promise.all(ids.slice(from, from + READS_MAX).map((id) => this.#about(id, signal)));
-      found.push(...some.flatMap((one) => one ?? []));
+      const batch = await Promise.all(
+        ids.slice(from, from + READS_MAX).map((id) => this.#readManifest(id, signal)),
+      );
+      found.push(...batch.flatMap((one) => one ?? []));
     }
-    for (const id of this.#known.keys()) if (!ids.includes(id)) this.#known.delete(id);
+    for (const id of this.#manifestCache.keys()) if (!ids.includes(id)) this.#manifestCache.delete(id);
     return found;
   }
 
-  async save({ folder, files, about }: NewBackup, signal: AbortSignal): Promise<DatabaseBackup> {
+  async save({ directory, files, manifest }: NewBackup, signal: AbortSignal): Promise<DatabaseBackup> {
     try {
       const saved = [];
       for (const name of files)
-        saved.push({ name, ...(await this.#upload(join(folder, name), `${about.id}/${name}`, signal)) });
-      const backup = withFiles(about, saved);
+        saved.push({
+          name,
+          ...(await this.#upload(join(directory, name), `${manifest.id}/${name}`, signal)),
+        });
+      const backup = completeManifest(manifest, saved);
       const text = `${JSON.stringify(backup, null, 2)}\n`;
-      await this.#ask("PUT", `${about.id}/${ABOUT}`, { body: text }, signal);
+      await this.#request("PUT", `${manifest.id}/${MANIFEST_FILE}`, { body: text }, signal);
       // `list` skips forbidden objects, so a key without read access has to fail here.
-      await this.piece(about.id, ABOUT, 0, signal);
+      await this.readChunk(manifest.id, MANIFEST_FILE, 0, signal);
       return backup;
     } catch (error) {
-      await this.remove(about.id, AbortSignal.timeout(CLEAN_MS_MAX)).catch(() => {});
+      await this.remove(manifest.id, AbortSignal.timeout(CLEANUP_MS_MAX)).catch(() => {});
       throw error;
     }
   }
 
-  async piece(id: string, name: string, at: number, signal: AbortSignal): Promise<Uint8Array> {
-    const headers = { range: `bytes=${at}-${at + PIECE_BYTES - 1}` };
+  async readChunk(id: string, name: string, at: number, signal: AbortSignal): Promise<Uint8Array> {
+    const headers = { range: `bytes=${at}-${at + CHUNK_BYTES - 1}` };
     try {
-      return (await this.#ask("GET", `${id}/${name}`, { headers }, signal)).body;
+      return (await this.#request("GET", `${id}/${name}`, { headers }, signal)).body;
     } catch (error) {
-      const status = error instanceof BucketRefused ? error.status : null;
+      const status = error instanceof BucketError ? error.status : null;
       if (status === 416) return Buffer.alloc(0);
       if (status === 404) throw new AppError("not_found", { what: `${name} of the backup ${id}` });
       throw error;
@@ -88,84 +93,89 @@ export class BucketStore implements BackupStore {
 
   async remove(id: string, signal: AbortSignal): Promise<void> {
     // Delete the manifest first, so that a partly deleted backup is never listed.
-    await this.#ask("DELETE", `${id}/${ABOUT}`, {}, signal);
-    for (const { name } of await this.#objects(`${id}/`, signal)) await this.#ask("DELETE", name, {}, signal);
-    this.#known.delete(id);
+    await this.#request("DELETE", `${id}/${MANIFEST_FILE}`, {}, signal);
+    for (const { name } of await this.#listObjects(`${id}/`, signal))
+      await this.#request("DELETE", name, {}, signal);
+    this.#manifestCache.delete(id);
   }
 
   /** Returns 0, because a bucket does not report its free space. */
-  async lacksFor(): Promise<number> {
+  async missingBytesFor(): Promise<number> {
     return 0;
   }
 
-  #ask(
-    method: Parameters<BucketClient["ask"]>[0],
+  #request(
+    method: Parameters<BucketClient["request"]>[0],
     name: string,
-    wish: Parameters<BucketClient["ask"]>[2],
+    options: Parameters<BucketClient["request"]>[2],
     signal: AbortSignal,
-  ): ReturnType<BucketClient["ask"]> {
-    return this.#client.ask(method, this.#prefix + name, wish, signal);
+  ): ReturnType<BucketClient["request"]> {
+    return this.#client.request(method, this.#prefix + name, options, signal);
   }
 
-  async #about(id: string, signal: AbortSignal): Promise<DatabaseBackup | null> {
-    const known = this.#known.get(id);
-    if (known !== undefined) return known;
-    const pieces: Uint8Array[] = [];
+  async #readManifest(id: string, signal: AbortSignal): Promise<DatabaseBackup | null> {
+    const cached = this.#manifestCache.get(id);
+    if (cached !== undefined) return cached;
+    const chunks: Uint8Array[] = [];
     try {
-      for (let at = 0; ; at += pieces.at(-1)?.length ?? 0) {
-        const piece = await this.piece(id, ABOUT, at, signal);
-        pieces.push(piece);
-        if (piece.length < PIECE_BYTES) break;
+      for (let at = 0; ; at += chunks.at(-1)?.length ?? 0) {
+        const chunk = await this.readChunk(id, MANIFEST_FILE, at, signal);
+        chunks.push(chunk);
+        if (chunk.length < CHUNK_BYTES) break;
       }
     } catch (error) {
       if (error instanceof AppError && error.kind === "not_found") return null;
       // The object is archived, or belongs to another user of the bucket.
-      if (error instanceof BucketRefused && error.status === 403) return null;
+      if (error instanceof BucketError && error.status === 403) return null;
       throw error;
     }
-    const about = aboutIn(Buffer.concat(pieces).toString("utf8"));
+    const about = parseManifest(Buffer.concat(chunks).toString("utf8"));
     if (about?.id !== id) return null;
-    this.#known.set(id, about);
+    this.#manifestCache.set(id, about);
     return about;
   }
 
   /** Names of all directories under the prefix, including those of other programs. */
-  async #ids(signal: AbortSignal): Promise<readonly string[]> {
-    const pages = await this.#pages({ prefix: this.#prefix, delimiter: "/" }, signal);
+  async #listIds(signal: AbortSignal): Promise<readonly string[]> {
+    const pages = await this.#listPages({ prefix: this.#prefix, delimiter: "/" }, signal);
     return pages.flatMap((xml) =>
       [...xml.matchAll(/<CommonPrefixes>(.*?)<\/CommonPrefixes>/gs)].flatMap(([, inner = ""]) =>
-        textsIn(inner, "Prefix").map((prefix) => prefix.slice(this.#prefix.length, -1)),
+        xmlTexts(inner, "Prefix").map((prefix) => prefix.slice(this.#prefix.length, -1)),
       ),
     );
   }
 
-  async #objects(
+  async #listObjects(
     below: string,
     signal: AbortSignal,
   ): Promise<readonly { readonly name: string; readonly atMs: number }[]> {
-    const pages = await this.#pages({ prefix: this.#prefix + below }, signal);
+    const pages = await this.#listPages({ prefix: this.#prefix + below }, signal);
     return pages.flatMap((xml) =>
       [...xml.matchAll(/<Contents>(.*?)<\/Contents>/gs)].flatMap(([, inner = ""]) => {
-        const [[key = ""], [at = ""]] = [textsIn(inner, "Key"), textsIn(inner, "LastModified")];
+        const [[key = ""], [at = ""]] = [xmlTexts(inner, "Key"), xmlTexts(inner, "LastModified")];
         return [{ name: key.slice(this.#prefix.length), atMs: Date.parse(at) }];
       }),
     );
   }
 
-  async #pages(wish: Readonly<Record<string, string>>, signal: AbortSignal): Promise<readonly string[]> {
+  async #listPages(
+    options: Readonly<Record<string, string>>,
+    signal: AbortSignal,
+  ): Promise<readonly string[]> {
     const pages: string[] = [];
     let next: string | undefined;
     do {
       const more = next === undefined ? {} : { "continuation-token": next };
-      const { body } = await this.#client.ask(
+      const { body } = await this.#client.request(
         "GET",
         "",
-        { query: { "list-type": "2", ...wish, ...more } },
+        { query: { "list-type": "2", ...options, ...more } },
         signal,
       );
       const xml = body.toString("utf8");
       pages.push(xml);
-      next = textsIn(xml, "IsTruncated")[0] === "true" ? textsIn(xml, "NextContinuationToken")[0] : undefined;
+      next =
+        xmlTexts(xml, "IsTruncated")[0] === "true" ? xmlTexts(xml, "NextContinuationToken")[0] : undefined;
     } while (next !== undefined);
     return pages;
   }
@@ -181,17 +191,17 @@ export class BucketStore implements BackupStore {
     const partBytes = Math.max(PART_BYTES, Math.ceil(bytes / PARTS_MAX));
     const hash = createHash("sha256");
     const send = async (at: number, query: Readonly<Record<string, string>>) => {
-      const body = await pieceOf(file, at, Math.min(partBytes, bytes - at));
+      const body = await readRange(file, at, Math.min(partBytes, bytes - at));
       hash.update(body);
-      const { headers } = await this.#ask("PUT", name, { body, query }, signal);
+      const { headers } = await this.#request("PUT", name, { body, query }, signal);
       const { etag = "" } = headers;
       return { etag, isKept: etag.replaceAll('"', "") === createHash("md5").update(body).digest("hex") };
     };
-    let isKept: boolean;
-    if (bytes <= partBytes) ({ isKept } = await send(0, {}));
+    let etagMatches: boolean;
+    if (bytes <= partBytes) ({ isKept: etagMatches } = await send(0, {}));
     else {
-      const { body } = await this.#ask("POST", name, { query: { uploads: "" } }, signal);
-      const [uploadId = ""] = textsIn(body.toString("utf8"), "UploadId");
+      const { body } = await this.#request("POST", name, { query: { uploads: "" } }, signal);
+      const [uploadId = ""] = xmlTexts(body.toString("utf8"), "UploadId");
       try {
         const parts = [];
         for (let at = 0; at < bytes; at += partBytes)
@@ -200,18 +210,18 @@ export class BucketStore implements BackupStore {
           ({ etag }, n) => `<Part><PartNumber>${n + 1}</PartNumber><ETag>${etag}</ETag></Part>`,
         );
         const all = `<CompleteMultipartUpload>${list.join("")}</CompleteMultipartUpload>`;
-        await this.#ask("POST", name, { query: { uploadId }, body: all }, signal);
-        isKept = parts.every((part) => part.isKept);
+        await this.#request("POST", name, { query: { uploadId }, body: all }, signal);
+        etagMatches = parts.every((part) => part.isKept);
       } catch (error) {
-        const soon = AbortSignal.timeout(CLEAN_MS_MAX);
-        await this.#ask("DELETE", name, { query: { uploadId } }, soon).catch(() => {});
+        const cleanupDeadline = AbortSignal.timeout(CLEANUP_MS_MAX);
+        await this.#request("DELETE", name, { query: { uploadId } }, cleanupDeadline).catch(() => {});
         throw error;
       }
     }
     const sha256 = hash.digest("hex");
     // With server-side encryption the ETag may not be the MD5 hash, so verify by reading the object back.
-    if (!isKept && (await this.#hashOf(name, bytes, signal)) !== sha256)
-      throw new Error(`${this.place} does not keep what is sent there`);
+    if (!etagMatches && (await this.#hashOf(name, bytes, signal)) !== sha256)
+      throw new Error(`${this.location} does not keep what is sent there`);
     return { bytes, sha256 };
   }
 
@@ -219,10 +229,10 @@ export class BucketStore implements BackupStore {
     const [id = "", ...rest] = name.split("/");
     const hash = createHash("sha256");
     for (let at = 0; at < bytes;) {
-      const piece = await this.piece(id, rest.join("/"), at, signal);
-      if (piece.length === 0) break;
-      hash.update(piece);
-      at += piece.length;
+      const chunk = await this.readChunk(id, rest.join("/"), at, signal);
+      if (chunk.length === 0) break;
+      hash.update(chunk);
+      at += chunk.length;
     }
     return hash.digest("hex");
   }
@@ -232,13 +242,13 @@ export class BucketStore implements BackupStore {
     for (const { name, uploadId, atMs } of await this.#uploads(signal)) {
       const [id = ""] = name.split("/");
       if (isAbandoned(id) && !isRecent(atMs))
-        await this.#ask("DELETE", name, { query: { uploadId } }, signal);
+        await this.#request("DELETE", name, { query: { uploadId } }, signal);
     }
-    for (const id of await this.#ids(signal)) {
-      if (!isAbandoned(id) || this.#known.has(id)) continue;
-      const objects = await this.#objects(`${id}/`, signal);
+    for (const id of await this.#listIds(signal)) {
+      if (!isAbandoned(id) || this.#manifestCache.has(id)) continue;
+      const objects = await this.#listObjects(`${id}/`, signal);
       // A backup with backup.json is complete, even if this version cannot read it.
-      if (!objects.some(({ name, atMs }) => name === `${id}/${ABOUT}` || isRecent(atMs)))
+      if (!objects.some(({ name, atMs }) => name === `${id}/${MANIFEST_FILE}` || isRecent(atMs)))
         await this.remove(id, signal);
     }
   }
@@ -255,21 +265,21 @@ export class BucketStore implements BackupStore {
     signal: AbortSignal,
   ): Promise<readonly Upload[]> {
     const response = await this.#client
-      .ask("GET", "", { query: { uploads: "", ...query } }, signal)
+      .request("GET", "", { query: { uploads: "", ...query } }, signal)
       .catch((error: unknown) => {
-        if (error instanceof BucketRefused) return null;
+        if (error instanceof BucketError) return null;
         throw error;
       });
     const xml = response?.body.toString("utf8") ?? "";
     const page = [...xml.matchAll(/<Upload>(.*?)<\/Upload>/gs)].flatMap(([, inner = ""]) => {
-      const [[key = ""], [uploadId = ""]] = [textsIn(inner, "Key"), textsIn(inner, "UploadId")];
-      const atMs = Date.parse(textsIn(inner, "Initiated")[0] ?? "") || 0;
+      const [[key = ""], [uploadId = ""]] = [xmlTexts(inner, "Key"), xmlTexts(inner, "UploadId")];
+      const atMs = Date.parse(xmlTexts(inner, "Initiated")[0] ?? "") || 0;
       return key.startsWith(this.#prefix) && uploadId !== ""
         ? [{ name: key.slice(this.#prefix.length), uploadId, atMs }]
         : [];
     });
-    const [[key = ""], [upload = ""]] = [textsIn(xml, "NextKeyMarker"), textsIn(xml, "NextUploadIdMarker")];
-    if (textsIn(xml, "IsTruncated")[0] !== "true" || upload === query["upload-id-marker"]) return page;
+    const [[key = ""], [upload = ""]] = [xmlTexts(xml, "NextKeyMarker"), xmlTexts(xml, "NextUploadIdMarker")];
+    if (xmlTexts(xml, "IsTruncated")[0] !== "true" || upload === query["upload-id-marker"]) return page;
     return [
       ...page,
       ...(await this.#listUploads({ ...query, "key-marker": key, "upload-id-marker": upload }, signal)),
@@ -277,12 +287,12 @@ export class BucketStore implements BackupStore {
   }
 }
 
-async function pieceOf(file: FileHandle, at: number, bytes: number): Promise<Buffer> {
-  const piece = Buffer.alloc(bytes);
+async function readRange(file: FileHandle, at: number, bytes: number): Promise<Buffer> {
+  const chunk = Buffer.alloc(bytes);
   for (let read = 0; read < bytes;) {
-    const { bytesRead } = await file.read(piece, read, bytes - read, at + read);
+    const { bytesRead } = await file.read(chunk, read, bytes - read, at + read);
     if (bytesRead === 0) throw new Error("a file of the backup has become shorter");
     read += bytesRead;
   }
-  return piece;
+  return chunk;
 }

@@ -2,9 +2,9 @@
 import { readFile, rm } from "node:fs/promises";
 import { dirname, join } from "node:path";
 
-import { makeFolder } from "#agent/files/make-folder.ts";
-import { runTool, whyFailed } from "#agent/programs/tool.ts";
-import { backupKeysIn } from "#shared/lib/backup-keys.ts";
+import { makeDirectory } from "#agent/files/make-folder.ts";
+import { runTool, toolErrorMessage } from "#agent/programs/tool.ts";
+import { parseBackupKeys } from "#shared/lib/backup-keys.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 import { ENCRYPTED_VERSION, type DatabaseBackup } from "#shared/model/database-backups.ts";
 import type { NewBackup } from "./store.ts";
@@ -21,7 +21,7 @@ const FILE_MS_MAX = 7_200_000;
 export async function readKeys(keyFile: string | undefined): Promise<readonly string[]> {
   if (keyFile === undefined) throw new Error(`the backup is encrypted: set ${SETTING} on this host`);
   const keys = await readFile(keyFile).then(
-    backupKeysIn,
+    parseBackupKeys,
     (error: unknown) => `cannot be read (${errorCode(error)})`,
   );
   if (typeof keys === "string") throw new Error(`${SETTING}: ${keyFile} ${keys}`);
@@ -30,30 +30,30 @@ export async function readKeys(keyFile: string | undefined): Promise<readonly st
 
 /** Encrypts a backup's files with the last key, into a private directory of the agent's. */
 export async function encrypt(
-  { folder, files, about }: NewBackup,
+  { directory, files, manifest }: NewBackup,
   { keys, into }: { readonly keys: readonly string[]; readonly into: string },
   signal: AbortSignal,
 ): Promise<NewBackup> {
   for (const name of files) {
     const to = join(into, name + SUFFIX);
-    await makeFolder(dirname(to), 0o700);
-    await runAge(["--encrypt", "-o", to, join(folder, name)], keys.slice(-1), signal);
+    await makeDirectory(dirname(to), 0o700);
+    await runAge(["--encrypt", "-o", to, join(directory, name)], keys.slice(-1), signal);
   }
   return {
-    folder: into,
+    directory: into,
     files: files.map((name) => name + SUFFIX),
-    about: { ...about, version: ENCRYPTED_VERSION },
+    manifest: { ...manifest, version: ENCRYPTED_VERSION },
   };
 }
 
 /** Replaces the fetched files of an encrypted backup by their contents, and returns the new names. */
 export async function decrypt(
   { files }: DatabaseBackup,
-  { keys, folder }: { readonly keys: readonly string[]; readonly folder: string },
+  { keys, directory }: { readonly keys: readonly string[]; readonly directory: string },
   signal: AbortSignal,
 ): Promise<string[]> {
   const names = files.map(({ name }) => name.slice(0, -SUFFIX.length));
-  for (const path of names.map((name) => join(folder, name))) {
+  for (const path of names.map((name) => join(directory, name))) {
     await runAge(["--decrypt", "-o", path, path + SUFFIX], keys, signal);
     await rm(path + SUFFIX);
   }
@@ -66,7 +66,7 @@ async function runAge(args: readonly string[], keys: readonly string[], signal: 
   await running.catch((error: unknown) => {
     if (errorCode(error) === "ENOENT")
       throw new Error("encrypted backups need the program age: apt install age");
-    const [reason = ""] = whyFailed(error).split("\n");
+    const [reason = ""] = toolErrorMessage(error).split("\n");
     throw new Error(
       reason.includes("no identity matched") ? `the backup's key is not in ${SETTING}` : reason,
     );

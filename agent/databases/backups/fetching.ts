@@ -3,7 +3,7 @@ import { createHash } from "node:crypto";
 import { open } from "node:fs/promises";
 import { dirname, join } from "node:path";
 
-import { makeFolder } from "#agent/files/make-folder.ts";
+import { makeDirectory } from "#agent/files/make-folder.ts";
 import type { DatabaseBackup } from "#shared/model/database-backups.ts";
 import type { BackupSource } from "./store.ts";
 
@@ -11,21 +11,21 @@ import type { BackupSource } from "./store.ts";
 export async function fetchBackup(
   source: BackupSource,
   { id, files }: DatabaseBackup,
-  folder: string,
+  directory: string,
   signal: AbortSignal,
 ): Promise<void> {
   for (const { name, bytes, sha256 } of files) {
-    const to = join(folder, name);
-    await makeFolder(dirname(to), 0o700);
+    const to = join(directory, name);
+    await makeDirectory(dirname(to), 0o700);
     await using file = await open(to, "w", 0o600);
     const hash = createHash("sha256");
     for (let at = 0; at < bytes;) {
       signal.throwIfAborted();
-      const piece = await source.piece(id, name, at, signal);
-      if (piece.length === 0) break;
-      hash.update(piece);
-      await file.writeFile(piece);
-      at += piece.length;
+      const chunk = await source.readChunk(id, name, at, signal);
+      if (chunk.length === 0) break;
+      hash.update(chunk);
+      await file.writeFile(chunk);
+      at += chunk.length;
     }
     if (hash.digest("hex") !== sha256) throw new Error(`the backup ${id} is damaged: ${name} has changed`);
     await file.sync();

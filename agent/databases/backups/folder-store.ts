@@ -6,41 +6,41 @@ import { open, readFile, readdir, rename, rm, stat } from "node:fs/promises";
 import { dirname, join } from "node:path";
 
 import { BackupDirectory } from "#agent/files/backup-directory.ts";
-import { makeFolder } from "#agent/files/make-folder.ts";
-import { spaceUnder } from "#agent/files/space.ts";
-import { syncFolder, writeWhole } from "#agent/files/whole-file.ts";
+import { makeDirectory } from "#agent/files/make-folder.ts";
+import { readDiskSpace } from "#agent/files/space.ts";
+import { syncDirectory, writeFileAtomic } from "#agent/files/whole-file.ts";
 import { UNFINISHED_MS_MAX } from "#shared/databases/backup-ids.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 import type { DatabaseBackup } from "#shared/model/database-backups.ts";
-import { ABOUT, aboutIn, withFiles, type BackupStore, type NewBackup } from "./store.ts";
+import { MANIFEST_FILE, parseManifest, completeManifest, type BackupStore, type NewBackup } from "./store.ts";
 
 /** Directory name suffix of a backup that is still being written. */
-const UNFINISHED = ".unfinished";
-const PIECE_BYTES = 1024 * 1024;
+const UNFINISHED_SUFFIX = ".unfinished";
+const CHUNK_BYTES = 1024 * 1024;
 /** Fraction of the backup disk to leave free, because the agent's own data may be on it. */
-const RESERVE = 0.1;
+const RESERVE_FRACTION = 0.1;
 
 /** Stores each backup as a subdirectory of a local directory, which may be a shared mount. */
-export class FolderStore implements BackupStore {
-  readonly place: string;
+export class DirectoryStore implements BackupStore {
+  readonly location: string;
   readonly #directory: BackupDirectory;
 
-  constructor({ folder, dataDir }: { readonly folder: string; readonly dataDir: string }) {
-    this.place = folder;
-    this.#directory = new BackupDirectory({ path: folder, dataDir });
+  constructor({ directory, dataDir }: { readonly directory: string; readonly dataDir: string }) {
+    this.location = directory;
+    this.#directory = new BackupDirectory({ path: directory, dataDir });
   }
 
   async list(): Promise<readonly DatabaseBackup[]> {
-    const names = await readdir(this.place).catch((error: unknown) => {
+    const names = await readdir(this.location).catch((error: unknown) => {
       if (errorCode(error) === "ENOENT") return [];
       throw error;
     });
     const found = await Promise.all(
       names.map(async (name) => {
-        if (name.endsWith(UNFINISHED)) return null;
-        const text = await readFile(join(this.place, name, ABOUT), "utf8").catch(() => null);
-        const about = text === null ? null : aboutIn(text);
+        if (name.endsWith(UNFINISHED_SUFFIX)) return null;
+        const text = await readFile(join(this.location, name, MANIFEST_FILE), "utf8").catch(() => null);
+        const about = text === null ? null : parseManifest(text);
         // A copy under another name cannot be read by its id, and retention would count the backup twice.
         return about?.id === name ? about : null;
       }),
@@ -48,25 +48,25 @@ export class FolderStore implements BackupStore {
     return found.flatMap((one) => one ?? []);
   }
 
-  async save({ folder, files, about }: NewBackup, signal: AbortSignal): Promise<DatabaseBackup> {
+  async save({ directory, files, manifest }: NewBackup, signal: AbortSignal): Promise<DatabaseBackup> {
     await this.#directory.requireMounted();
-    const unfinished = join(this.place, `${about.id}${UNFINISHED}`);
-    await makeFolder(unfinished, 0o700);
+    const unfinished = join(this.location, `${manifest.id}${UNFINISHED_SUFFIX}`);
+    await makeDirectory(unfinished, 0o700);
     try {
       const saved = [];
       for (const name of files) {
         const to = join(unfinished, name);
-        await makeFolder(dirname(to), 0o700);
-        saved.push({ name, ...(await copyHashed(join(folder, name), to, signal)) });
+        await makeDirectory(dirname(to), 0o700);
+        saved.push({ name, ...(await copyHashed(join(directory, name), to, signal)) });
       }
       // Read the files back to verify what was actually stored.
       for (const { name, sha256 } of saved)
         if ((await hashOf(join(unfinished, name), signal)) !== sha256)
-          throw new Error(`${this.place} does not keep what is written to it`);
-      const backup = withFiles(about, saved);
-      await writeWhole(join(unfinished, ABOUT), `${JSON.stringify(backup, null, 2)}\n`, 0o600);
-      await rename(unfinished, join(this.place, about.id));
-      await syncFolder(this.place);
+          throw new Error(`${this.location} does not keep what is written to it`);
+      const backup = completeManifest(manifest, saved);
+      await writeFileAtomic(join(unfinished, MANIFEST_FILE), `${JSON.stringify(backup, null, 2)}\n`, 0o600);
+      await rename(unfinished, join(this.location, manifest.id));
+      await syncDirectory(this.location);
       return backup;
     } catch (error) {
       await rm(unfinished, { recursive: true, force: true });
@@ -74,32 +74,33 @@ export class FolderStore implements BackupStore {
     }
   }
 
-  async piece(id: string, name: string, at: number): Promise<Uint8Array> {
-    await using file = await open(join(this.place, id, name)).catch((error: unknown) => {
+  async readChunk(id: string, name: string, at: number): Promise<Uint8Array> {
+    await using file = await open(join(this.location, id, name)).catch((error: unknown) => {
       if (errorCode(error) !== "ENOENT") throw error;
       throw new AppError("not_found", { what: `${name} of the backup ${id}` });
     });
-    const { buffer, bytesRead } = await file.read(Buffer.alloc(PIECE_BYTES), 0, PIECE_BYTES, at);
+    const { buffer, bytesRead } = await file.read(Buffer.alloc(CHUNK_BYTES), 0, CHUNK_BYTES, at);
     return buffer.subarray(0, bytesRead);
   }
 
   async remove(id: string): Promise<void> {
     // Delete the manifest first, so that a partly deleted backup is never listed.
-    await rm(join(this.place, id, ABOUT), { force: true });
-    await rm(join(this.place, id), { recursive: true, force: true });
+    await rm(join(this.location, id, MANIFEST_FILE), { force: true });
+    await rm(join(this.location, id), { recursive: true, force: true });
   }
 
-  async lacksFor(bytes: number): Promise<number> {
+  async missingBytesFor(bytes: number): Promise<number> {
     await this.#directory.requireMounted();
-    await makeFolder(this.place, 0o700);
-    const { totalBytes, freeBytes } = await spaceUnder(this.place);
-    return Math.max(0, bytes + totalBytes * RESERVE - freeBytes);
+    await makeDirectory(this.location, 0o700);
+    const { totalBytes, freeBytes } = await readDiskSpace(this.location);
+    return Math.max(0, bytes + totalBytes * RESERVE_FRACTION - freeBytes);
   }
 
   async sweep(isAbandoned: (id: string) => boolean): Promise<void> {
-    for (const name of await readdir(this.place).catch(() => [])) {
-      if (!name.endsWith(UNFINISHED) || !isAbandoned(name.slice(0, -UNFINISHED.length))) continue;
-      const path = join(this.place, name);
+    for (const name of await readdir(this.location).catch(() => [])) {
+      if (!name.endsWith(UNFINISHED_SUFFIX) || !isAbandoned(name.slice(0, -UNFINISHED_SUFFIX.length)))
+        continue;
+      const path = join(this.location, name);
       const { mtimeMs } = await stat(path);
       if (Date.now() - mtimeMs > UNFINISHED_MS_MAX) await rm(path, { recursive: true, force: true });
     }
@@ -115,10 +116,10 @@ async function copyHashed(
   const hash = createHash("sha256");
   let bytes = 0;
   await using file = await open(to, "w", 0o600);
-  for await (const piece of createReadStream(from, { highWaterMark: PIECE_BYTES, signal })) {
-    hash.update(piece as Buffer);
-    bytes += (piece as Buffer).length;
-    await file.writeFile(piece as Buffer);
+  for await (const chunk of createReadStream(from, { highWaterMark: CHUNK_BYTES, signal })) {
+    hash.update(chunk as Buffer);
+    bytes += (chunk as Buffer).length;
+    await file.writeFile(chunk as Buffer);
   }
   await file.sync();
   return { bytes, sha256: hash.digest("hex") };
@@ -126,7 +127,7 @@ async function copyHashed(
 
 async function hashOf(path: string, signal: AbortSignal): Promise<string> {
   const hash = createHash("sha256");
-  for await (const piece of createReadStream(path, { highWaterMark: PIECE_BYTES, signal }))
-    hash.update(piece as Buffer);
+  for await (const chunk of createReadStream(path, { highWaterMark: CHUNK_BYTES, signal }))
+    hash.update(chunk as Buffer);
   return hash.digest("hex");
 }

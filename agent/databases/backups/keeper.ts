@@ -4,7 +4,7 @@ import { WorkloadPath } from "#agent/files/workload-path.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { Rounds } from "#agent/supervision/rounds.ts";
+import { Loop } from "#agent/supervision/rounds.ts";
 import type { Engine, EngineDump } from "#agent/databases/engines/engine.ts";
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import { AppError } from "#shared/errors/app-error.ts";
@@ -14,11 +14,16 @@ import { appliedConfiguration, appliedSetOf } from "#shared/registry/queries/con
 import { nameOf } from "#shared/registry/queries/members.ts";
 import { isAbandonedBackup, isOwnBackup, newBackupId } from "#shared/databases/backup-ids.ts";
 import { settingsOf } from "#shared/databases/backup-settings.ts";
-import { backupDelayMs, backupsToRemove, isBackupLate, type BackupSeat } from "#shared/databases/backups.ts";
-import { hasAll } from "#shared/databases/heirs.ts";
+import {
+  backupDelayMs,
+  backupsToRemove,
+  isBackupLate,
+  type BackupCandidate,
+} from "#shared/databases/backups.ts";
+import { hasCaughtUp } from "#shared/databases/heirs.ts";
 import { encrypt, readKeys } from "./encryption.ts";
-import { openDump } from "./opening.ts";
-import { stageFor, stageIn, type StagingSource } from "./staging.ts";
+import { verifyDump } from "./opening.ts";
+import { chooseStagingDirectory, stageDump, type StagingSource } from "./staging.ts";
 import type { BackupStore } from "./store.ts";
 
 // Backups prefer replicas: nodes with `replica-priority` 0 first, the primary last. If the chosen host fails, another
@@ -32,17 +37,17 @@ import type { BackupStore } from "./store.ts";
 // user.
 
 /** Interval between checks for due backups. */
-const LOOK_EVERY_MS = 60_000;
+const CHECK_INTERVAL_MS = 60_000;
 /** Shorter check interval while a replica set has no healthy database, as at startup. */
-const SOON_MS = 5000;
+const UNHEALTHY_CHECK_INTERVAL_MS = 5000;
 /** Interval between refreshes of the cached backup list. */
-const LIST_EVERY_MS = 600_000;
+const LIST_INTERVAL_MS = 600_000;
 /** Delay before retrying a failed backup. */
 const RETRY_MS = 900_000;
 /** How long another host's last report of its newest backup stays valid. */
-const HEARD_MS = 3_600_000;
+const PEER_REPORT_TTL_MS = 3_600_000;
 /** Poll interval and timeout while waiting for an engine to finish its dump. */
-const DUMPED_EVERY_MS = 200;
+const DUMP_POLL_INTERVAL_MS = 200;
 const DUMP_MS_MAX = 3_600_000;
 /** Time allowed for a replica to reach the position its primary had when the backup started. */
 const CATCH_UP_MS_MAX = 60_000;
@@ -52,7 +57,7 @@ const SWEEP_MS_MAX = 60_000;
 const STOP_MS_MAX = 500;
 
 /** A local database to back up. */
-export interface BackupSource extends StagingSource {
+export interface BackupDatabase extends StagingSource {
   readonly uuid: string;
   readonly name: string;
   readonly kind: EngineKind;
@@ -76,166 +81,176 @@ interface Options {
   readonly encryptionKeyFile?: string;
 }
 
-type Told = NonNullable<EngineStatus["backup"]>;
+type BackupStatus = NonNullable<EngineStatus["backup"]>;
 
 /** Backs up the replica sets with a node on this host, one at a time, on schedule or on request. */
-export class BackupKeeper implements AsyncDisposable {
+export class BackupScheduler implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #options: Options;
-  readonly #sources: readonly BackupSource[];
-  readonly #rounds: Rounds;
+  readonly #sources: readonly BackupDatabase[];
+  readonly #loop: Loop;
   readonly #stop = new AbortController();
-  #turn: Promise<unknown> = Promise.resolve();
-  #known: readonly DatabaseBackup[] = [];
+  #queue: Promise<unknown> = Promise.resolve();
+  #cachedBackups: readonly DatabaseBackup[] = [];
   #listedMs = -Infinity;
   /** Whether the last check found a replica set without a healthy database. */
-  #awaits = false;
+  #hasUnhealthySet = false;
   /** By remote node: the time of its host's newest backup, and when that report was received. */
-  readonly #heard = new Map<string, { readonly newestMs: number | null; readonly atMs: number }>();
+  readonly #peerReports = new Map<string, { readonly newestMs: number | null; readonly atMs: number }>();
   /** Backup status by local node. */
-  readonly #told = new Map<string, Told>();
+  readonly #statuses = new Map<string, BackupStatus>();
   readonly #failedMs = new Map<string, number>();
   readonly #sinceMs = new Map<string, number>();
 
-  constructor(deps: Deps, sources: readonly BackupSource[], options: Options) {
+  constructor(deps: Deps, sources: readonly BackupDatabase[], options: Options) {
     this.#deps = deps;
     this.#sources = sources;
     this.#options = options;
-    this.#rounds = new Rounds(deps, async () => {
-      this.#awaits = false;
-      await this.#look();
-      return this.#awaits ? SOON_MS : LOOK_EVERY_MS;
+    this.#loop = new Loop(deps, async () => {
+      this.#hasUnhealthySet = false;
+      await this.#runDueBackups();
+      return this.#hasUnhealthySet ? UNHEALTHY_CHECK_INTERVAL_MS : CHECK_INTERVAL_MS;
     });
   }
 
   start(): void {
-    if (this.#sources.length > 0) this.#rounds.start();
+    if (this.#sources.length > 0) this.#loop.start();
   }
 
   /** Stops with a timeout: a hung backup store must not delay the handover of primaries at shutdown. */
   async [Symbol.asyncDispose](): Promise<void> {
     this.#stop.abort();
-    const over = new AbortController();
-    const late = this.#deps.clock.sleep(STOP_MS_MAX, over.signal).catch(() => {});
-    await Promise.race([Promise.all([this.#rounds[Symbol.asyncDispose](), this.#turn]), late]);
-    over.abort();
+    const cancelTimeout = new AbortController();
+    const timeout = this.#deps.clock.sleep(STOP_MS_MAX, cancelTimeout.signal).catch(() => {});
+    await Promise.race([Promise.all([this.#loop[Symbol.asyncDispose](), this.#queue]), timeout]);
+    cancelTimeout.abort();
   }
 
   /** Returns the backup status of a node's replica set, or undefined if the set needs no backups. */
-  toldOf(node: string): Told | undefined {
-    return this.#told.get(node);
+  backupStatusOf(node: string): BackupStatus | undefined {
+    return this.#statuses.get(node);
   }
 
   /** Backup status of each replica set with a node on this host. */
-  get toldOfSets(): ReadonlyMap<string, Told> {
+  get setStatuses(): ReadonlyMap<string, BackupStatus> {
     return new Map(
       this.#sources.flatMap(({ uuid }) => {
-        const [set, told] = [appliedSetOf(this.#deps.registry.state, uuid), this.#told.get(uuid)];
-        return set === undefined || told === undefined ? [] : [[set.uuid, told] as const];
+        const [set, backupStatus] = [appliedSetOf(this.#deps.registry.state, uuid), this.#statuses.get(uuid)];
+        return set === undefined || backupStatus === undefined ? [] : [[set.uuid, backupStatus] as const];
       }),
     );
   }
 
   /** Lists all backups in this host's store and refreshes the cache. */
   async list(): Promise<readonly DatabaseBackup[]> {
-    this.#known = await this.#deps.store.list(this.#stop.signal);
+    this.#cachedBackups = await this.#deps.store.list(this.#stop.signal);
     this.#listedMs = this.#deps.clock.monotonicMs();
-    return this.#known;
+    return this.#cachedBackups;
   }
 
   /** Backs up a replica set from the given local node. Idempotent per job. */
   take(node: string, job: number | null, signal: AbortSignal): Promise<DatabaseBackup> {
-    const turn = this.#turn.then(async () => {
+    const queued = this.#queue.then(async () => {
       const source = this.#sources.find(({ uuid }) => uuid === node);
       const set = source === undefined ? undefined : appliedSetOf(this.#deps.registry.state, node);
       if (source === undefined || set === undefined)
         throw new AppError("change_refused", { what: "back it up", reason: "it is in no replica set" });
       const done =
-        job === null ? undefined : this.#own(await this.list(), set.uuid).find((one) => one.job === job);
+        job === null
+          ? undefined
+          : this.#ownBackups(await this.list(), set.uuid).find((one) => one.job === job);
       return (
         done ??
-        this.#take(source, { replicaset: set.uuid, job }, AbortSignal.any([signal, this.#stop.signal]))
+        this.#dumpAndUpload(
+          source,
+          { replicaset: set.uuid, job },
+          AbortSignal.any([signal, this.#stop.signal]),
+        )
       );
     });
-    this.#turn = turn.catch(() => undefined);
-    return turn;
+    this.#queue = queued.catch(() => undefined);
+    return queued;
   }
 
-  async #look(): Promise<void> {
+  async #runDueBackups(): Promise<void> {
     const { clock, log } = this.#deps;
     for (const source of this.#sources) {
       if (this.#stop.signal.aborted) return;
       try {
-        if (clock.monotonicMs() - this.#listedMs >= LIST_EVERY_MS) await this.list();
+        if (clock.monotonicMs() - this.#listedMs >= LIST_INTERVAL_MS) await this.list();
         if (await this.#isDue(source)) await this.take(source.uuid, null, this.#stop.signal);
       } catch (err) {
         if (this.#stop.signal.aborted) return;
         const error = err instanceof Error ? err.message : String(err);
         log.warn({ err, node: source.name }, "failed to back up a replica set");
         this.#failedMs.set(source.uuid, clock.monotonicMs());
-        const told = this.#told.get(source.uuid) ?? { newestMs: null, ownMs: null, isLate: false };
-        this.#told.set(source.uuid, { ...told, error, failedMs: clock.now() });
+        const backupStatus = this.#statuses.get(source.uuid) ?? {
+          newestMs: null,
+          ownMs: null,
+          isLate: false,
+        };
+        this.#statuses.set(source.uuid, { ...backupStatus, error, failedMs: clock.now() });
       }
     }
   }
 
   /** Returns whether this node should take a backup now, and updates its backup status. */
-  async #isDue({ uuid }: BackupSource): Promise<boolean> {
+  async #isDue({ uuid }: BackupDatabase): Promise<boolean> {
     const { clock } = this.#deps;
     const { intervalMs } = this.#options;
     const set = appliedSetOf(this.#deps.registry.state, uuid);
     if (set === undefined || intervalMs === 0) {
-      this.#told.delete(uuid);
+      this.#statuses.delete(uuid);
       return false;
     }
     const nodes = set.nodes.filter(({ off }) => !off);
-    const seats = await Promise.all(nodes.map((node) => this.#seatOf(node.uuid, set.uuid)));
-    if (!seats.some(({ isWell }) => isWell)) {
-      this.#awaits = true;
+    const setMembers = await Promise.all(nodes.map((node) => this.#setMemberOf(node.uuid, set.uuid)));
+    if (!setMembers.some(({ isHealthy }) => isHealthy)) {
+      this.#hasUnhealthySet = true;
       return false;
     }
     const nowMs = clock.now();
-    const ownMs = newestOf(this.#own(this.#known, set.uuid));
+    const ownMs = newestOf(this.#ownBackups(this.#cachedBackups, set.uuid));
     const elsewhere = nodes.flatMap((node) => {
-      const heard = this.#heard.get(node.uuid);
-      return heard === undefined || clock.monotonicMs() - heard.atMs >= HEARD_MS
+      const peerReport = this.#peerReports.get(node.uuid);
+      return peerReport === undefined || clock.monotonicMs() - peerReport.atMs >= PEER_REPORT_TTL_MS
         ? []
-        : [{ at: heard.newestMs }];
+        : [{ at: peerReport.newestMs }];
     });
     const newestMs = newestOf([{ at: ownMs }, ...elsewhere]);
     const sinceMs = this.#sinceMs.get(set.uuid) ?? nowMs;
     this.#sinceMs.set(set.uuid, sinceMs);
     const isLate = isBackupLate(nowMs, { newestMs, sinceMs, intervalMs });
-    const { error = null, failedMs: lastMs = 0 } = this.#told.get(uuid) ?? {};
+    const { error = null, failedMs: lastMs = 0 } = this.#statuses.get(uuid) ?? {};
     // Clear the error if a backup has succeeded since, possibly on another host.
     const failure =
       error === null || lastMs < (newestMs ?? 0) ? { error: null } : { error, failedMs: lastMs };
-    this.#told.set(uuid, { newestMs, ownMs, isLate, ...failure });
+    this.#statuses.set(uuid, { newestMs, ownMs, isLate, ...failure });
     const failedMs = this.#failedMs.get(uuid) ?? -Infinity;
     if (clock.monotonicMs() - failedMs < RETRY_MS) return false;
-    if (!seats.some((seat) => seat.node === uuid && seat.isWell)) return false;
-    return nowMs >= (newestMs === null ? sinceMs : newestMs + intervalMs) + backupDelayMs(seats, uuid);
+    if (!setMembers.some((setMember) => setMember.node === uuid && setMember.isHealthy)) return false;
+    return nowMs >= (newestMs === null ? sinceMs : newestMs + intervalMs) + backupDelayMs(setMembers, uuid);
   }
 
-  async #seatOf(node: string, replicaset: string): Promise<BackupSeat> {
+  async #setMemberOf(node: string, replicaset: string): Promise<BackupCandidate> {
     const { statusOf, registry, clock } = this.#deps;
     const status = await statusOf(node);
     if (status !== null && !this.#sources.some(({ uuid }) => uuid === node))
-      this.#heard.set(node, { newestMs: status.backup?.ownMs ?? null, atMs: clock.monotonicMs() });
+      this.#peerReports.set(node, { newestMs: status.backup?.ownMs ?? null, atMs: clock.monotonicMs() });
     const report = status?.report ?? null;
-    const master = registry.state.masters.get(replicaset);
+    const primary = registry.state.masters.get(replicaset);
     const cfg = appliedConfiguration(registry.state)?.nodes.find(({ uuid }) => uuid === node)?.cfg;
     return {
       node,
       // Use the role recorded in the registry, whatever the node's current state.
-      isMaster: (master?.node ?? master?.former) === node,
-      isWell: (report?.history ?? []).length > 0 && status?.error === null,
+      isMaster: (primary?.node ?? primary?.former) === node,
+      isHealthy: (report?.history ?? []).length > 0 && status?.error === null,
       isSpare: Number(cfg?.["replica-priority"] ?? 100) === 0,
     };
   }
 
-  async #take(
-    source: BackupSource,
+  async #dumpAndUpload(
+    source: BackupDatabase,
     of: Pick<DatabaseBackup, "replicaset" | "job">,
     signal: AbortSignal,
   ): Promise<DatabaseBackup> {
@@ -244,7 +259,7 @@ export class BackupKeeper implements AsyncDisposable {
     const { encryptionKeyFile } = this.#options;
     const keys = encryptionKeyFile === undefined ? null : await readKeys(encryptionKeyFile);
     const { dataBytes = 0 } = await engine.report();
-    const stage = await stageFor(source, (keys === null ? 1 : 2) * dataBytes);
+    const stage = await chooseStagingDirectory(source, (keys === null ? 1 : 2) * dataBytes);
     const host = nameOf(registry.state, self);
     const fromMs = clock.monotonicMs();
     await this.#catchUp(source, of.replicaset, signal);
@@ -252,32 +267,33 @@ export class BackupKeeper implements AsyncDisposable {
     try {
       const at = clock.now();
       const files = dump.files.map((file) => normalize(file));
-      const folder = await stageIn(stage, dump, source.locate);
+      const directory = await stageDump(stage, dump, source.locate);
       const { version: engineVersion, position, memoryBytes } = dump;
-      const checking = { engine: kind, folder, files, memoryBytes };
-      const checked = await openDump(checking, { scratch: join(folder, "open"), signal });
+      const checking = { engine: kind, directory, files, memoryBytes };
+      const checked = await verifyDump(checking, { scratch: join(directory, "open"), signal });
       const id = newBackupId(
         registry.state,
         { at, host, node: name },
-        new Set(this.#known.map((one) => one.id)),
+        new Set(this.#cachedBackups.map((one) => one.id)),
       );
       const about = { version: 1, id, node: name, host, engine: kind, engineVersion, at, position } as const;
       const settings = settingsOf(registry.state, uuid, kind);
       const plain = {
-        folder,
+        directory,
         files,
-        about: { ...about, ...of, memoryBytes, checked, ...(settings && { settings }) },
+        manifest: { ...about, ...of, memoryBytes, checked, ...(settings && { settings }) },
       };
       const final =
-        keys === null ? plain : await encrypt(plain, { keys, into: join(folder, "encrypted") }, signal);
+        keys === null ? plain : await encrypt(plain, { keys, into: join(directory, "encrypted") }, signal);
       await this.#sweep(signal);
-      await this.#makeRoom(of.replicaset, await bytesOf(final.folder, final.files));
+      await this.#prune(of.replicaset, await bytesOf(final.directory, final.files));
       const backup = await store.save(final, signal);
       const tookMs = clock.monotonicMs() - fromMs;
-      log.info({ id, bytes: backup.bytes, place: store.place, tookMs }, "backed up a replica set");
-      await this.#makeRoom(of.replicaset, 0);
-      const told = this.#told.get(uuid);
-      if (told !== undefined) this.#told.set(uuid, { newestMs: at, ownMs: at, isLate: false, error: null });
+      log.info({ id, bytes: backup.bytes, place: store.location, tookMs }, "backed up a replica set");
+      await this.#prune(of.replicaset, 0);
+      const backupStatus = this.#statuses.get(uuid);
+      if (backupStatus !== undefined)
+        this.#statuses.set(uuid, { newestMs: at, ownMs: at, isLate: false, error: null });
       return backup;
     } finally {
       await engine.releaseDump().catch(() => {});
@@ -291,23 +307,23 @@ export class BackupKeeper implements AsyncDisposable {
    * all that is left.
    */
   async #catchUp(
-    { uuid, kind, engine }: BackupSource,
+    { uuid, kind, engine }: BackupDatabase,
     replicaset: string,
     signal: AbortSignal,
   ): Promise<void> {
     const { registry, statusOf, clock } = this.#deps;
-    const master = registry.state.masters.get(replicaset)?.node ?? null;
-    const wanted = master === null || master === uuid ? null : (await statusOf(master))?.report;
-    if (!wanted) return;
-    const lateMs = clock.monotonicMs() + CATCH_UP_MS_MAX;
-    while (!hasAll(kind, await engine.report(), wanted)) {
-      if (clock.monotonicMs() >= lateMs) throw new Error("it does not get the data of its master");
-      await clock.sleep(DUMPED_EVERY_MS, signal);
+    const primary = registry.state.masters.get(replicaset)?.node ?? null;
+    const primaryReport = primary === null || primary === uuid ? null : (await statusOf(primary))?.report;
+    if (!primaryReport) return;
+    const deadlineMs = clock.monotonicMs() + CATCH_UP_MS_MAX;
+    while (!hasCaughtUp(kind, await engine.report(), primaryReport)) {
+      if (clock.monotonicMs() >= deadlineMs) throw new Error("it does not get the data of its master");
+      await clock.sleep(DUMP_POLL_INTERVAL_MS, signal);
     }
   }
 
   /** The backups that this cluster made of a replica set. Job numbers and the uuids of sets can repeat in other clusters. */
-  #own(backups: readonly DatabaseBackup[], replicaset: string): readonly DatabaseBackup[] {
+  #ownBackups(backups: readonly DatabaseBackup[], replicaset: string): readonly DatabaseBackup[] {
     return backups.filter(
       (one) => one.replicaset === replicaset && isOwnBackup(this.#deps.registry.state, one),
     );
@@ -322,22 +338,23 @@ export class BackupKeeper implements AsyncDisposable {
       .catch((err: unknown) => log.warn({ err }, "failed to delete unfinished backups"));
   }
 
-  async #dump(engine: BackupSource["engine"], signal: AbortSignal): Promise<EngineDump> {
+  async #dump(engine: BackupDatabase["engine"], signal: AbortSignal): Promise<EngineDump> {
     const { clock } = this.#deps;
-    const lateMs = clock.monotonicMs() + DUMP_MS_MAX;
+    const deadlineMs = clock.monotonicMs() + DUMP_MS_MAX;
     for (;;) {
       const dump = await engine.dump();
       if (dump !== null) return dump;
-      if (clock.monotonicMs() >= lateMs) throw new Error("it does not write its data to the disk in time");
-      await clock.sleep(DUMPED_EVERY_MS, signal);
+      if (clock.monotonicMs() >= deadlineMs)
+        throw new Error("it does not write its data to the disk in time");
+      await clock.sleep(DUMP_POLL_INTERVAL_MS, signal);
     }
   }
 
   /** Deletes expired backups, and more if needed to fit `bytes`. Rejects if space is still short. */
-  async #makeRoom(replicaset: string, bytes: number): Promise<void> {
+  async #prune(replicaset: string, bytes: number): Promise<void> {
     const { store, clock, log } = this.#deps;
-    const backups = this.#own(await this.list(), replicaset);
-    const lacksBytes = bytes === 0 ? 0 : await store.lacksFor(bytes);
+    const backups = this.#ownBackups(await this.list(), replicaset);
+    const lacksBytes = bytes === 0 ? 0 : await store.missingBytesFor(bytes);
     const beforeMs = clock.now() - this.#options.keepMs;
     for (const id of backupsToRemove(backups, { beforeMs, lacksBytes })) {
       // A locked backup must not prevent new ones.
@@ -347,8 +364,9 @@ export class BackupKeeper implements AsyncDisposable {
       );
     }
     await this.list();
-    const lacks = bytes === 0 ? 0 : await store.lacksFor(bytes);
-    if (lacks > 0) throw new Error(`${store.place} lacks ${Math.ceil(lacks / 2 ** 20)} MiB of free space`);
+    const missingBytes = bytes === 0 ? 0 : await store.missingBytesFor(bytes);
+    if (missingBytes > 0)
+      throw new Error(`${store.location} lacks ${Math.ceil(missingBytes / 2 ** 20)} MiB of free space`);
   }
 }
 
@@ -357,7 +375,7 @@ function newestOf(backups: readonly { readonly at: number | null }[]): number | 
   return known.length === 0 ? null : Math.max(...known);
 }
 
-async function bytesOf(folder: string, files: readonly string[]): Promise<number> {
-  const found = await Promise.all(files.map((name) => new WorkloadPath(folder).below(name).stat()));
+async function bytesOf(directory: string, files: readonly string[]): Promise<number> {
+  const found = await Promise.all(files.map((name) => new WorkloadPath(directory).below(name).stat()));
   return found.reduce((sum, file) => sum + (file?.size ?? 0), 0);
 }

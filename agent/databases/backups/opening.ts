@@ -8,14 +8,14 @@ import type { DatabaseBackup } from "#shared/model/database-backups.ts";
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
 
 /** Host memory that must stay free while a dump is loaded for verification. */
-const MEMORY_LEFT = 256 * 1024 ** 2;
+const MEMORY_RESERVE_BYTES = 256 * 1024 ** 2;
 /** Loading a dump takes this multiple of its data size, and at least `MEMORY_BYTES_MIN`. */
-const SPREAD = 1.3;
-const MEMORY_MIN = 64 * 1024 ** 2;
+const MEMORY_OVERHEAD_FACTOR = 1.3;
+const MEMORY_BYTES_MIN = 64 * 1024 ** 2;
 
 interface Dump {
   readonly engine: EngineKind;
-  readonly folder: string;
+  readonly directory: string;
   readonly files: readonly string[];
   readonly memoryBytes: number;
 }
@@ -26,24 +26,24 @@ interface Dump {
  *
  * @param scratch An unused directory path on the same disk.
  */
-export async function openDump(
+export async function verifyDump(
   dump: Dump,
   { scratch, signal }: { readonly scratch: string; readonly signal: AbortSignal },
 ): Promise<DatabaseBackup["checked"]> {
-  const memory = memoryFor(dump.memoryBytes);
-  const fits = process.availableMemory() - memory > MEMORY_LEFT;
+  const memory = memoryToLoad(dump.memoryBytes);
+  const fitsInMemory = process.availableMemory() - memory > MEMORY_RESERVE_BYTES;
   await rm(scratch, { recursive: true, force: true });
   try {
     for (const name of dump.files) {
       const to = join(scratch, name);
       await mkdir(dirname(to), { recursive: true, mode: 0o700 });
       // Only .vylog files are modified in place, so they are copied instead of hard-linked.
-      if (name.endsWith(".vylog")) await copyFile(join(dump.folder, name), to);
-      else await linkOrCopy(join(dump.folder, name), to);
+      if (name.endsWith(".vylog")) await copyFile(join(dump.directory, name), to);
+      else await linkOrCopy(join(dump.directory, name), to);
     }
-    const data = { folder: scratch, files: dump.files, memoryBytes: memory, signal };
-    await DRIVERS[dump.engine].open(data, fits);
-    return fits ? "opened" : "read";
+    const data = { directory: scratch, files: dump.files, memoryBytes: memory, signal };
+    await DRIVERS[dump.engine].verifyDump(data, fitsInMemory);
+    return fitsInMemory ? "opened" : "read";
   } finally {
     await rm(scratch, { recursive: true, force: true });
   }
@@ -60,6 +60,6 @@ async function linkOrCopy(from: string, to: string): Promise<void> {
 }
 
 /** Returns the memory, in bytes, that an engine needs to load `dataBytes` of data. */
-export function memoryFor(dataBytes: number): number {
-  return Math.max(MEMORY_MIN, Math.ceil(dataBytes * SPREAD));
+export function memoryToLoad(dataBytes: number): number {
+  return Math.max(MEMORY_BYTES_MIN, Math.ceil(dataBytes * MEMORY_OVERHEAD_FACTOR));
 }

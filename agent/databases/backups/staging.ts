@@ -2,8 +2,8 @@ import { dirname, join } from "node:path";
 
 import type { EngineDump } from "#agent/databases/engines/engine.ts";
 import type { Locate } from "#agent/databases/engines/locate.ts";
-import { makeFolder } from "#agent/files/make-folder.ts";
-import { spaceUnder } from "#agent/files/space.ts";
+import { makeDirectory } from "#agent/files/make-folder.ts";
+import { readDiskSpace } from "#agent/files/space.ts";
 import { WorkloadPath } from "#agent/files/workload-path.ts";
 
 const STAGE = "muster-backup";
@@ -23,13 +23,13 @@ export interface StagingSource {
  * Chooses a staging directory that the database cannot replace: beside its data if possible, because hard links work there. Rejects if a disk may be
  * too small, as an engine that fails to write its dump refuses all writes.
  */
-export async function stageFor(
+export async function chooseStagingDirectory(
   { managed, workDir, agentDir }: StagingSource,
   bytes: number,
 ): Promise<WorkloadPath> {
   const root = managed || (await protectsAgentEntries(workDir)) ? workDir : agentDir;
   for (const directory of new Set([workDir, root])) {
-    const missing = bytes + SPARE_BYTES - (await spaceUnder(directory)).freeBytes;
+    const missing = bytes + SPARE_BYTES - (await readDiskSpace(directory)).freeBytes;
     if (missing > 0) throw new Error(`${directory} lacks ${Math.ceil(missing / 2 ** 20)} MiB of free space`);
   }
   return new WorkloadPath(root).below(STAGE);
@@ -42,16 +42,16 @@ async function protectsAgentEntries(directory: string): Promise<boolean> {
 }
 
 /** Puts hard links or copies of a dump's files into a private directory, where the engine can neither delete nor replace them. */
-export async function stageIn(
+export async function stageDump(
   stage: WorkloadPath,
-  { folder, files }: EngineDump,
+  { directory, files }: EngineDump,
   locate: Locate,
 ): Promise<string> {
   await stage.makePrivate();
   for (const name of files) {
     const to = stage.below(name).text;
-    await makeFolder(dirname(to), 0o700);
-    await (await locate(join(folder, name))).linkTo(to);
+    await makeDirectory(dirname(to), 0o700);
+    await (await locate(join(directory, name))).linkTo(to);
   }
   return stage.text;
 }

@@ -6,25 +6,25 @@ import { DatabaseBackup } from "#shared/model/database-backups.ts";
 
 /** The files and metadata of a backup that is ready to be stored. */
 export interface NewBackup {
-  readonly folder: string;
+  readonly directory: string;
   /** File paths relative to the backup's directory. */
   readonly files: readonly string[];
-  readonly about: Omit<DatabaseBackup, "files" | "bytes" | "sha256">;
+  readonly manifest: Omit<DatabaseBackup, "files" | "bytes" | "sha256">;
 }
 
 /** The file that describes a backup. It is written last. */
-export const ABOUT = "backup.json";
+export const MANIFEST_FILE = "backup.json";
 
 /** Read access to the files of stored backups. */
 export interface BackupSource {
   /** Reads a chunk of unspecified size at offset `at`. Returns an empty chunk at the end of the file. */
-  piece(id: string, file: string, at: number, signal: AbortSignal): Promise<Uint8Array>;
+  readChunk(id: string, file: string, at: number, signal: AbortSignal): Promise<Uint8Array>;
 }
 
 /** Storage for database backups. A backup is visible either completely or not at all. */
 export interface BackupStore extends BackupSource {
   /** The store's path or URL, for messages. */
-  readonly place: string;
+  readonly location: string;
   /** Lists all readable backups. */
   list(signal: AbortSignal): Promise<readonly DatabaseBackup[]>;
   /** Uploads a backup and resolves once it is durable. Rejects if the store is full. */
@@ -33,17 +33,20 @@ export interface BackupStore extends BackupSource {
   /** Deletes the files of unfinished backups whose ids `isAbandoned` accepts, and nothing else. */
   sweep(isAbandoned: (id: string) => boolean, signal: AbortSignal): Promise<void>;
   /** Returns how much more free space is needed to store `bytes`; 0 if there is enough or it is unknown. */
-  lacksFor(bytes: number): Promise<number>;
+  missingBytesFor(bytes: number): Promise<number>;
 }
 
-export function withFiles(about: NewBackup["about"], files: DatabaseBackup["files"]): DatabaseBackup {
+export function completeManifest(
+  manifest: NewBackup["manifest"],
+  files: DatabaseBackup["files"],
+): DatabaseBackup {
   const bytes = files.reduce((sum, file) => sum + file.bytes, 0);
   const sha256 = createHash("sha256").update(JSON.stringify(files)).digest("hex");
-  return { ...about, bytes, sha256, files };
+  return { ...manifest, bytes, sha256, files };
 }
 
 /** Parses a backup manifest. Returns null if it is invalid or has a newer format version. */
-export function aboutIn(text: string): DatabaseBackup | null {
+export function parseManifest(text: string): DatabaseBackup | null {
   try {
     return Value.Parse(DatabaseBackup, JSON.parse(text));
   } catch {

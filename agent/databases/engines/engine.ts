@@ -1,12 +1,12 @@
 import type { EngineReport, Position } from "#shared/model/engines.ts";
-import type { WantedEngine } from "#shared/databases/wanted-engine.ts";
+import type { DesiredEngineState } from "#shared/databases/wanted-engine.ts";
 
 export type { EngineReport, Position, ReplicationLink } from "#shared/model/engines.ts";
-export type { Login, Peer, WantedEngine } from "#shared/databases/wanted-engine.ts";
+export type { Login, Peer, DesiredEngineState } from "#shared/databases/wanted-engine.ts";
 
 /** A database's time-limited permission to accept writes. */
 export interface Lease {
-  /** The primary's term. See `Master` in the registry. */
+  /** The primary's term. See `Primary` in the registry. */
   readonly term: number;
   /** Expiry as time since boot (/proc/uptime), the one clock that all processes on a host share. */
   readonly untilMs: number;
@@ -15,7 +15,7 @@ export interface Lease {
 /** A point-in-time snapshot of a database, in files that do not change until `releaseDump`. */
 export interface EngineDump {
   /** Reported by the database and therefore untrusted, like `files`. See `Locate`. */
-  readonly folder: string;
+  readonly directory: string;
   /** File paths relative to the dump's directory. */
   readonly files: readonly string[];
   /** The replication position of the dumped data. */
@@ -32,7 +32,7 @@ export interface EngineDump {
  */
 export interface Engine extends AsyncDisposable {
   /** Whether a replica can be promoted without calling `configure` first. */
-  readonly promotesAsItIs?: true;
+  readonly promotesWithoutConfigure?: true;
   report(): Promise<EngineReport>;
   /**
    * Applies the desired configuration and returns the names of the settings that changed.
@@ -43,19 +43,19 @@ export interface Engine extends AsyncDisposable {
    * @param outdated Aborted if the call was meant for an earlier process. An engine that is started by its first
    *   options then rejects with the abort reason.
    */
-  configure(wanted: WantedEngine, outdated?: AbortSignal): Promise<readonly string[]>;
+  configure(desired: DesiredEngineState, outdated?: AbortSignal): Promise<readonly string[]>;
   /** Throws `CfgRefused` for invalid operator options, as far as detectable without applying them. */
-  judge(cfg: WantedEngine["cfg"]): Promise<void>;
+  validateOptions(cfg: DesiredEngineState["cfg"]): Promise<void>;
   /**
    * Loads existing data so that the database can report on it. Does not create data, join a replica set or accept
    * writes.
    */
-  load(wanted: WantedEngine): Promise<void>;
+  load(desired: DesiredEngineState): Promise<void>;
   /**
    * Makes the database read-only for all clients, even across agent restarts. Resolves with its final position, or null
    * if that is unknown because it has restarted since it accepted writes.
    */
-  seal(): Promise<Position | null>;
+  fenceWrites(): Promise<Position | null>;
   /**
    * Makes the database writable once it reaches position `after` (null: immediately). On timeout, rejects with
    * `NotCaughtUp` and stays read-only. When a given lease expires, the database fences itself, even if the agent is
@@ -70,39 +70,39 @@ export interface Engine extends AsyncDisposable {
    * Extends the write lease, even an expired one. Returns false and changes nothing unless the database was promoted
    * with a lease of this term and has not been fenced or restarted since.
    */
-  prolong(lease: Lease): Promise<boolean>;
+  renewLease(lease: Lease): Promise<boolean>;
   /**
    * Disconnects a fenced former primary's clients once another node accepts writes. If an engine lacks this method,
    * `configure` does so.
    */
-  dismissWriters?(): Promise<void>;
+  disconnectWriters?(): Promise<void>;
   /**
    * Flushes in-memory data before the process is stopped. Returns false while in progress; call again. A database
    * fenced beforehand has nothing left to write afterwards. Rejects on a disk error.
    */
-  writeOut(): Promise<boolean>;
+  flush(): Promise<boolean>;
   /** Dumps all data to files. Returns null while in progress; call again. Rejects on a disk error. */
   dump(): Promise<EngineDump | null>;
   /** Signals that the last dump's files are no longer needed. */
   releaseDump(): Promise<void>;
   /** Discards the driver's state about data files that are being removed. The process must be stopped. */
-  forget(): Promise<void>;
+  resetDataState(): Promise<void>;
 }
 
 /** The database, or a peer that the operation needs, did not respond in time. */
 export class EngineUnreachable extends Error {
   override readonly name = "EngineUnreachable";
   /** The error persists until an operator acts on its message. The database itself may be healthy. */
-  readonly isLasting: boolean;
+  readonly needsOperator: boolean;
 
-  constructor(message: string, { isLasting = false }: { readonly isLasting?: boolean } = {}) {
+  constructor(message: string, { needsOperator = false }: { readonly needsOperator?: boolean } = {}) {
     super(message);
-    this.isLasting = isLasting;
+    this.needsOperator = needsOperator;
   }
 }
 
 /** Error handler for best-effort calls: ignores everything except `EngineUnreachable`. */
-export function unlessUnreachable(error: unknown): void {
+export function rethrowIfUnreachable(error: unknown): void {
   if (error instanceof EngineUnreachable) throw error;
 }
 
@@ -126,6 +126,6 @@ export class Diverged extends Error {
 }
 
 /** The database has not reached the required replication position. */
-export class Behind extends Error {
-  override readonly name = "Behind";
+export class NotCaughtUp extends Error {
+  override readonly name = "NotCaughtUp";
 }

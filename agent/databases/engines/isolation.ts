@@ -3,7 +3,7 @@ import { join } from "node:path";
 
 import type { Clock } from "#agent/ports/clock.ts";
 import type { EngineSetting } from "#agent/ports/engines.ts";
-import type { SharedFolder } from "#agent/ports/privileged.ts";
+import type { SharedDirectory } from "#agent/ports/privileged.ts";
 import { IsolationTrial } from "#agent/supervision/isolation.ts";
 import type { Command } from "#agent/supervision/running.ts";
 import { isUnder } from "#shared/lib/paths.ts";
@@ -12,9 +12,9 @@ const FIRST_UNPRIVILEGED_PORT = 1024;
 
 interface Options {
   /** The agent's directory for this database. */
-  readonly folder: string;
+  readonly directory: string;
   /** Directories that the systemd unit may write besides its working directory. */
-  readonly shared?: readonly SharedFolder[];
+  readonly shared?: readonly SharedDirectory[];
   /** Where to probe whether a custom command works in isolation. See `IsolationTrial`. */
   readonly endpoint: NetConnectOpts;
   readonly obstacle?: () => Promise<string | null>;
@@ -24,15 +24,19 @@ interface Options {
 export function isolationOf(
   deps: { readonly clock: Clock },
   { name, workDir, listen, command, isolated = true }: EngineSetting,
-  { folder, shared = [], endpoint, obstacle = async () => null }: Options,
-): Pick<Command, "apart" | "exempt" | "trial"> {
-  const apart = {
+  { directory, shared = [], endpoint, obstacle = async () => null }: Options,
+): Pick<Command, "isolated" | "exempt" | "trial"> {
+  const unitSpec = {
     unit: `database-${name}`,
     folders: [{ path: workDir }, ...shared],
     lowPorts: listen.port < FIRST_UNPRIVILEGED_PORT,
   };
-  if (!isolated) return { apart, exempt: "`isolated` is false in its settings" };
-  if (command === null) return { apart };
-  if (isUnder(folder, workDir)) return { apart, exempt: "its `work_dir` contains the agent's files" };
-  return { apart, trial: new IsolationTrial(deps, { marker: join(folder, "isolated"), endpoint, obstacle }) };
+  if (!isolated) return { isolated: unitSpec, exempt: "`isolated` is false in its settings" };
+  if (command === null) return { isolated: unitSpec };
+  if (isUnder(directory, workDir))
+    return { isolated: unitSpec, exempt: "its `work_dir` contains the agent's files" };
+  return {
+    isolated: unitSpec,
+    trial: new IsolationTrial(deps, { marker: join(directory, "isolated"), endpoint, obstacle }),
+  };
 }

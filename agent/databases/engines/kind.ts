@@ -13,7 +13,7 @@ export interface HostingDeps {
 export interface HostingOptions {
   readonly uuid: string;
   /** The agent's state directory for this database. Already exists. */
-  readonly folder: string;
+  readonly directory: string;
   readonly locate: Locate;
   readonly watcher: ProcessWatcher;
 }
@@ -25,9 +25,9 @@ export interface HostedEngine {
   readonly run: (() => void) | null;
   readonly data: () => Promise<DataFiles>;
   /** Makes a stopped database start without a replication source, until one is configured. */
-  readonly startAlone: () => Promise<void>;
+  readonly clearUpstream: () => Promise<void>;
   /** Starts the lease watchdog, if the engine needs one while it accepts writes. */
-  guard(): void;
+  startWatchdog(): void;
   /** Applies a sharding configuration (see `TarantoolEngine`). Null if the engine has no sharding. */
   readonly shard: ((sharding: object) => Promise<boolean>) | null;
   /** Upgrades stored data to the running version's format; primary only. Null if the engine needs no such step. */
@@ -36,7 +36,7 @@ export interface HostedEngine {
 
 /** The files of a full database dump, in a scratch directory. */
 interface DumpedData {
-  readonly folder: string;
+  readonly directory: string;
   /** File paths relative to the dump's directory. */
   readonly files: readonly string[];
   /** Memory that an engine needs to load the dump. */
@@ -47,7 +47,7 @@ interface DumpedData {
 /** The operations that each kind of database engine must implement. */
 export interface EngineDriver {
   /** Parses the binary's version output into the form that databases report. Null if unparsable. */
-  readonly versionIn: (text: string) => string | null;
+  readonly parseVersion: (text: string) => string | null;
   /** Preloads slow modules, so that loading does not block the agent while other hosts wait for it. */
   readonly load: () => Promise<unknown>;
   /** Returns the database uuid recorded in a directory's data, or null if there is none. */
@@ -59,9 +59,9 @@ export interface EngineDriver {
     options: HostingOptions,
   ) => Promise<HostedEngine>;
   /** Loads a dump in a temporary engine, or only reads it if memory is short. Rejects if it is corrupt. */
-  readonly open: (data: DumpedData, fits: boolean) => Promise<void>;
+  readonly verifyDump: (data: DumpedData, fitsInMemory: boolean) => Promise<void>;
   /** Rewrites a dump so that it belongs to another database and replica set. */
-  readonly rename: (
+  readonly rewriteIdentity: (
     data: DumpedData,
     to: { readonly uuid: string; readonly replicaset: string },
   ) => Promise<void>;

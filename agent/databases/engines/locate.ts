@@ -26,15 +26,16 @@ const AGENT_SECRETS = /^\/(?:proc|run\/credentials|run\/muster)\/|^\/etc\/muster
 export function locatorOf(
   { workDir, managed, command }: Pick<EngineSetting, "workDir" | "managed" | "command">,
   dataDir: string,
-  foreign: readonly string[] = [],
+  forbidden: readonly string[] = [],
 ): Locate {
   return async (path, purpose) => {
     const [real, root] = await Promise.all([realpath(resolve(workDir, path)), resolved(workDir)]);
     // `real` contains no symlinks now, and a `WorkloadPath` does not follow any that appear later.
     if (isUnder(real, root)) return new WorkloadPath(workDir).below(relative(root, real));
-    const isAgents = AGENT_SECRETS.test(real) || AGENT_ENTRIES.test(relative(await realpath(dataDir), real));
-    const isForeign = (await Promise.all(foreign.map(resolved))).some((other) => isUnder(real, other));
-    if (isAgents || isForeign || (managed && command === null && purpose !== "include"))
+    const isAgentPath =
+      AGENT_SECRETS.test(real) || AGENT_ENTRIES.test(relative(await realpath(dataDir), real));
+    const isForbidden = (await Promise.all(forbidden.map(resolved))).some((other) => isUnder(real, other));
+    if (isAgentPath || isForbidden || (managed && command === null && purpose !== "include"))
       throw new UnsafePath(`${JSON.stringify(path)} leads outside the database's directory ${workDir}`);
     return new WorkloadPath("/").below(real.slice(1));
   };

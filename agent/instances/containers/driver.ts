@@ -2,20 +2,28 @@ import { isIP } from "node:net";
 
 import { Type, type Static } from "typebox";
 
-import type { Driver, Launch, Limits, Place, Runner, Seen, Up } from "#agent/instances/drivers/driver.ts";
-import type { Images } from "#agent/instances/guests/images.ts";
-import { Notes } from "#agent/instances/guests/notes.ts";
-import type { Taps } from "#agent/instances/guests/taps.ts";
+import type {
+  Driver,
+  LaunchSpec,
+  Limits,
+  InstancePaths,
+  Runner,
+  DriverStatus,
+  RunningStatus,
+} from "#agent/instances/drivers/driver.ts";
+import type { ImageCache } from "#agent/instances/guests/images.ts";
+import { GuestStateFiles } from "#agent/instances/guests/notes.ts";
+import type { TapDevices } from "#agent/instances/guests/taps.ts";
 import type { InstanceUsage, SystemSetting } from "#agent/ports/instances.ts";
-import type { Container, ContainerCard } from "#agent/ports/privileged.ts";
+import type { Container, ContainerNic } from "#agent/ports/privileged.ts";
 import { fixedAddressOf, nameServersOf } from "#shared/instances/cards.ts";
-import { prepare, unpack, untilReleased } from "./disks.ts";
+import { prepareFileSystem, unpackImage, waitForLoopRelease } from "./disks.ts";
 
 /** The limit of sethostname(2). */
 const HOSTNAME_CHARS_MAX = 64;
 
 /** State of a running container that must survive an agent restart. */
-const Note = Type.Object({
+const ContainerState = Type.Object({
   disks: Type.Array(Type.String()),
   cards: Type.Array(Type.Object({ uuid: Type.String() })),
 });
@@ -26,13 +34,13 @@ interface Deps {
    * expires.
    */
   readonly runner: Runner;
-  readonly images: Pick<Images, "find" | "scratchFor">;
-  readonly taps: Taps;
+  readonly images: Pick<ImageCache, "find" | "scratchFor">;
+  readonly taps: TapDevices;
 }
 
 interface Options {
   /** Contains one subdirectory per instance. */
-  readonly folder: string;
+  readonly directory: string;
   readonly systems: readonly SystemSetting[];
   /** The container runtime, or the error that explains why this host cannot run containers. */
   readonly runtime: Container["runtime"] | Error;
@@ -43,32 +51,36 @@ export class ContainerDriver implements Driver {
   readonly kind = "container";
   readonly #deps: Deps;
   readonly #options: Options;
-  readonly #notes: Notes<typeof Note>;
+  readonly #stateFiles: GuestStateFiles<typeof ContainerState>;
 
   constructor(deps: Deps, options: Options) {
     this.#deps = deps;
     this.#options = options;
-    this.#notes = new Notes(options.folder, "container.json", Note);
+    this.#stateFiles = new GuestStateFiles(options.directory, "container.json", ContainerState);
   }
 
-  async known(): Promise<readonly string[]> {
-    return (await this.#noted()).map(([uuid]) => uuid);
+  async list(): Promise<readonly string[]> {
+    return (await this.#listStates()).map(([uuid]) => uuid);
   }
 
-  see(uuid: string): Promise<Seen> {
-    return this.#deps.runner.see(uuid);
+  inspect(uuid: string): Promise<DriverStatus> {
+    return this.#deps.runner.inspect(uuid);
   }
 
-  async install({ system }: Pick<Launch, "system">, place: Place, signal: AbortSignal): Promise<void> {
+  async install(
+    { system }: Pick<LaunchSpec, "system">,
+    place: InstancePaths,
+    signal: AbortSignal,
+  ): Promise<void> {
     const { images } = this.#deps;
     const { image } = this.#systemOf(system);
     const [first] = place.disks;
     if (first === undefined) throw new Error(`${system} needs a disk`);
     const scratch = images.scratchFor(first.uuid);
-    await unpack(await images.find(image, signal), first.path, { scratch, signal });
+    await unpackImage(await images.find(image, signal), first.path, { scratch, signal });
   }
 
-  async start(launch: Launch): Promise<Up> {
+  async start(launch: LaunchSpec): Promise<RunningStatus> {
     const { uuid, name, system, params, untilMs } = launch;
     const { runner, taps } = this.#deps;
     const { runtime } = this.#options;
@@ -76,9 +88,9 @@ export class ContainerDriver implements Driver {
     const { command } = this.#systemOf(system);
     const disks = launch.disks.map(({ path }) => path);
     if (disks.length === 0) throw new Error(`${system} needs a disk`);
-    for (const disk of disks) await prepare(disk);
+    for (const disk of disks) await prepareFileSystem(disk);
     const linked = launch.cards.filter(({ link }) => link !== "");
-    const cards: ContainerCard[] = [];
+    const cards: ContainerNic[] = [];
     for (const card of linked) {
       const { address = null, gateway = null } = fixedAddressOf(card, linked) ?? {};
       cards.push({
@@ -90,7 +102,7 @@ export class ContainerDriver implements Driver {
       });
       await taps.remove(card);
     }
-    await this.#notes.put(uuid, { disks, cards: linked.map((card) => ({ uuid: card.uuid })) });
+    await this.#stateFiles.put(uuid, { disks, cards: linked.map((card) => ({ uuid: card.uuid })) });
     const container: Container = {
       runtime,
       hostname: name.slice(0, HOSTNAME_CHARS_MAX),
@@ -102,44 +114,44 @@ export class ContainerDriver implements Driver {
     return runner.start({ ...launch, program: { command: () => command, user: null, container } });
   }
 
-  async ask(uuid: string): Promise<void> {
-    if ((await this.#notes.of(uuid)) !== null) await this.#deps.runner.ask(uuid);
+  async requestStop(uuid: string): Promise<void> {
+    if ((await this.#stateFiles.get(uuid)) !== null) await this.#deps.runner.requestStop(uuid);
   }
 
   async kill(uuid: string): Promise<void> {
     await this.#deps.runner.kill(uuid);
-    const note = await this.#notes.of(uuid);
-    if (note !== null) await untilReleased(note.disks);
+    const state = await this.#stateFiles.get(uuid);
+    if (state !== null) await waitForLoopRelease(state.disks);
   }
 
-  end(uuid: string, why: string): Promise<void> {
-    return this.#deps.runner.end(uuid, why);
+  killAndKeepStopped(uuid: string, why: string): Promise<void> {
+    return this.#deps.runner.killAndKeepStopped(uuid, why);
   }
 
-  taken(uuid: string, folder: string): Promise<number> {
-    return this.#deps.runner.taken(uuid, folder);
+  diskUsageBytes(uuid: string, directory: string): Promise<number> {
+    return this.#deps.runner.diskUsageBytes(uuid, directory);
   }
 
-  limit(uuid: string, limits: Limits): Promise<boolean> {
-    return this.#deps.runner.limit(uuid, limits);
+  setLimits(uuid: string, limits: Limits): Promise<boolean> {
+    return this.#deps.runner.setLimits(uuid, limits);
   }
 
   /** Returns network usage only. The runner reports memory and CPU usage, as for all its programs. */
   async usage(): Promise<readonly InstanceUsage[]> {
-    const told = [];
-    for (const [uuid, { cards }] of await this.#noted())
-      if (cards.length > 0 && (await this.see(uuid)).state === "up")
-        told.push({ uuid, ...(await this.#deps.taps.trafficOf(cards)) });
-    return told;
+    const usages = [];
+    for (const [uuid, { cards }] of await this.#listStates())
+      if (cards.length > 0 && (await this.inspect(uuid)).state === "up")
+        usages.push({ uuid, ...(await this.#deps.taps.trafficOf(cards)) });
+    return usages;
   }
 
-  async forget(uuid: string): Promise<void> {
-    await this.#deps.runner.forget(uuid);
-    await this.#notes.remove(uuid);
+  async clearState(uuid: string): Promise<void> {
+    await this.#deps.runner.clearState(uuid);
+    await this.#stateFiles.remove(uuid);
   }
 
   async remove(uuid: string): Promise<void> {
-    await this.#notes.remove(uuid);
+    await this.#stateFiles.remove(uuid);
     await this.#deps.runner.remove(uuid);
   }
 
@@ -147,8 +159,8 @@ export class ContainerDriver implements Driver {
     // Containers keep running when the agent stops.
   }
 
-  async #noted(): Promise<readonly (readonly [uuid: string, note: Static<typeof Note>])[]> {
-    return this.#notes.among(await this.#deps.runner.known());
+  async #listStates(): Promise<readonly (readonly [uuid: string, state: Static<typeof ContainerState>])[]> {
+    return this.#stateFiles.getMany(await this.#deps.runner.list());
   }
 
   #systemOf(name: string) {

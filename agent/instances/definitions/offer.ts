@@ -3,13 +3,13 @@ import { Value } from "typebox/value";
 import type { DefinitionSetting, SystemSetting } from "#agent/ports/instances.ts";
 import type { Log } from "#agent/ports/log.ts";
 import { readDefinition } from "#agent/privileged/definitions.ts";
-import { demandRunnable } from "#agent/programs/definitions.ts";
+import { requireRunnableDefinition } from "#agent/programs/definitions.ts";
 import { systemsOfDefinition } from "#shared/instances/os-definitions.ts";
 import { SYSTEMS_PER_HOST_MAX } from "#shared/model/instances.ts";
 import { INSTANCE_FIELDS } from "#shared/registry/records/instance.ts";
 
 /** One variant of an OS definition. */
-export interface Variant extends DefinitionSetting {
+export interface OsVariant extends DefinitionSetting {
   readonly variant: string;
   /** If false, VMs already installed with this variant still start, but no new ones are placed on this host. */
   readonly isRunnable: boolean;
@@ -19,32 +19,32 @@ export interface Systems {
   /** The configured systems, with each OS definition replaced by one entry per variant. */
   readonly systems: readonly SystemSetting[];
   /** Keyed by system name. */
-  readonly variants: ReadonlyMap<string, Variant>;
+  readonly variants: ReadonlyMap<string, OsVariant>;
 }
 
 /** Reads the configured OS definitions and expands each into its variants. */
-export async function withVariants(
+export async function expandOsVariants(
   settings: readonly SystemSetting[],
   { isService, log }: { readonly isService: boolean; readonly log: Log },
 ): Promise<Systems> {
   const systems = settings.filter(({ definition }) => definition === undefined);
-  const variants = new Map<string, Variant>();
+  const variants = new Map<string, OsVariant>();
   for (const setting of settings) {
     const { definition } = setting;
     if (definition === undefined) continue;
     const warn = (reason: string): void =>
       log.warn({ system: setting.name, reason }, "cannot offer an OS definition");
-    const isRunnable = await demandRunnable(definition.folder, isService, setting.name).then(
+    const isRunnable = await requireRunnableDefinition(definition.directory, isService, setting.name).then(
       () => true,
       (error: unknown) => {
         warn((error as Error).message);
         return false;
       },
     );
-    for (const { name, variant } of systemsOfDefinition(setting.name, variantsIn(definition.folder))) {
+    for (const { name, variant } of systemsOfDefinition(setting.name, variantsIn(definition.directory))) {
       // Skip a variant that already has its own entry.
       if (variants.has(name) || settings.some((one) => one !== setting && one.name === name)) continue;
-      if (!isName(name)) warn(`no system can be called ${name}`);
+      if (!isValidSystemName(name)) warn(`no system can be called ${name}`);
       else if (systems.length >= SYSTEMS_PER_HOST_MAX) warn(`with ${name} there would be too many systems`);
       else {
         systems.push({ ...setting, name });
@@ -55,11 +55,11 @@ export async function withVariants(
   return { systems, variants };
 }
 
-const isName = (name: string): boolean => Value.Check(INSTANCE_FIELDS.system, name);
+const isValidSystemName = (name: string): boolean => Value.Check(INSTANCE_FIELDS.system, name);
 
-function variantsIn(folder: string): readonly string[] {
+function variantsIn(directory: string): readonly string[] {
   try {
-    return readDefinition(folder).variants;
+    return readDefinition(directory).variants;
   } catch {
     return []; // An unreadable definition is not runnable either, and that reason is already logged.
   }

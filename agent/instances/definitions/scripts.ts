@@ -2,19 +2,19 @@ import { spawn } from "node:child_process";
 import type { Readable, Writable } from "node:stream";
 import { stripVTControlCharacters } from "node:util";
 
-import type { InstallOrder, PrivilegedAnswer } from "#agent/ports/privileged.ts";
+import type { InstallOsRequest, PrivilegedResponse } from "#agent/ports/privileged.ts";
 import { installationOf } from "#agent/privileged/definitions.ts";
 import { sendPrivileged } from "#agent/supervision/privileged.ts";
 
 /** Longer lines of script output are truncated. */
 const LINE_CHARS_MAX = 400;
 /** Time limit for the root helper to clean up after the scripts. */
-const TIDY_MS_MAX = 60_000;
+const CLEANUP_TIMEOUT_MS = 60_000;
 /** Matches the JSON result that definition.sh prints as its last line. */
-const ANSWER = /^\{"(?:error|ended)":/;
+const RESPONSE_LINE = /^\{"(?:error|ended)":/;
 
 /** Streams of the running scripts. Closing `input` stops them. */
-interface Running {
+interface ScriptStreams {
   readonly input: Writable;
   readonly output: Readable;
 }
@@ -24,31 +24,34 @@ interface Options {
   readonly isService: boolean;
   readonly signal: AbortSignal;
   /** Called with each line of script output. */
-  readonly tell: (line: string) => void;
+  readonly logLine: (line: string) => void;
 }
 
 /**
  * Runs the scripts of an install request and settles after their cleanup. Rejects with the error and the last output
  * line, or with the abort reason.
  */
-export async function runScripts(order: InstallOrder, { isService, signal, tell }: Options): Promise<void> {
+export async function runScripts(
+  request: InstallOsRequest,
+  { isService, signal, logLine }: Options,
+): Promise<void> {
   signal.throwIfAborted();
-  const { input, output } = isService ? byService(order) : asRoot(order);
+  const { input, output } = isService ? runViaRootHelper(request) : runDirectly(request);
   const giveUp = (): void => void output.destroy(new Error("its scripts do not end"));
-  const timers = [setTimeout(giveUp, order.seconds * 1000 + TIDY_MS_MAX)];
+  const timers = [setTimeout(giveUp, request.seconds * 1000 + CLEANUP_TIMEOUT_MS)];
   const stop = (): void => {
     input.end();
-    timers.push(setTimeout(giveUp, TIDY_MS_MAX));
+    timers.push(setTimeout(giveUp, CLEANUP_TIMEOUT_MS));
   };
   input.on("error", () => undefined); // The scripts have already exited.
   signal.addEventListener("abort", stop, { once: true });
-  let [answer, last] = ["", ""];
+  let [response, last] = ["", ""];
   try {
     for await (const line of linesOf(output)) {
-      answer = ANSWER.test(line) ? line : "";
-      if (answer !== "") continue;
+      response = RESPONSE_LINE.test(line) ? line : "";
+      if (response !== "") continue;
       last = line;
-      tell(line);
+      logLine(line);
     }
   } catch (error) {
     signal.throwIfAborted();
@@ -59,17 +62,17 @@ export async function runScripts(order: InstallOrder, { isService, signal, tell 
     input.destroy();
   }
   signal.throwIfAborted();
-  const { ended, error = "it has broken off" } = answerIn(answer);
+  const { ended, error = "it has broken off" } = parseResponse(response);
   if (ended === undefined) throw new Error(last === "" ? error : `${error}: ${last}`);
 }
 
-function byService(order: InstallOrder): Running {
-  const connection = sendPrivileged(order);
+function runViaRootHelper(request: InstallOsRequest): ScriptStreams {
+  const connection = sendPrivileged(request);
   return { input: connection, output: connection };
 }
 
-function asRoot(order: InstallOrder): Running {
-  const { command, variables } = installationOf(order, { uid: 0, gid: 0 });
+function runDirectly(request: InstallOsRequest): ScriptStreams {
+  const { command, variables } = installationOf(request, { uid: 0, gid: 0 });
   const [program, ...args] = command;
   const child = spawn(program, args, {
     cwd: "/",
@@ -81,9 +84,9 @@ function asRoot(order: InstallOrder): Running {
   return { input: child.stdin, output: child.stdout };
 }
 
-function answerIn(line: string): PrivilegedAnswer {
+function parseResponse(line: string): PrivilegedResponse {
   try {
-    return JSON.parse(line) as PrivilegedAnswer;
+    return JSON.parse(line) as PrivilegedResponse;
   } catch {
     return {};
   }
@@ -95,11 +98,11 @@ async function* linesOf(output: Readable): AsyncGenerator<string> {
   for await (const chunk of output.setEncoding("utf8")) {
     const lines = `${rest}${String(chunk)}`.split(/[\r\n]/).map((line) => line.slice(0, LINE_CHARS_MAX));
     rest = lines.pop() ?? "";
-    yield* lines.map(plain).filter((line) => line !== "");
+    yield* lines.map(toPlainText).filter((line) => line !== "");
   }
 }
 
-function plain(line: string): string {
+function toPlainText(line: string): string {
   return stripVTControlCharacters(line)
     .replaceAll(/\p{Cc}/gu, " ")
     .trim()

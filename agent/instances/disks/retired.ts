@@ -2,13 +2,13 @@ import { lstat, readdir, rename } from "node:fs/promises";
 import { basename, join } from "node:path";
 
 import { WorkloadPath } from "#agent/files/workload-path.ts";
-import { makeFolder } from "#agent/files/make-folder.ts";
-import { spaceUnder } from "#agent/files/space.ts";
-import { syncFolder } from "#agent/files/whole-file.ts";
+import { makeDirectory } from "#agent/files/make-folder.ts";
+import { readDiskSpace } from "#agent/files/space.ts";
+import { syncDirectory } from "#agent/files/whole-file.ts";
 import { isRetiredKept } from "#shared/instances/reserve.ts";
 
 /** The directory, beside those of the instances, for files that a reinstall or a replacement has superseded. */
-export const RETIRED = "muster-retired";
+export const RETIRED_DIRECTORY = "muster-retired";
 
 /** `UUID.INSTALLATION`. Entries with other names are never removed. */
 const ENTRY = /^[\w-]+\.\d+$/;
@@ -19,20 +19,20 @@ export async function retire(
   { uuid, installed }: { readonly uuid: string; readonly installed: number },
   paths: readonly string[],
 ): Promise<void> {
-  const entry = join(root, RETIRED, `${uuid}.${installed}`);
-  await makeFolder(entry, 0o700);
+  const entry = join(root, RETIRED_DIRECTORY, `${uuid}.${installed}`);
+  await makeDirectory(entry, 0o700);
   const retired = await readdir(entry);
   for (const path of paths) {
     const name = basename(path);
     if (retired.includes(name)) await WorkloadPath.entry(path).remove();
     else await rename(path, join(entry, name));
   }
-  await syncFolder(entry);
+  await syncDirectory(entry);
 }
 
 export async function retiredEntries(root: string): Promise<readonly string[]> {
-  const names = await readdir(join(root, RETIRED)).catch(() => []);
-  return names.filter((name) => ENTRY.test(name)).map((name) => join(root, RETIRED, name));
+  const names = await readdir(join(root, RETIRED_DIRECTORY)).catch(() => []);
+  return names.filter((name) => ENTRY.test(name)).map((name) => join(root, RETIRED_DIRECTORY, name));
 }
 
 /** Deletes expired entries, and further ones, oldest first, while the file system is short of space. */
@@ -44,7 +44,7 @@ export async function pruneRetired(root: string, neededBytes = 0): Promise<void>
     if (found !== null) entries.push({ path, ageMs: Date.now() - found.mtimeMs });
   }
   for (const { path, ageMs } of entries.toSorted((a, b) => b.ageMs - a.ageMs)) {
-    if (isRetiredKept(await spaceUnder(root), { ageMs, neededBytes })) return;
+    if (isRetiredKept(await readDiskSpace(root), { ageMs, neededBytes })) return;
     await WorkloadPath.entry(path).remove();
   }
 }

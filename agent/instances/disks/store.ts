@@ -4,16 +4,16 @@ import type { Instance } from "#shared/registry/records/instance.ts";
  * Prefix of agent-owned temporary directories inside an instance's directory. The guest's user cannot plant files in
  * them.
  */
-export const SCRATCH = "scratch-";
+export const SCRATCH_PREFIX = "scratch-";
 
 /** Size in MiB. */
 export type Disk = Pick<Instance["disks"][number], "uuid" | "size">;
 
 /** The instance that the disks belong to. */
-export interface Holder {
+export interface DiskOwner {
   readonly uuid: string;
   /** Contains the instance's home directory and all its other files. */
-  readonly folder: string;
+  readonly directory: string;
 }
 
 /**
@@ -22,25 +22,25 @@ export interface Holder {
  */
 export interface DiskStore {
   /** Returns the path at which a program opens the disk. */
-  pathOf(of: Holder, disk: string): string;
+  pathOf(owner: DiskOwner, disk: string): string;
   /** Returns the usable size in MiB of each existing disk, by UUID. */
-  list(of: Holder): Promise<ReadonlyMap<string, number>>;
+  list(owner: DiskOwner): Promise<ReadonlyMap<string, number>>;
   /** Creates a missing disk or grows an existing one. New space reads as zeros. */
-  make(of: Holder, disk: Disk, how: Making): Promise<void>;
+  ensure(owner: DiskOwner, disk: Disk, options: EnsureDiskOptions): Promise<void>;
   /** Succeeds even if the disk does not exist. */
-  remove(of: Holder, disk: string): Promise<void>;
+  remove(owner: DiskOwner, disk: string): Promise<void>;
   /** Returns the space that a disk occupies on the file system of the instance's directory. */
-  taken(of: Holder, disk: string): Promise<number>;
+  allocatedBytes(owner: DiskOwner, disk: string): Promise<number>;
   /** Conversion from and to raw files. Omitted if the store's disks already are raw files. */
   readonly raw?: {
     /** Recreates a disk from a raw file and syncs it to storage. */
-    read(of: Holder, disk: Disk, file: string): Promise<void>;
+    read(owner: DiskOwner, disk: Disk, file: string): Promise<void>;
     /** Dumps a disk to a sparse raw file. The disk must not be written to meanwhile. */
-    write(of: Holder, disk: string, file: string, signal: AbortSignal): Promise<void>;
+    write(owner: DiskOwner, disk: string, file: string, signal: AbortSignal): Promise<void>;
   };
 }
 
-export interface Making {
+export interface EnsureDiskOptions {
   /** If false, the disk must exist. One that has just been deleted is not replaced by an empty disk. */
   readonly isNew: boolean;
   /** Whether a VM has the disk open. The VM is notified of the new size afterwards. */

@@ -1,18 +1,18 @@
 import { WorkloadPath } from "#agent/files/workload-path.ts";
-import { plainUuid } from "#agent/instances/names.ts";
+import { requirePlainUuid } from "#agent/instances/names.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
-import { NODES } from "#agent/privileged/volumes.ts";
-import { volumeOrders, type VolumeOrders } from "#agent/programs/volumes.ts";
+import { VOLUME_DEVICE_ROOT } from "#agent/privileged/volumes.ts";
+import { createVolumeRequester, type VolumeRequester } from "#agent/programs/volumes.ts";
 import { findPrivileged } from "#agent/supervision/privileged.ts";
 import type { HostInstances } from "#shared/model/instances.ts";
-import type { Disk, DiskStore, Holder, Making } from "./store.ts";
+import type { Disk, DiskStore, DiskOwner, EnsureDiskOptions } from "./store.ts";
 
 /** The volume group's capacity changes only through outside actions, so it is measured rarely. */
 const MEASURE_EVERY_MS = 60_000;
 
 interface Deps {
-  readonly orders: VolumeOrders;
+  readonly sendRequest: VolumeRequester;
   readonly clock: Pick<Clock, "monotonicMs">;
   readonly log: Log;
   /** Aborted when the agent stops. */
@@ -28,15 +28,15 @@ interface Options {
 /**
  * Stores disks as fully allocated LVM logical volumes. Only the root helper opens them (agent/privileged/volume.sh).
  */
-export class Volumes implements DiskStore {
+export class LvmVolumes implements DiskStore {
   readonly #deps: Deps;
   readonly #group: string;
   readonly #nodes: string;
   /** Total capacity for volumes in MiB (free plus already allocated), or why the group is unusable. */
-  #room: number | string | null = null;
+  #capacity: number | string | null = null;
   #dueMs = 0;
 
-  constructor(deps: Deps, { group, nodes = NODES }: Options) {
+  constructor(deps: Deps, { group, nodes = VOLUME_DEVICE_ROOT }: Options) {
     this.#deps = deps;
     this.#group = group;
     this.#nodes = nodes;
@@ -44,88 +44,97 @@ export class Volumes implements DiskStore {
 
   /** The volume capacity that the host advertises. Empty while the volume group is unusable. */
   get offer(): Pick<HostInstances, "volumes"> {
-    return typeof this.#room === "number" ? { volumes: this.#room } : {};
+    return typeof this.#capacity === "number" ? { volumes: this.#capacity } : {};
   }
 
   /** Measures the group's capacity when due and returns whether it changed. Never rejects. */
   async measure(): Promise<boolean> {
-    const { orders, clock, log } = this.#deps;
+    const { sendRequest, clock, log } = this.#deps;
     if (clock.monotonicMs() < this.#dueMs) return false;
     this.#dueMs = clock.monotonicMs() + MEASURE_EVERY_MS;
-    const room = await orders({ do: "volume", to: "room", group: this.#group })
-      .then(countIn)
+    const capacity = await sendRequest({ do: "volume", to: "room", group: this.#group })
+      .then(parseCount)
       .catch((error: unknown) => (error as Error).message);
-    if (room === this.#room) return false;
-    this.#room = room;
-    if (typeof room === "string")
+    if (capacity === this.#capacity) return false;
+    this.#capacity = capacity;
+    if (typeof capacity === "string")
       log.warn(
-        { reason: room },
+        { reason: capacity },
         "volume group is unusable; instances that need it will not be placed on this host",
       );
     return true;
   }
 
-  pathOf({ uuid }: Holder, disk: string): string {
-    return `${this.#nodes}/${this.#group}/${plainUuid(uuid)}.${plainUuid(disk)}`;
+  pathOf({ uuid }: DiskOwner, disk: string): string {
+    return `${this.#nodes}/${this.#group}/${requirePlainUuid(uuid)}.${requirePlainUuid(disk)}`;
   }
 
-  async list(of: Holder): Promise<ReadonlyMap<string, number>> {
-    const said = await this.#deps.orders({ ...this.#about(of), to: "list" });
-    const lines = said.matchAll(/^[\w-]+\.([\w-]+) (\d+)$/gm);
+  async list(owner: DiskOwner): Promise<ReadonlyMap<string, number>> {
+    const output = await this.#deps.sendRequest({ ...this.#baseRequest(owner), to: "list" });
+    const lines = output.matchAll(/^[\w-]+\.([\w-]+) (\d+)$/gm);
     return new Map(lines.map(([, disk = "", usable]) => [disk, Number(usable)]));
   }
 
-  async make(of: Holder, { uuid: disk, size }: Disk, { isNew }: Pick<Making, "isNew">): Promise<void> {
-    const { orders, stopped } = this.#deps;
-    if (!isNew && !(await this.list(of)).has(disk)) throw new Error("one of its volumes has just gone");
-    while (countIn(await orders({ ...this.#about(of), to: "make", disk, size })) < size)
+  async ensure(
+    owner: DiskOwner,
+    { uuid: disk, size }: Disk,
+    { isNew }: Pick<EnsureDiskOptions, "isNew">,
+  ): Promise<void> {
+    const { sendRequest, stopped } = this.#deps;
+    if (!isNew && !(await this.list(owner)).has(disk)) throw new Error("one of its volumes has just gone");
+    while (parseCount(await sendRequest({ ...this.#baseRequest(owner), to: "make", disk, size })) < size)
       stopped.throwIfAborted();
   }
 
-  async remove(of: Holder, disk: string): Promise<void> {
-    await this.#deps.orders({ ...this.#about(of), to: "remove", disk });
+  async remove(owner: DiskOwner, disk: string): Promise<void> {
+    await this.#deps.sendRequest({ ...this.#baseRequest(owner), to: "remove", disk });
   }
 
-  async taken(): Promise<number> {
+  async allocatedBytes(): Promise<number> {
     return 0;
   }
 
   readonly raw = {
-    read: async (of: Holder, disk: Disk, file: string): Promise<void> => {
+    read: async (owner: DiskOwner, disk: Disk, file: string): Promise<void> => {
       // The copy skips holes, so the target volume must be all zeros.
-      await this.remove(of, disk.uuid);
-      await this.make(of, disk, { isNew: true });
-      await this.#copy(of, { to: "fill", disk: disk.uuid, file }, this.#deps.stopped);
+      await this.remove(owner, disk.uuid);
+      await this.ensure(owner, disk, { isNew: true });
+      await this.#copy(owner, { to: "fill", disk: disk.uuid, file }, this.#deps.stopped);
     },
-    write: async (of: Holder, disk: string, file: string, signal: AbortSignal): Promise<void> => {
+    write: async (owner: DiskOwner, disk: string, file: string, signal: AbortSignal): Promise<void> => {
       await (await WorkloadPath.entry(file).open("create")).close();
-      await this.#copy(of, { to: "dump", disk, file }, signal);
+      await this.#copy(owner, { to: "dump", disk, file }, signal);
     },
   };
 
   async #copy(
-    of: Holder,
+    owner: DiskOwner,
     what: { readonly to: "fill" | "dump"; readonly disk: string; readonly file: string },
     signal: AbortSignal,
   ): Promise<void> {
-    for (let said = "0"; said.trim() !== "done";) {
+    for (let output = "0"; output.trim() !== "done";) {
       signal.throwIfAborted();
-      said = await this.#deps.orders({ ...this.#about(of), ...what, from: countIn(said) });
+      output = await this.#deps.sendRequest({
+        ...this.#baseRequest(owner),
+        ...what,
+        from: parseCount(output),
+      });
     }
   }
 
-  #about({ uuid }: Holder) {
+  #baseRequest({ uuid }: DiskOwner) {
     return { do: "volume", group: this.#group, instance: uuid } as const;
   }
 }
 
 /** Returns this host's LVM store, or undefined if no volume group is configured. */
-export function openVolumes(deps: Omit<Deps, "orders">, group: string | null): Volumes | undefined {
-  const orders: VolumeOrders = async (order) => volumeOrders(await findPrivileged())(order);
-  return group === null ? undefined : new Volumes({ ...deps, orders }, { group });
+export function openVolumes(deps: Omit<Deps, "sendRequest">, group: string | null): LvmVolumes | undefined {
+  const sendRequest: VolumeRequester = async (request) =>
+    createVolumeRequester(await findPrivileged())(request);
+  return group === null ? undefined : new LvmVolumes({ ...deps, sendRequest }, { group });
 }
 
-function countIn(said: string): number {
-  if (/^\d+\s*$/.test(said)) return Number(said);
-  throw new Error(`root's part says ${JSON.stringify(said.slice(0, 80))} of a volume`);
+function parseCount(output: string): number {
+  if (/^\d+\s*$/.test(output)) return Number(output);
+  throw new Error(`root's part says ${JSON.stringify(output.slice(0, 80))} of a volume`);
 }

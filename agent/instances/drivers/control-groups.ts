@@ -1,7 +1,7 @@
 import { access, constants, mkdir, readdir, readFile, rmdir, writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
 
-import { ASIDE, delegate } from "./delegation.ts";
+import { AGENT_LEAF_CGROUP, delegateControllers } from "./delegation.ts";
 import type { Limits } from "./driver.ts";
 
 const MIB = 1024 * 1024;
@@ -10,7 +10,7 @@ const PERIOD_US = 100_000;
 const NAME = "muster-instances";
 
 /** The cgroup mount point and this process's own cgroup. Overridden in tests. */
-interface Place {
+interface CgroupLocation {
   readonly mount: string;
   readonly own: string;
 }
@@ -20,29 +20,29 @@ interface Place {
  * for each controller in version 1.
  */
 export class ControlGroups {
-  readonly #folders: readonly string[];
+  readonly #directories: readonly string[];
 
-  private constructor(folders: readonly string[]) {
-    this.#folders = folders;
+  private constructor(directories: readonly string[]) {
+    this.#directories = directories;
   }
 
   /** Returns null if the agent is not permitted to create cgroups. */
-  static async open(place: Partial<Place> = {}): Promise<ControlGroups | null> {
+  static async open(location: Partial<CgroupLocation> = {}): Promise<ControlGroups | null> {
     const { mount = "/sys/fs/cgroup", own = await readFile("/proc/self/cgroup", "utf8").catch(() => "") } =
-      place;
-    for (const folders of foldersOf(mount, own)) {
-      const groups = new ControlGroups(folders);
+      location;
+    for (const directories of candidateDirectories(mount, own)) {
+      const groups = new ControlGroups(directories);
       if (await groups.#isUsable()) return groups;
     }
     return null;
   }
 
   /** Creates an instance's cgroups or updates their limits. Returns their directories. */
-  async make(uuid: string, { memory, vcpus }: Limits): Promise<readonly string[]> {
-    const folders = this.#folders.map((folder) => join(folder, uuid));
-    for (const folder of folders) {
-      await mkdir(folder, { recursive: true });
-      const files = await readdir(folder);
+  async ensure(uuid: string, { memory, vcpus }: Limits): Promise<readonly string[]> {
+    const directories = this.#directories.map((directory) => join(directory, uuid));
+    for (const directory of directories) {
+      await mkdir(directory, { recursive: true });
+      const files = await readdir(directory);
       const quota = Math.round(vcpus * PERIOD_US);
       const limits: Readonly<Record<string, string>> = {
         "memory.max": String(memory * MIB),
@@ -51,23 +51,24 @@ export class ControlGroups {
         "cpu.cfs_quota_us": String(quota),
       };
       for (const [file, text] of Object.entries(limits))
-        if (files.includes(file)) await writeFile(join(folder, file), text);
+        if (files.includes(file)) await writeFile(join(directory, file), text);
     }
-    return folders;
+    return directories;
   }
 
   /** Creates a probe cgroup, because an existing directory does not prove that limits work. */
   async #isUsable(): Promise<boolean> {
     try {
-      for (const folder of this.#folders) {
-        await mkdir(folder, { recursive: true });
+      for (const directory of this.#directories) {
+        await mkdir(directory, { recursive: true });
         // cgroup v1 has no `cgroup.subtree_control`.
-        for (const above of [dirname(folder), folder])
-          if (await isThere(join(above, "cgroup.subtree_control"))) await delegate(above, "+memory +cpu");
+        for (const above of [dirname(directory), directory])
+          if (await exists(join(above, "cgroup.subtree_control")))
+            await delegateControllers(above, "+memory +cpu");
       }
-      const made = await this.make("probe", { memory: 1024, vcpus: 1 });
-      const files = (await Promise.all(made.map((folder) => readdir(folder)))).flat();
-      await removeGroups(made);
+      const created = await this.ensure("probe", { memory: 1024, vcpus: 1 });
+      const files = (await Promise.all(created.map((directory) => readdir(directory)))).flat();
+      await removeGroups(created);
       return ["memory.max", "memory.limit_in_bytes"].some((file) => files.includes(file));
     } catch {
       return false;
@@ -76,12 +77,12 @@ export class ControlGroups {
 }
 
 /** Returns a cgroup's memory usage excluding inactive file cache, or null if the cgroup is gone. */
-export async function memoryIn(folders: readonly string[]): Promise<number | null> {
-  for (const folder of folders) {
+export async function cgroupMemoryBytes(directories: readonly string[]): Promise<number | null> {
+  for (const directory of directories) {
     for (const file of ["memory.current", "memory.usage_in_bytes"]) {
-      const text = await readFile(join(folder, file), "utf8").catch(() => null);
+      const text = await readFile(join(directory, file), "utf8").catch(() => null);
       if (text === null) continue;
-      const parts = await readFile(join(folder, "memory.stat"), "utf8").catch(() => "");
+      const parts = await readFile(join(directory, "memory.stat"), "utf8").catch(() => "");
       const [, cached = 0] = /^inactive_file (\d+)$/m.exec(parts) ?? [];
       return Math.max(0, Number(text) - Number(cached));
     }
@@ -93,56 +94,57 @@ export async function memoryIn(folders: readonly string[]): Promise<number | nul
  * Returns the bytes read and written, or null if no cgroup tracks I/O. Stacked devices (LVM, loop) each count the same
  * bytes, so only the busiest is reported.
  */
-export async function diskTrafficIn(
-  folders: readonly string[],
+export async function cgroupDiskIo(
+  directories: readonly string[],
 ): Promise<{ readonly read: number; readonly written: number } | null> {
-  for (const folder of folders) {
-    const text = await readFile(join(folder, "io.stat"), "utf8").catch(() => null);
+  for (const directory of directories) {
+    const text = await readFile(join(directory, "io.stat"), "utf8").catch(() => null);
     if (text === null) continue;
-    const most = (form: RegExp): number => Math.max(0, ...text.matchAll(form).map(([, n]) => Number(n)));
-    return { read: most(/ rbytes=(\d+)/g), written: most(/ wbytes=(\d+)/g) };
+    const maxOf = (pattern: RegExp): number =>
+      Math.max(0, ...text.matchAll(pattern).map(([, n]) => Number(n)));
+    return { read: maxOf(/ rbytes=(\d+)/g), written: maxOf(/ wbytes=(\d+)/g) };
   }
   return null;
 }
 
 /** Returns whether the OOM killer has killed a process in these cgroups. */
-export async function hasKilledIn(folders: readonly string[]): Promise<boolean> {
-  for (const folder of folders)
+export async function hasOomKill(directories: readonly string[]): Promise<boolean> {
+  for (const directory of directories)
     for (const file of ["memory.events", "memory.oom_control"])
-      if (/^oom_kill [1-9]/m.test(await readFile(join(folder, file), "utf8").catch(() => ""))) return true;
+      if (/^oom_kill [1-9]/m.test(await readFile(join(directory, file), "utf8").catch(() => ""))) return true;
   return false;
 }
 
-export async function processesIn([folder]: readonly string[]): Promise<readonly number[]> {
-  if (folder === undefined) return [];
-  const text = await readFile(join(folder, "cgroup.procs"), "utf8").catch(() => "");
+export async function cgroupPids([directory]: readonly string[]): Promise<readonly number[]> {
+  if (directory === undefined) return [];
+  const text = await readFile(join(directory, "cgroup.procs"), "utf8").catch(() => "");
   return text.match(/\d+/g)?.map(Number) ?? [];
 }
 
 /** Returns null if none of the cgroups tracks CPU time. */
-export async function processorTimeIn(folders: readonly string[]): Promise<number | null> {
-  for (const folder of folders) {
+export async function cgroupCpuSeconds(directories: readonly string[]): Promise<number | null> {
+  for (const directory of directories) {
     const [, us] =
-      /^usage_usec (\d+)$/m.exec(await readFile(join(folder, "cpu.stat"), "utf8").catch(() => "")) ?? [];
+      /^usage_usec (\d+)$/m.exec(await readFile(join(directory, "cpu.stat"), "utf8").catch(() => "")) ?? [];
     if (us !== undefined) return Number(us) / 1e6;
   }
   return null;
 }
 
-export async function joinGroups(folders: readonly string[], pid: number): Promise<void> {
-  for (const folder of folders) await writeFile(join(folder, "cgroup.procs"), String(pid));
+export async function joinGroups(directories: readonly string[], pid: number): Promise<void> {
+  for (const directory of directories) await writeFile(join(directory, "cgroup.procs"), String(pid));
 }
 
 /** Removes the cgroups, except those in which a process is still exiting. */
-export async function removeGroups(folders: readonly string[]): Promise<void> {
-  for (const folder of folders) await rmdir(folder).catch(() => undefined);
+export async function removeGroups(directories: readonly string[]): Promise<void> {
+  for (const directory of directories) await rmdir(directory).catch(() => undefined);
 }
 
 /**
  * Returns where cgroups might be created: below this process's own v2 cgroup, or in v1, which may coexist with an
  * unused v2.
  */
-function foldersOf(mount: string, own: string): readonly (readonly string[])[] {
+function candidateDirectories(mount: string, own: string): readonly (readonly string[])[] {
   const paths = new Map(
     own.split("\n").flatMap((line) => {
       const [, controllers = "", path] = /^\d+:([^:]*):(\/.*)$/.exec(line) ?? [];
@@ -152,13 +154,13 @@ function foldersOf(mount: string, own: string): readonly (readonly string[])[] {
   const at = (name: string): string[] => {
     const path = paths.get(name);
     // An earlier agent run in this process may have moved it into the agent's leaf cgroup.
-    return path === undefined ? [] : [join(mount, name, path.replace(`/${ASIDE}`, ""), NAME)];
+    return path === undefined ? [] : [join(mount, name, path.replace(`/${AGENT_LEAF_CGROUP}`, ""), NAME)];
   };
   const first = [...at("memory"), ...at("cpu")];
   return paths.has("memory") ? [first] : [at("")];
 }
 
-async function isThere(path: string): Promise<boolean> {
+async function exists(path: string): Promise<boolean> {
   return access(path, constants.F_OK).then(
     () => true,
     () => false,

@@ -1,7 +1,7 @@
 import type { InstanceUsage } from "#agent/ports/instances.ts";
 import type { Container } from "#agent/ports/privileged.ts";
-import type { ConnectedCard } from "#shared/instances/cards.ts";
-import type { MigrationPart } from "#shared/instances/migration.ts";
+import type { ResolvedNic } from "#shared/instances/cards.ts";
+import type { MigrationRole } from "#shared/instances/migration.ts";
 import type { DiskForm, InstanceKind } from "#shared/model/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 
@@ -12,7 +12,7 @@ export interface Limits {
 }
 
 /** Locations of an instance's files on its host. */
-export interface Place {
+export interface InstancePaths {
   /** The instance's working directory. */
   readonly home: string;
   readonly disks: readonly { readonly uuid: string; readonly path: string; readonly size: number }[];
@@ -21,12 +21,12 @@ export interface Place {
 }
 
 /** An instance's desired configuration, from the registry. */
-export interface Wanted
+export interface DesiredInstance
   extends Limits, Pick<Instance, "uuid" | "name" | "system" | "nics" | "params" | "installed" | "hvparams"> {
   /** Log index of the command that requested this run; see `Instance`. */
   readonly run: number;
   /** The instance's `nics`, resolved against this host's networks. */
-  readonly cards: readonly ConnectedCard[];
+  readonly cards: readonly ResolvedNic[];
   /** Set if the disks have or may get a replica. The VM then starts paused until it is released. */
   readonly isMirrored?: true;
 }
@@ -44,7 +44,7 @@ interface Program {
 }
 
 /** Everything a driver needs to start an instance. */
-export interface Launch extends Wanted, Place {
+export interface LaunchSpec extends DesiredInstance, InstancePaths {
   /** Defaults to the program configured for the instance's system. */
   readonly program?: Program;
   /**
@@ -54,22 +54,22 @@ export interface Launch extends Wanted, Place {
   readonly untilMs: number | null;
 }
 
-export interface Up extends Limits {
+export interface RunningStatus extends Limits {
   readonly state: "up";
   readonly run: number;
   /** The port assigned to the instance to listen on, if any. */
   readonly port?: number;
   /** Set if the VM is or was the source or target of a migration, in which case it may be paused. */
-  readonly migration?: MigrationPart;
+  readonly migration?: MigrationRole;
   /** Set if the process runs no guest and only receives writes for the disk replica of this epoch. */
   readonly replicaEpoch?: number;
 }
 
 /** An instance's actual state on this host, regardless of which agent run started it. */
-export type Seen = { readonly state: "absent" } | Up | Ended;
+export type DriverStatus = { readonly state: "absent" } | RunningStatus | ExitedStatus;
 
 /** Status of an exited instance. `well` means that it exited on its own and successfully. */
-export interface Ended {
+export interface ExitedStatus {
   readonly state: "ended";
   readonly run: number;
   readonly well: boolean;
@@ -78,7 +78,7 @@ export interface Ended {
   readonly code?: number;
   /** Exit time in Unix milliseconds, if it was recorded. */
   readonly at?: number;
-  readonly said?: string;
+  readonly outputTail?: string;
 }
 
 /**
@@ -89,39 +89,43 @@ export interface Ended {
 export interface Driver extends AsyncDisposable {
   readonly kind: InstanceKind;
   /** Returns the UUIDs of all instances for which the driver has state. */
-  known(): Promise<readonly string[]>;
-  see(uuid: string): Promise<Seen>;
+  list(): Promise<readonly string[]>;
+  inspect(uuid: string): Promise<DriverStatus>;
   /**
    * Starts a stopped instance. Resolves once it runs and could be adopted after an agent restart. Rejects with a
    * message meant for operators.
    */
-  start(launch: Launch): Promise<Up>;
+  start(launch: LaunchSpec): Promise<RunningStatus>;
   /** Requests a graceful stop, which the instance may delay or ignore. */
-  ask(uuid: string): Promise<void>;
+  requestStop(uuid: string): Promise<void>;
   /** Kills the instance and its child processes, and resolves once all are gone. Idempotent. */
   kill(uuid: string): Promise<void>;
   /** Kills the instance, which stays down until it is explicitly started. `why` is reported as the reason. */
-  end(uuid: string, why: string): Promise<void>;
+  killAndKeepStopped(uuid: string, why: string): Promise<void>;
   /** Returns the host disk space that the instance uses in `directory`, including its own disks. */
-  taken(uuid: string, folder: string): Promise<number>;
+  diskUsageBytes(uuid: string, directory: string): Promise<number>;
   /** Returns false if the new limits only take effect at the next start. */
-  limit(uuid: string, limits: Limits): Promise<boolean>;
+  setLimits(uuid: string, limits: Limits): Promise<boolean>;
   /** Returns the available usage figures of the running instances. */
   usage(): Promise<readonly InstanceUsage[]>;
   /** Removes the driver's recorded state of a stopped instance. */
-  forget(uuid: string): Promise<void>;
+  clearState(uuid: string): Promise<void>;
   /** Permanently removes a stopped instance's recorded state and output. */
   remove(uuid: string): Promise<void>;
   /** Installs the instance's system on new disks. If a driver omits this, the disks stay empty. */
-  install?(wanted: Pick<Wanted, "system">, place: Place, signal: AbortSignal): Promise<void>;
+  install?(
+    desired: Pick<DesiredInstance, "system">,
+    paths: InstancePaths,
+    signal: AbortSignal,
+  ): Promise<void>;
   /**
    * Applies disk and NIC changes to a running instance, which keeps running if this rejects. If a driver omits this,
    * changes take effect at the next start.
    */
-  adjust?(wanted: Wanted, disks: Instance["disks"], adjusting: Adjusting): Promise<void>;
+  hotPlug?(desired: DesiredInstance, disks: Instance["disks"], hooks: HotPlugHooks): Promise<void>;
   /** Resumes a VM on this host after its migration has ended with this host as the owner. */
-  conclude?(uuid: string): Promise<void>;
-  /** See `MachineDriver` for the implementation. */
+  finishMigration?(uuid: string): Promise<void>;
+  /** See `QemuDriver` for the implementation. */
   drainReplica?(uuid: string): Promise<void>;
 }
 
@@ -129,7 +133,7 @@ export interface Driver extends AsyncDisposable {
 export type Owner = { readonly unit: string } | { readonly uid: number };
 
 /** A chunk of program output and the cursor that follows it. */
-export interface Printed {
+export interface OutputChunk {
   readonly data: Buffer;
   readonly next: string;
 }
@@ -137,18 +141,18 @@ export interface Printed {
 /** A driver that runs programs, including those of the VM and container drivers. */
 export interface Runner extends Driver {
   /** Returns the user that the instance will run as, given the `user` of its `SystemSetting`. */
-  ownerOf(of: Pick<Launch, "uuid" | "home">, user: string | null): Promise<Owner>;
+  ownerOf(of: Pick<LaunchSpec, "uuid" | "home">, user: string | null): Promise<Owner>;
   /** @param after A cursor from an earlier call, or null to start shortly before the end of the output. */
-  printed(uuid: string, after: string | null): Promise<Printed>;
+  readOutput(uuid: string, after: string | null): Promise<OutputChunk>;
 }
 
 /** One driver per instance kind. */
 export type Drivers = Readonly<Record<InstanceKind, Driver>>;
 
 /** Callbacks that the reconciler provides to a driver that hot-plugs devices. */
-export interface Adjusting {
+export interface HotPlugHooks {
   /** Brings the instance's disks on this host in line with the registry. */
-  readonly makeDisks: () => Promise<Place>;
+  readonly ensureDisks: () => Promise<InstancePaths>;
   /** Called before a device is removed. Rejects unless the current registry still requires the removal. */
   readonly confirm: () => Promise<void>;
 }

@@ -1,9 +1,9 @@
 import { setTimeout as sleep } from "node:timers/promises";
 
-import type { Driver, Launch, Limits, Seen, Up } from "./driver.ts";
+import type { Driver, LaunchSpec, Limits, DriverStatus, RunningStatus } from "./driver.ts";
 
 /** A host's simulated instances. The map outlives the agent. */
-export type FakeRuns = Map<string, Seen>;
+export type FakeRuns = Map<string, DriverStatus>;
 
 const START_MS_MAX = 60_000;
 
@@ -16,16 +16,16 @@ export class FakeDriver implements Driver {
     this.#runs = runs;
   }
 
-  async known(): Promise<readonly string[]> {
+  async list(): Promise<readonly string[]> {
     return [...this.#runs.keys()];
   }
 
-  async see(uuid: string): Promise<Seen> {
+  async inspect(uuid: string): Promise<DriverStatus> {
     return this.#runs.get(uuid) ?? { state: "absent" };
   }
 
   /** Delays the start by `simulated_wait_time` seconds, the parameter that OpenStack's tests use for fake servers. */
-  async start({ uuid, run, memory, vcpus, params }: Launch): Promise<Up> {
+  async start({ uuid, run, memory, vcpus, params }: LaunchSpec): Promise<RunningStatus> {
     const waitMs = 1000 * Number(params["simulated_wait_time"] ?? 0);
     if (waitMs > 0) await sleep(Math.min(waitMs, START_MS_MAX), undefined, { ref: false });
     const up = { state: "up", run, memory, vcpus } as const;
@@ -33,28 +33,28 @@ export class FakeDriver implements Driver {
     return up;
   }
 
-  async ask(uuid: string): Promise<void> {
-    const seen = this.#runs.get(uuid);
-    if (seen?.state === "up")
-      this.#runs.set(uuid, { state: "ended", run: seen.run, well: false, why: "it was asked to end" });
+  async requestStop(uuid: string): Promise<void> {
+    const status = this.#runs.get(uuid);
+    if (status?.state === "up")
+      this.#runs.set(uuid, { state: "ended", run: status.run, well: false, why: "it was asked to end" });
   }
 
   kill(uuid: string): Promise<void> {
-    return this.ask(uuid);
+    return this.requestStop(uuid);
   }
 
-  async end(uuid: string, why: string): Promise<void> {
-    const seen = this.#runs.get(uuid);
-    if (seen?.state === "up") this.#runs.set(uuid, { state: "ended", run: seen.run, well: true, why });
+  async killAndKeepStopped(uuid: string, why: string): Promise<void> {
+    const status = this.#runs.get(uuid);
+    if (status?.state === "up") this.#runs.set(uuid, { state: "ended", run: status.run, well: true, why });
   }
 
-  async taken(): Promise<number> {
+  async diskUsageBytes(): Promise<number> {
     return 0;
   }
 
-  async limit(uuid: string, { memory, vcpus }: Limits): Promise<boolean> {
-    const seen = this.#runs.get(uuid);
-    if (seen?.state === "up") this.#runs.set(uuid, { ...seen, memory, vcpus });
+  async setLimits(uuid: string, { memory, vcpus }: Limits): Promise<boolean> {
+    const status = this.#runs.get(uuid);
+    if (status?.state === "up") this.#runs.set(uuid, { ...status, memory, vcpus });
     return true;
   }
 
@@ -62,12 +62,12 @@ export class FakeDriver implements Driver {
     return [];
   }
 
-  async forget(uuid: string): Promise<void> {
+  async clearState(uuid: string): Promise<void> {
     this.#runs.delete(uuid);
   }
 
   remove(uuid: string): Promise<void> {
-    return this.forget(uuid);
+    return this.clearState(uuid);
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

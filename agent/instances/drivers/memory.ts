@@ -4,7 +4,7 @@ import { readdir, readFile } from "node:fs/promises";
 const PAGE_BYTES = 4096;
 const TICKS_PER_S = 100;
 
-interface Resident {
+interface ProcessStats {
   readonly pid: number;
   /** PID of the session leader. */
   readonly session: number;
@@ -17,21 +17,22 @@ interface Resident {
  * Returns the processes whose private memory exceeds their session's limit. Memory that is only reserved, such as
  * thread stacks, does not count.
  */
-export async function greedyIn(
+export async function findOverMemoryLimit(
   bytesMax: ReadonlyMap<number, number>,
-): Promise<readonly Pick<Resident, "pid" | "session">[]> {
-  const greedy = [];
-  for (const { pid, session } of await processesOf(bytesMax))
-    if ((await ownOf(pid)) > (bytesMax.get(session) ?? Infinity)) greedy.push({ pid, session });
-  return greedy;
+): Promise<readonly Pick<ProcessStats, "pid" | "session">[]> {
+  const overLimit = [];
+  for (const { pid, session } of await sessionProcesses(bytesMax))
+    if ((await privateMemoryBytes(pid)) > (bytesMax.get(session) ?? Infinity))
+      overLimit.push({ pid, session });
+  return overLimit;
 }
 
 /** Returns the processes of these sessions, including descendants that started their own sessions. */
-export async function processesOf(
+export async function sessionProcesses(
   sessions: Pick<ReadonlySet<number>, "size" | "has">,
-): Promise<readonly Resident[]> {
+): Promise<readonly ProcessStats[]> {
   if (sessions.size === 0) return [];
-  const all = new Map<number, Resident & { readonly parent: number }>();
+  const all = new Map<number, ProcessStats & { readonly parent: number }>();
   for (const entry of await readdir("/proc")) {
     if (!/^\d+$/.test(entry)) continue;
     const stat = await readFile(`/proc/${entry}/stat`, "utf8").catch(() => "");
@@ -41,11 +42,11 @@ export async function processesOf(
     all.set(pid, { pid, parent, session, bytes: Number(fields[21]) * PAGE_BYTES, seconds });
   }
   return [...all.values()].flatMap((one) => {
-    let above = all.get(one.pid);
+    let ancestor = all.get(one.pid);
     // The parent links were read at different times and may form a cycle, so the walk is bounded.
-    for (let left = all.size; above !== undefined && left > 0; left -= 1) {
-      if (sessions.has(above.session)) return { ...one, session: above.session };
-      above = all.get(above.parent);
+    for (let left = all.size; ancestor !== undefined && left > 0; left -= 1) {
+      if (sessions.has(ancestor.session)) return { ...one, session: ancestor.session };
+      ancestor = all.get(ancestor.parent);
     }
     return [];
   });
@@ -55,17 +56,17 @@ export async function processesOf(
  * Returns the bytes read and written, including by reaped children (proc(5), `/proc/PID/io`). Null if the processes
  * belong to another user.
  */
-export async function diskTrafficOf(
+export async function processDiskIo(
   pids: readonly number[],
 ): Promise<{ readonly read: number; readonly written: number } | null> {
   let text = "";
   for (const pid of pids) text += await readFile(`/proc/${pid}/io`, "utf8").catch(() => "");
-  const sum = (form: RegExp): number => text.matchAll(form).reduce((all, [, n]) => all + Number(n), 0);
+  const sum = (pattern: RegExp): number => text.matchAll(pattern).reduce((all, [, n]) => all + Number(n), 0);
   return text === "" ? null : { read: sum(/^read_bytes: (\d+)$/gm), written: sum(/^write_bytes: (\d+)$/gm) };
 }
 
 /** Returns anonymous plus swapped memory, excluding file-backed and shared pages (proc(5), `/proc/PID/status`). */
-async function ownOf(pid: number): Promise<number> {
+async function privateMemoryBytes(pid: number): Promise<number> {
   const status = await readFile(`/proc/${pid}/status`, "utf8").catch(() => "");
   const sizes = [...status.matchAll(/^(?:RssAnon|VmSwap):\s+(\d+) kB$/gm)].map(([, kib]) => Number(kib));
   return sizes.reduce((sum, kib) => sum + kib, 0) * 1024;

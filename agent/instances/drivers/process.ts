@@ -13,8 +13,8 @@ import { Value } from "typebox/value";
 
 import type { Log } from "#agent/ports/log.ts";
 import type { InstanceUsage, SystemSetting } from "#agent/ports/instances.ts";
-import { launcherOf } from "#agent/privileged/containers.ts";
-import { OUTPUT_BYTES_MAX, variablesFor } from "#agent/programs/surroundings.ts";
+import { containerLaunchCommand } from "#agent/privileged/containers.ts";
+import { OUTPUT_BYTES_MAX, childEnvironment } from "#agent/programs/surroundings.ts";
 import { runTool } from "#agent/programs/tool.ts";
 import {
   currentBoot,
@@ -23,35 +23,43 @@ import {
   isThisBoot,
   type ProcessIdentity,
 } from "#agent/supervision/identity.ts";
-import { boundOutput, endOfOutput, openOutput } from "#agent/supervision/output.ts";
+import { rotateOutput, readOutputTail, openOutput } from "#agent/supervision/output.ts";
 import { readPidFile, writePidFile } from "#agent/supervision/pid-file.ts";
 import { asUser, userOf, type SystemUser } from "#agent/supervision/users.ts";
 import { fnv1a52 } from "#shared/registry/digest.ts";
-import { hasKilledIn, joinGroups, removeGroups, type ControlGroups } from "./control-groups.ts";
-import type { Ended, Launch, Limits, Printed, Runner, Seen, Up } from "./driver.ts";
-import { mark } from "./mark.ts";
-import { greedyIn } from "./memory.ts";
-import { Ports } from "./ports.ts";
-import { printedIn } from "./printed.ts";
-import { offeredFor, variablesOf, wishedPort } from "./program.ts";
-import { bytesUnder } from "./taken.ts";
+import { hasOomKill, joinGroups, removeGroups, type ControlGroups } from "./control-groups.ts";
+import type {
+  ExitedStatus,
+  LaunchSpec,
+  Limits,
+  OutputChunk,
+  Runner,
+  DriverStatus,
+  RunningStatus,
+} from "./driver.ts";
+import { writeStopMarker } from "./mark.ts";
+import { findOverMemoryLimit } from "./memory.ts";
+import { InstancePortAllocator } from "./ports.ts";
+import { readOutputLog } from "./printed.ts";
+import { resolveProgram, instanceEnvironment, requestedPort } from "./program.ts";
+import { directorySizeBytes } from "./taken.ts";
 import { usageOf } from "./usage.ts";
 
 const LAUNCH_FILE = fileURLToPath(new URL("./launch.sh", import.meta.url));
-const KEEP_FILE = "keep-output.sh";
+const OUTPUT_SCRIPT = "keep-output.sh";
 const MIB = 1024 * 1024;
 /** Interval between memory checks of instances that have no cgroup. */
-const WATCH_EVERY_MS = 1000;
+const MEMORY_POLL_MS = 1000;
 /**
  * Memory that a process without a cgroup may reserve beyond its limit, e.g. for 500 thread stacks. The kernel refuses
  * larger allocations.
  */
 const RESERVE_KIB = 4 * 1024 * 1024;
-const BEGUN_EVERY_MS = 10;
-const BEGUN_TRIES = 200;
+const EXEC_POLL_MS = 10;
+const EXEC_POLLS_MAX = 200;
 
 /** Persisted record of how an instance's process was started. */
-const Started = Type.Object({
+const StartRecord = Type.Object({
   run: Type.Integer(),
   memory: Type.Integer(),
   vcpus: Type.Integer(),
@@ -61,11 +69,11 @@ const Started = Type.Object({
   /** Not recorded by agents before 0.3.0. */
   boot: Type.Optional(Type.String()),
 });
-type Started = Readonly<Static<typeof Started>>;
+type StartRecord = Readonly<Static<typeof StartRecord>>;
 
-interface Known {
+interface TrackedProcess {
   readonly identity: ProcessIdentity;
-  readonly started: Started;
+  readonly started: StartRecord;
 }
 
 interface Deps {
@@ -79,9 +87,9 @@ interface Deps {
 
 interface Options {
   /** Contains one subdirectory per instance. */
-  readonly folder: string;
+  readonly directory: string;
   readonly systems: readonly SystemSetting[];
-  readonly ports?: Ports;
+  readonly ports?: InstancePortAllocator;
   /** Null if cgroups are unavailable, in which case only per-process memory is limited. */
   readonly groups: ControlGroups | null;
 }
@@ -91,23 +99,23 @@ export class ProcessDriver implements Runner {
   readonly kind = "process";
   readonly #deps: Deps;
   readonly #options: Options;
-  readonly #known = new Map<string, Known>();
-  readonly #ports: Ports;
-  #watching: NodeJS.Timeout | null = null;
+  readonly #tracked = new Map<string, TrackedProcess>();
+  readonly #ports: InstancePortAllocator;
+  #memoryTimer: NodeJS.Timeout | null = null;
 
   constructor(deps: Deps, options: Options) {
     this.#deps = deps;
     this.#options = options;
-    this.#ports = options.ports ?? new Ports();
+    this.#ports = options.ports ?? new InstancePortAllocator();
   }
 
-  async known(): Promise<readonly string[]> {
-    const names = await readdir(this.#options.folder).catch(() => []);
+  async list(): Promise<readonly string[]> {
+    const names = await readdir(this.#options.directory).catch(() => []);
     const known = await Promise.all(names.map(async (uuid) => ((await this.#find(uuid)) ? [uuid] : [])));
     return known.flat();
   }
 
-  async see(uuid: string): Promise<Seen> {
+  async inspect(uuid: string): Promise<DriverStatus> {
     const known = await this.#find(uuid);
     if (known === null) return { state: "absent" };
     const { run: ran, memory, vcpus, port, boot = known.identity.bootId } = known.started;
@@ -115,74 +123,82 @@ export class ProcessDriver implements Runner {
     // Ignore the exit code after a reboot: a host shutdown stops all programs, and most then exit with 0.
     if (!isThisBoot(boot)) return { state: "ended", run: ran, well: false, why: "its host was restarted" };
     const code = (await readFile(this.#path(uuid, "exit"), "utf8").catch(() => "")).trim();
-    const isAsked = await access(this.#path(uuid, "asked")).then(
+    const wasStopRequested = await access(this.#path(uuid, "asked")).then(
       () => true,
       () => false,
     );
-    if (isAsked) return { state: "ended", run: ran, well: false, why: "it was asked to end" };
-    const said = await endOfOutput(join(this.#options.folder, uuid));
+    if (wasStopRequested) return { state: "ended", run: ran, well: false, why: "it was asked to end" };
+    const outputTail = await readOutputTail(join(this.#options.directory, uuid));
     const reason = await readFile(this.#path(uuid, "reason"), "utf8").catch(() => null);
-    if (reason !== null) return { state: "ended", run: ran, well: true, why: reason || "it was ended", said };
-    if (code === "") return { state: "ended", run: ran, well: false, why: "it was killed", said };
+    if (reason !== null)
+      return { state: "ended", run: ran, well: true, why: reason || "it was ended", outputTail };
+    if (code === "") return { state: "ended", run: ran, well: false, why: "it was killed", outputTail };
     const at = Math.round((await stat(this.#path(uuid, "exit"))).mtimeMs);
-    const end = endOf(Number(code));
-    const isGreedy =
+    const end = describeExit(Number(code));
+    const isOutOfMemory =
       end.code === undefined &&
-      (existsSync(this.#path(uuid, "greedy")) || (await hasKilledIn(known.started.groups)));
-    const why = isGreedy ? `it took more than ${memory} MiB of memory` : end.why;
-    return { state: "ended", run: ran, well: code === "0", ...end, why, at, said };
+      (existsSync(this.#path(uuid, "greedy")) || (await hasOomKill(known.started.groups)));
+    const why = isOutOfMemory ? `it took more than ${memory} MiB of memory` : end.why;
+    return { state: "ended", run: ran, well: code === "0", ...end, why, at, outputTail };
   }
 
-  async start(launch: Launch): Promise<Up> {
+  async start(launch: LaunchSpec): Promise<RunningStatus> {
     const { uuid, memory, vcpus, home, untilMs } = launch;
-    const { folder, systems, groups } = this.#options;
-    const offered = await offeredFor(launch, systems);
+    const { directory, systems, groups } = this.#options;
+    const offered = await resolveProgram(launch, systems);
     const user = await userOf(offered.user);
-    if (user !== null) await give(user, offered.user ?? "", launch);
+    if (user !== null) await chownToUser(user, offered.user ?? "", launch);
 
-    await this.forget(uuid);
-    await mkdir(join(folder, uuid), { recursive: true, mode: 0o700 });
+    await this.clearState(uuid);
+    await mkdir(join(directory, uuid), { recursive: true, mode: 0o700 });
     const limits = { memory, vcpus };
-    const port = wishedPort(launch) ?? (await this.#ports.take(uuid));
+    const port = requestedPort(launch) ?? (await this.#ports.allocate(uuid));
     // During a migration another agent on this host may run the same VM, so the cgroup name is per agent.
-    const group = launch.program === undefined ? uuid : `${uuid}.${fnv1a52(folder).toString(36)}`;
-    const made = groups === null ? [] : await groups.make(group, limits);
-    await using output = await openOutput(join(folder, uuid));
+    const group = launch.program === undefined ? uuid : `${uuid}.${fnv1a52(directory).toString(36)}`;
+    const cgroups = groups === null ? [] : await groups.ensure(group, limits);
+    await using output = await openOutput(join(directory, uuid));
     await using exit = await open(this.#path(uuid, "exit"), "w", 0o600);
     const until = untilMs === null ? "-" : String(Math.floor(untilMs / 1000));
     const perProcess = groups === null ? String(memory * 1024 + RESERVE_KIB) : "-";
-    const launcher = [LAUNCH_FILE, until, perProcess, join(folder, uuid), String(OUTPUT_BYTES_MAX.hosted)];
-    const told = variablesOf(launch, { folder: join(folder, uuid), port });
-    const own = { command: offered.command(port), variables: told };
+    const launcher = [LAUNCH_FILE, until, perProcess, join(directory, uuid), String(OUTPUT_BYTES_MAX.hosted)];
+    const instanceVariables = instanceEnvironment(launch, { directory: join(directory, uuid), port });
+    const own = { command: offered.command(port), variables: instanceVariables };
     const container = launch.program?.container;
-    const { command, variables } = container === undefined ? own : launcherOf(container, own, null);
+    const { command, variables } =
+      container === undefined ? own : containerLaunchCommand(container, own, null);
     const program = [...(user === null ? [] : asUser(user)), ...command];
     const child = spawn("bash", [...launcher, ...program], {
       cwd: home,
       detached: true,
       stdio: ["ignore", output.fd, output.fd, exit.fd, "pipe"],
-      env: variablesFor("hosted", { ...variables, MUSTER_INSTANCE: join(folder, uuid) }),
+      env: childEnvironment("hosted", { ...variables, MUSTER_INSTANCE: join(directory, uuid) }),
     });
-    const go = child.stdio[4] as Writable;
-    go.on("error", () => undefined); // The child has already exited, which `inspect` detects.
+    const startPipe = child.stdio[4] as Writable;
+    startPipe.on("error", () => undefined); // The child has already exited, which `inspect` detects.
     child.unref();
     child.once("exit", () => this.#deps.onEnd(uuid));
     const identity = await identityOf(child);
-    const started: Started = { run: launch.run, ...limits, port, groups: [...made], boot: currentBoot() };
+    const started: StartRecord = {
+      run: launch.run,
+      ...limits,
+      port,
+      groups: [...cgroups],
+      boot: currentBoot(),
+    };
     try {
-      await joinGroups(made, identity.pid);
+      await joinGroups(cgroups, identity.pid);
       if (untilMs !== null && this.#deps.uptimeMs() >= untilMs)
         throw new Error("its lease has ended meanwhile");
-      writeFileSync(this.#path(uuid, "groups"), made.map((path) => `${path}\n`).join(""), { mode: 0o600 });
+      writeFileSync(this.#path(uuid, "groups"), cgroups.map((path) => `${path}\n`).join(""), { mode: 0o600 });
       writeFileSync(this.#path(uuid, "started.json"), JSON.stringify(started), { mode: 0o600 });
-      writePidFile(join(folder, uuid), identity);
+      writePidFile(join(directory, uuid), identity);
     } catch (error) {
-      go.destroy(); // The launcher exits when the pipe closes without a start signal.
+      startPipe.destroy(); // The launcher exits when the pipe closes without a start signal.
       throw error;
     }
-    this.#known.set(uuid, { identity, started });
-    this.#watch(started);
-    go.end("go\n");
+    this.#tracked.set(uuid, { identity, started });
+    this.#monitorMemory(started);
+    startPipe.end("go\n");
     return { state: "up", run: launch.run, ...limits, port };
   }
 
@@ -190,15 +206,15 @@ export class ProcessDriver implements Runner {
     return { uid: (await userOf(user))?.uid ?? process.getuid?.() ?? 0 };
   }
 
-  printed(uuid: string, after: string | null): Promise<Printed> {
-    return printedIn(join(this.#options.folder, uuid), after);
+  readOutput(uuid: string, after: string | null): Promise<OutputChunk> {
+    return readOutputLog(join(this.#options.directory, uuid), after);
   }
 
-  async ask(uuid: string): Promise<void> {
+  async requestStop(uuid: string): Promise<void> {
     const known = await this.#find(uuid);
     if (known === null || !isAlive(known.identity)) return;
-    mark(this.#path(uuid, "asked"));
-    await untilBegun(known.identity.pid);
+    writeStopMarker(this.#path(uuid, "asked"));
+    await waitForExec(known.identity.pid);
     try {
       process.kill(-known.identity.pid, "SIGTERM");
     } catch {
@@ -209,38 +225,38 @@ export class ProcessDriver implements Runner {
   async kill(uuid: string): Promise<void> {
     const known = await this.#find(uuid);
     if (known === null) return;
-    if (isAlive(known.identity)) mark(this.#path(uuid, "asked"));
+    if (isAlive(known.identity)) writeStopMarker(this.#path(uuid, "asked"));
     await this.#deps.end(uuid);
   }
 
-  async end(uuid: string, why: string): Promise<void> {
+  async killAndKeepStopped(uuid: string, why: string): Promise<void> {
     const known = await this.#find(uuid);
     if (known === null || !isAlive(known.identity)) return;
-    mark(this.#path(uuid, "reason"), why);
+    writeStopMarker(this.#path(uuid, "reason"), why);
     await this.#deps.end(uuid);
   }
 
-  taken(_: string, folder: string): Promise<number> {
-    return bytesUnder(folder);
+  diskUsageBytes(_: string, directory: string): Promise<number> {
+    return directorySizeBytes(directory);
   }
 
-  async limit(uuid: string, { memory, vcpus }: Limits): Promise<boolean> {
+  async setLimits(uuid: string, { memory, vcpus }: Limits): Promise<boolean> {
     const known = await this.#find(uuid);
     const { groups } = this.#options;
     const [group] = known?.started.groups ?? [];
     if (known === null || groups === null || group === undefined) return false;
-    await groups.make(basename(group), { memory, vcpus });
+    await groups.ensure(basename(group), { memory, vcpus });
     const started = { ...known.started, memory, vcpus };
     writeFileSync(this.#path(uuid, "started.json"), JSON.stringify(started), { mode: 0o600 });
-    this.#known.set(uuid, { ...known, started });
+    this.#tracked.set(uuid, { ...known, started });
     return true;
   }
 
   async usage(): Promise<readonly InstanceUsage[]> {
-    const running = [...this.#known].filter(([, { identity }]) => isAlive(identity));
+    const running = [...this.#tracked].filter(([, { identity }]) => isAlive(identity));
     // Instances started by an agent before 0.3.0 write directly to the log file, so its size is capped here.
     for (const [uuid] of running)
-      await boundOutput(join(this.#options.folder, uuid)).catch((err: unknown) =>
+      await rotateOutput(join(this.#options.directory, uuid)).catch((err: unknown) =>
         this.#deps.log.warn({ err, instance: uuid }, "failed to cap the output log of an instance"),
       );
     return usageOf(
@@ -248,61 +264,63 @@ export class ProcessDriver implements Runner {
     );
   }
 
-  async forget(uuid: string): Promise<void> {
+  async clearState(uuid: string): Promise<void> {
     const known = await this.#find(uuid);
-    this.#known.delete(uuid);
-    this.#ports.giveBack(uuid);
+    this.#tracked.delete(uuid);
+    this.#ports.release(uuid);
     if (known !== null) await removeGroups(known.started.groups);
     for (const name of ["muster.pid", "started.json", "asked", "exit", "groups", "greedy", "reason"])
       await rm(this.#path(uuid, name), { force: true });
   }
 
   async remove(uuid: string): Promise<void> {
-    await this.forget(uuid);
-    await rm(join(this.#options.folder, uuid), { recursive: true, force: true });
+    await this.clearState(uuid);
+    await rm(join(this.#options.directory, uuid), { recursive: true, force: true });
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
     // Instances keep running when the agent stops.
-    if (this.#watching !== null) clearInterval(this.#watching);
+    if (this.#memoryTimer !== null) clearInterval(this.#memoryTimer);
   }
 
   /** Starts polling memory usage if the instance has no cgroup to enforce its limit. */
-  #watch({ groups }: Started): void {
+  #monitorMemory({ groups }: StartRecord): void {
     if (groups.length === 0)
-      this.#watching ??= setInterval(
-        () => void this.#holdToMemory().catch(() => undefined),
-        WATCH_EVERY_MS,
+      this.#memoryTimer ??= setInterval(
+        () => void this.#enforceMemoryLimits().catch(() => undefined),
+        MEMORY_POLL_MS,
       ).unref();
   }
 
-  async #holdToMemory(): Promise<void> {
-    const free = [...this.#known].filter(
+  async #enforceMemoryLimits(): Promise<void> {
+    const withoutCgroup = [...this.#tracked].filter(
       ([, { identity, started }]) => started.groups.length === 0 && isAlive(identity),
     );
-    const uuids = new Map(free.map(([uuid, { identity }]) => [identity.pid, uuid]));
-    const most = new Map(free.map(([, { identity, started }]) => [identity.pid, started.memory * MIB]));
-    for (const { pid, session } of await greedyIn(most)) {
-      mark(this.#path(uuids.get(session) ?? "", "greedy"));
+    const uuids = new Map(withoutCgroup.map(([uuid, { identity }]) => [identity.pid, uuid]));
+    const bytesMax = new Map(
+      withoutCgroup.map(([, { identity, started }]) => [identity.pid, started.memory * MIB]),
+    );
+    for (const { pid, session } of await findOverMemoryLimit(bytesMax)) {
+      writeStopMarker(this.#path(uuids.get(session) ?? "", "greedy"));
       process.kill(pid, "SIGKILL");
     }
   }
 
   #path(uuid: string, name: string): string {
-    return join(this.#options.folder, uuid, name);
+    return join(this.#options.directory, uuid, name);
   }
 
-  async #find(uuid: string): Promise<Known | null> {
-    const known = this.#known.get(uuid);
+  async #find(uuid: string): Promise<TrackedProcess | null> {
+    const known = this.#tracked.get(uuid);
     if (known !== undefined) return known;
-    const identity = await readPidFile(join(this.#options.folder, uuid)).catch(() => null);
+    const identity = await readPidFile(join(this.#options.directory, uuid)).catch(() => null);
     if (identity === null) return null;
     try {
       const text = readFileSync(this.#path(uuid, "started.json"), "utf8");
-      const found = { identity, started: Value.Parse(Started, JSON.parse(text)) };
-      this.#known.set(uuid, found);
-      this.#ports.keep(uuid, found.started.port);
-      this.#watch(found.started);
+      const found = { identity, started: Value.Parse(StartRecord, JSON.parse(text)) };
+      this.#tracked.set(uuid, found);
+      this.#ports.reserve(uuid, found.started.port);
+      this.#monitorMemory(found.started);
       return found;
     } catch {
       // The record was torn by a power loss, so the process is gone. Any survivor is found by `MUSTER_INSTANCE`.
@@ -312,15 +330,15 @@ export class ProcessDriver implements Runner {
 }
 
 /** Waits briefly for the launcher to execute the program, because a signal sent earlier would be lost. */
-async function untilBegun(pid: number): Promise<void> {
-  for (let tries = 0; tries < BEGUN_TRIES; tries += 1) {
+async function waitForExec(pid: number): Promise<void> {
+  for (let tries = 0; tries < EXEC_POLLS_MAX; tries += 1) {
     const children = await readFile(`/proc/${pid}/task/${pid}/children`, "utf8").catch(() => null);
     if (children === null) return;
     for (const child of children.split(" ").filter((one) => one !== "")) {
       const line = await readFile(`/proc/${child}/cmdline`, "utf8").catch(() => "");
-      if (line !== "" && !line.includes(LAUNCH_FILE) && !line.includes(KEEP_FILE)) return;
+      if (line !== "" && !line.includes(LAUNCH_FILE) && !line.includes(OUTPUT_SCRIPT)) return;
     }
-    await sleep(BEGUN_EVERY_MS);
+    await sleep(EXEC_POLL_MS);
   }
 }
 
@@ -336,7 +354,7 @@ async function identityOf(child: ChildProcess): Promise<ProcessIdentity> {
 }
 
 /** Gives the user ownership of the instance's home and disks. Rejects if the user cannot write to the home. */
-async function give(user: SystemUser, name: string, { home, disks }: Launch): Promise<void> {
+async function chownToUser(user: SystemUser, name: string, { home, disks }: LaunchSpec): Promise<void> {
   for (const path of [home, ...disks.map((disk) => disk.path)]) await chown(path, user.uid, user.gid);
   await runTool([...asUser(user), "test", "-w", home]).catch(() => {
     throw new Error(
@@ -346,7 +364,7 @@ async function give(user: SystemUser, name: string, { home, disks }: Launch): Pr
 }
 
 /** Interprets a shell exit code, in which 128 + N means signal N. */
-function endOf(code: number): Pick<Ended, "why" | "code"> {
+function describeExit(code: number): Pick<ExitedStatus, "why" | "code"> {
   const signal = Object.entries(system.signals).find(([, number]) => number === code - 128)?.[0];
   return signal === undefined
     ? { why: `it ended with exit code ${code}`, code }

@@ -1,45 +1,45 @@
 import type { SystemSetting } from "#agent/ports/instances.ts";
 import { mountPointOf } from "#agent/privileged/containers.ts";
-import { variablesFor } from "#agent/programs/surroundings.ts";
+import { childEnvironment } from "#agent/programs/surroundings.ts";
 import { hasProgram } from "#agent/programs/find.ts";
-import type { Launch } from "./driver.ts";
+import type { LaunchSpec } from "./driver.ts";
 
-type Offered = Pick<NonNullable<Launch["program"]>, "command" | "user">;
+type ResolvedProgram = Pick<NonNullable<LaunchSpec["program"]>, "command" | "user">;
 
 /** Returns the command and user for an instance. Rejects if this host cannot run its system. */
-export async function offeredFor(
-  { system: wanted, program: given }: Launch,
+export async function resolveProgram(
+  { system: desired, program: given }: LaunchSpec,
   systems: readonly SystemSetting[],
-): Promise<Offered> {
+): Promise<ResolvedProgram> {
   if (given !== undefined) return given;
   const { command = null, user = null } =
-    systems.find(({ name, kind }) => name === wanted && kind === "process") ?? {};
-  if (command === null) throw new Error(`this host does not offer ${wanted}`);
+    systems.find(({ name, kind }) => name === desired && kind === "process") ?? {};
+  if (command === null) throw new Error(`this host does not offer ${desired}`);
   const [program, ...args] = command;
   if (!(await hasProgram(program))) throw new Error(`there is no program ${program} on this host`);
-  return { command: (port) => [program, ...args.map((word) => withPort(word, port))], user };
+  return { command: (port) => [program, ...args.map((arg) => withPort(arg, port))], user };
 }
 
 /**
  * Expands `$PORT`, except in an argument with whitespace, which may be a script that expands its own variables. No
  * other variable is expanded, because its value could be run as code.
  */
-function withPort(word: string, port: number): string {
-  return /\s/.test(word) ? word : word.replaceAll(/^\$PORT$|\$\{PORT\}/g, String(port));
+function withPort(arg: string, port: number): string {
+  return /\s/.test(arg) ? arg : arg.replaceAll(/^\$PORT$|\$\{PORT\}/g, String(port));
 }
 
 /** Returns the fixed port from the instance's `port` parameter, or null if it has no valid one. */
-export function wishedPort({ params }: Launch): number | null {
+export function requestedPort({ params }: LaunchSpec): number | null {
   const port = Number(params["port"] ?? "");
   return Number.isInteger(port) && port > 0 && port <= 65_535 ? port : null;
 }
 
 /** Returns the environment variables that describe an instance, named as for Ganeti's OS scripts. */
-export function variablesOf(
-  { uuid, name, system: os, home, disks, nics, params, program }: Launch,
-  { folder, port }: { readonly folder: string; readonly port: number },
+export function instanceEnvironment(
+  { uuid, name, system: os, home, disks, nics, params, program }: LaunchSpec,
+  { directory, port }: { readonly directory: string; readonly port: number },
 ): Record<string, string> {
-  const told = Object.entries(params).map(([key, value]) => [
+  const paramVariables = Object.entries(params).map(([key, value]) => [
     `OSP_${key.toUpperCase().replaceAll(/[^A-Z0-9]/g, "_")}`,
     value.replaceAll("\0", ""),
   ]);
@@ -53,8 +53,8 @@ export function variablesOf(
       [`NIC_${i}_IP`, ip ?? ""],
     ]),
   ];
-  return variablesFor("hosted", {
-    ...(Object.fromEntries([...told, ...devices]) as Record<string, string>),
+  return childEnvironment("hosted", {
+    ...(Object.fromEntries([...paramVariables, ...devices]) as Record<string, string>),
     HOME: home,
     PORT: String(port),
     INSTANCE_NAME: name,
@@ -62,6 +62,6 @@ export function variablesOf(
     INSTANCE_OS: os,
     DISK_COUNT: String(disks.length),
     NIC_COUNT: String(nics.length),
-    MUSTER_INSTANCE: folder,
+    MUSTER_INSTANCE: directory,
   });
 }

@@ -4,58 +4,58 @@ import { join } from "node:path";
 import type { Static, TSchema } from "typebox";
 import { Value } from "typebox/value";
 
-import { makeFolder } from "#agent/files/make-folder.ts";
-import { writeWhole } from "#agent/files/whole-file.ts";
+import { makeDirectory } from "#agent/files/make-folder.ts";
+import { writeFileAtomic } from "#agent/files/whole-file.ts";
 
 /** Persists the state of running guests, so that it survives an agent restart. */
-export class Notes<S extends TSchema> {
-  readonly #folder: string;
+export class GuestStateFiles<S extends TSchema> {
+  readonly #directory: string;
   readonly #file: string;
   readonly #schema: S;
-  readonly #known = new Map<string, Static<S>>();
+  readonly #cache = new Map<string, Static<S>>();
 
   /** @param directory Contains one subdirectory per instance, each holding a state file named `file`. */
-  constructor(folder: string, file: string, schema: S) {
-    this.#folder = folder;
+  constructor(directory: string, file: string, schema: S) {
+    this.#directory = directory;
     this.#file = file;
     this.#schema = schema;
   }
 
-  async of(uuid: string): Promise<Static<S> | null> {
-    const known = this.#known.get(uuid);
-    if (known !== undefined) return known;
+  async get(uuid: string): Promise<Static<S> | null> {
+    const cached = this.#cache.get(uuid);
+    if (cached !== undefined) return cached;
     try {
-      const text = await readFile(join(this.#folder, uuid, this.#file), "utf8");
+      const text = await readFile(join(this.#directory, uuid, this.#file), "utf8");
       const found = Value.Parse(this.#schema, JSON.parse(text));
       // A concurrent `put` may have cached a newer value during the read.
-      if (!this.#known.has(uuid)) this.#known.set(uuid, found);
-      return this.#known.get(uuid) ?? null;
+      if (!this.#cache.has(uuid)) this.#cache.set(uuid, found);
+      return this.#cache.get(uuid) ?? null;
     } catch {
       return null;
     }
   }
 
   /** Skips instances that have no state file. */
-  async among(uuids: readonly string[]): Promise<readonly (readonly [uuid: string, note: Static<S>])[]> {
-    const found = await Promise.all(uuids.map(async (uuid) => [uuid, await this.of(uuid)] as const));
-    return found.flatMap(([uuid, note]) => (note === null ? [] : [[uuid, note] as const]));
+  async getMany(uuids: readonly string[]): Promise<readonly (readonly [uuid: string, state: Static<S>])[]> {
+    const found = await Promise.all(uuids.map(async (uuid) => [uuid, await this.get(uuid)] as const));
+    return found.flatMap(([uuid, state]) => (state === null ? [] : [[uuid, state] as const]));
   }
 
   /** Rejects if the instance has no state file. */
-  async demand(uuid: string): Promise<Static<S>> {
-    const note = await this.of(uuid);
-    if (note === null) throw new Error("it does not run here");
-    return note;
+  async require(uuid: string): Promise<Static<S>> {
+    const state = await this.get(uuid);
+    if (state === null) throw new Error("it does not run here");
+    return state;
   }
 
-  async put(uuid: string, note: Static<S>): Promise<void> {
-    await makeFolder(join(this.#folder, uuid), 0o700);
-    await writeWhole(join(this.#folder, uuid, this.#file), JSON.stringify(note), 0o600);
-    this.#known.set(uuid, note);
+  async put(uuid: string, state: Static<S>): Promise<void> {
+    await makeDirectory(join(this.#directory, uuid), 0o700);
+    await writeFileAtomic(join(this.#directory, uuid, this.#file), JSON.stringify(state), 0o600);
+    this.#cache.set(uuid, state);
   }
 
   async remove(uuid: string): Promise<void> {
-    await rm(join(this.#folder, uuid, this.#file), { force: true });
-    this.#known.delete(uuid);
+    await rm(join(this.#directory, uuid, this.#file), { force: true });
+    this.#cache.delete(uuid);
   }
 }

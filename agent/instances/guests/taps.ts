@@ -3,16 +3,16 @@ import { readFile } from "node:fs/promises";
 
 import type { Owner } from "#agent/instances/drivers/driver.ts";
 import type { InstanceUsage } from "#agent/ports/instances.ts";
-import type { BridgePort, TapOrder } from "#agent/ports/privileged.ts";
+import type { BridgePort, TapRequest } from "#agent/ports/privileged.ts";
 import { tapCommands } from "#agent/privileged/taps.ts";
-import { runTool, whyFailed } from "#agent/programs/tool.ts";
+import { runTool, toolErrorMessage } from "#agent/programs/tool.ts";
 import type { Privileged } from "#agent/supervision/privileged.ts";
-import type { ConnectedCard } from "#shared/instances/cards.ts";
+import type { ResolvedNic } from "#shared/instances/cards.ts";
 
-const ANSWER_MS_MAX = 20_000;
+const COMMAND_TIMEOUT_MS = 20_000;
 
 /** Connects guest NICs to this host's bridges. */
-export class Taps {
+export class TapDevices {
   readonly #privileged: Privileged | null;
   readonly #host: string;
 
@@ -24,12 +24,12 @@ export class Taps {
     this.#host = options.host;
   }
 
-  nameOf(card: { readonly uuid: string }): string {
-    return `muster${createHash("sha256").update(`${this.#host} ${card.uuid}`).digest("hex").slice(0, 9)}`;
+  nameOf(nic: { readonly uuid: string }): string {
+    return `muster${createHash("sha256").update(`${this.#host} ${nic.uuid}`).digest("hex").slice(0, 9)}`;
   }
 
   /** Returns the bridge and VLAN for a NIC. Rejects if it cannot be connected on this host. */
-  async bridgeOf({ mode, link: bridge, vlan }: ConnectedCard): Promise<BridgePort> {
+  async bridgeOf({ mode, link: bridge, vlan }: ResolvedNic): Promise<BridgePort> {
     if (mode !== "bridged") throw new Error(`its card is ${mode}; those of guests are bridged`);
     if (!/^(?:\.?\d{1,4})?$/.test(vlan)) throw new Error(`its card has the VLANs ${vlan}; it can have one`);
     if (!(await hasDevice(bridge))) throw new Error(`this host has no bridge ${bridge}`);
@@ -37,21 +37,21 @@ export class Taps {
   }
 
   /** Creates a NIC's tap device, replacing any leftover one. */
-  async make(card: ConnectedCard, owner: Owner): Promise<void> {
-    const to = await this.bridgeOf(card);
-    await this.remove(card);
-    await this.#order({ name: this.nameOf(card), to }, owner).catch(async (error: unknown) => {
-      await this.remove(card).catch(() => undefined);
-      throw new Error(`its card cannot be connected to ${to.bridge}: ${whyFailed(error)}`, {
+  async create(nic: ResolvedNic, owner: Owner): Promise<void> {
+    const to = await this.bridgeOf(nic);
+    await this.remove(nic);
+    await this.#configure({ name: this.nameOf(nic), to }, owner).catch(async (error: unknown) => {
+      await this.remove(nic).catch(() => undefined);
+      throw new Error(`its card cannot be connected to ${to.bridge}: ${toolErrorMessage(error)}`, {
         cause: error,
       });
     });
   }
 
-  async remove(card: { readonly uuid: string }): Promise<void> {
-    const name = this.nameOf(card);
+  async remove(nic: { readonly uuid: string }): Promise<void> {
+    const name = this.nameOf(nic);
     if (!(await hasDevice(name))) return;
-    await this.#order({ name, to: null }, { uid: 0 }).catch(async (error: unknown) => {
+    await this.#configure({ name, to: null }, { uid: 0 }).catch(async (error: unknown) => {
       // A container's network device disappears on its own.
       if (await hasDevice(name)) throw error;
     });
@@ -59,16 +59,16 @@ export class Taps {
 
   /** Returns the total traffic of these NICs, if any. Bytes that the host receives on a tap were sent by the guest. */
   async trafficOf(
-    cards: readonly { readonly uuid: string }[],
+    nics: readonly { readonly uuid: string }[],
   ): Promise<Pick<InstanceUsage, "received" | "sent">> {
-    if (cards.length === 0) return {};
+    if (nics.length === 0) return {};
     const all = await devices();
     const sum = (column: number): number =>
-      cards.reduce((bytes, card) => bytes + (all.get(this.nameOf(card))?.[column] ?? 0), 0);
+      nics.reduce((bytes, nic) => bytes + (all.get(this.nameOf(nic))?.[column] ?? 0), 0);
     return { sent: sum(0), received: sum(8) };
   }
 
-  async #order(tap: Pick<TapOrder, "name" | "to">, owner: Owner): Promise<void> {
+  async #configure(tap: Pick<TapRequest, "name" | "to">, owner: Owner): Promise<void> {
     if (this.#privileged !== null) {
       await this.#privileged({ do: "tap", ...tap, ...("unit" in owner && owner) });
       return;
@@ -76,7 +76,7 @@ export class Taps {
     if (process.getuid?.() !== 0)
       throw new Error("that needs the package's service, or an agent that runs as root");
     for (const command of tapCommands(tap, "uid" in owner ? owner.uid : 0))
-      await runTool(command, { timeout: ANSWER_MS_MAX });
+      await runTool(command, { timeout: COMMAND_TIMEOUT_MS });
   }
 }
 

@@ -5,12 +5,12 @@ import { Type } from "typebox";
 import { Value } from "typebox/value";
 
 import { WorkloadPath } from "#agent/files/workload-path.ts";
-import { shown } from "#agent/instances/guests/images.ts";
-import { runTool, whyFailed } from "#agent/programs/tool.ts";
+import { redactImageSource } from "#agent/instances/guests/images.ts";
+import { runTool, toolErrorMessage } from "#agent/programs/tool.ts";
 
 const MIB = 1024 * 1024;
 /** Magic numbers of compressed and archive formats, which are not accepted as disk images. */
-const OTHERS = {
+const COMPRESSION_MAGIC = {
   "1f8b": "gzip",
   fd377a585a00: "xz",
   "28b52ffd": "zstd",
@@ -37,7 +37,7 @@ export async function copyImage(
   const { stdout } = await qemuImg(["info", "--output=json", "-f", format, path], signal);
   const info = Value.Parse(Info, JSON.parse(stdout));
   if ((info["backing-filename"] ?? info["format-specific"]?.data["data-file"]) !== undefined)
-    throw new Error(`${shown(source)} needs another file; make it whole with qemu-img convert`);
+    throw new Error(`${redactImageSource(source)} needs another file; make it whole with qemu-img convert`);
   const needed = Math.ceil(info["virtual-size"] / MIB);
   if (needed > disk.size) throw new Error(`its image needs a first disk of ${needed} MiB or more`);
   await qemuImg(["convert", "-n", "--target-is-zero", "-f", format, "-O", "raw", path, disk.path], signal);
@@ -47,9 +47,9 @@ export async function copyImage(
 async function formatOf(path: string, source: string): Promise<"qcow2" | "raw"> {
   await using file = await open(path);
   const head = (await file.read(Buffer.alloc(8), 0, 8, 0)).buffer.toString("hex");
-  const [, packed] = Object.entries(OTHERS).find(([begin]) => head.startsWith(begin)) ?? [];
-  if (packed !== undefined)
-    throw new Error(`${shown(source)} is packed by ${packed}; an image is raw or qcow2`);
+  const [, compression] = Object.entries(COMPRESSION_MAGIC).find(([magic]) => head.startsWith(magic)) ?? [];
+  if (compression !== undefined)
+    throw new Error(`${redactImageSource(source)} is packed by ${compression}; an image is raw or qcow2`);
   return head.startsWith("514649fb") ? "qcow2" : "raw";
 }
 
@@ -59,6 +59,6 @@ export async function qemuImg(
   signal?: AbortSignal,
 ): Promise<{ readonly stdout: string }> {
   return runTool(["qemu-img", ...args], signal && { signal }).catch((error: unknown) => {
-    throw new Error(whyFailed(error), { cause: error });
+    throw new Error(toolErrorMessage(error), { cause: error });
   });
 }

@@ -6,90 +6,90 @@ import { fileURLToPath } from "node:url";
 import { Type, type Static } from "typebox";
 
 import type {
-  Adjusting,
+  HotPlugHooks,
   Driver,
-  Launch,
+  LaunchSpec,
   Limits,
-  Place,
+  InstancePaths,
   Runner,
-  Seen,
-  Up,
-  Wanted,
+  DriverStatus,
+  RunningStatus,
+  DesiredInstance,
 } from "#agent/instances/drivers/driver.ts";
-import type { Ports } from "#agent/instances/drivers/ports.ts";
-import type { Images } from "#agent/instances/guests/images.ts";
-import { Notes } from "#agent/instances/guests/notes.ts";
-import type { Taps } from "#agent/instances/guests/taps.ts";
+import type { InstancePortAllocator } from "#agent/instances/drivers/ports.ts";
+import type { ImageCache } from "#agent/instances/guests/images.ts";
+import { GuestStateFiles } from "#agent/instances/guests/notes.ts";
+import type { TapDevices } from "#agent/instances/guests/taps.ts";
 import type { InstanceUsage, SystemSetting } from "#agent/ports/instances.ts";
 import { QEMU } from "#agent/programs/qemu.ts";
-import type { ConnectedCard } from "#shared/instances/cards.ts";
+import type { ResolvedNic } from "#shared/instances/cards.ts";
 import { seedFiles } from "#shared/instances/cloud-init.ts";
 import {
-  argumentsOf,
-  cardModelOf,
-  changesTo,
-  demandFit,
+  qemuArguments,
+  nicModelOf,
+  diffDevices,
+  requireHypervisorSupport,
   isUnchanged,
-  Machine,
-  newMachine,
+  VmHardware,
+  newVmHardware,
   processLimitsOf,
-  replicaArgumentsOf,
-  type Connection,
+  replicaQemuArguments,
+  type NicConnection,
   type Devices,
   type Hypervisor,
-  type MachineCard,
-  type MachineDisk,
+  type VmNic,
+  type VmDisk,
 } from "#shared/instances/machine.ts";
-import { MigrationPart } from "#shared/instances/migration.ts";
+import { MigrationRole } from "#shared/instances/migration.ts";
 import { parametersOf } from "#shared/model/hypervisor-parameters.ts";
 import { copyImage } from "./disk-image.ts";
-import { Home } from "./home.ts";
-import { changeDevices, fileOf } from "./hot-plug.ts";
+import { QemuWorkDir } from "./home.ts";
+import { changeDevices, diskPathOf } from "./hot-plug.ts";
 import {
   beginReceiving,
   KEY_USER,
-  send,
+  migrateOut,
   statusOf,
-  takeBack,
-  takeOver,
-  untilLoaded,
-  type Reception,
-  type Sending,
+  resumeOnSource,
+  resumeOnTarget,
+  waitForLoadedState,
+  type MigrationEndpoint,
+  type MigrationOptions,
 } from "./migration.ts";
-import { drain, Mirror, serveDisks, track } from "./mirror.ts";
-import { Monitor } from "./monitor.ts";
+import { drain, DiskMirror, serveDisks, trackDirtyBlocks } from "./mirror.ts";
+import { QmpClient } from "./monitor.ts";
 import { seedDisk } from "./seed.ts";
-import { diskTrafficOf } from "./traffic.ts";
+import { queryDiskIo } from "./traffic.ts";
 
 const MACHINE_FILE = fileURLToPath(new URL("./machine.sh", import.meta.url));
 /** Time limit for a newly started QEMU to respond on its monitor. */
-const BEGIN_MS_MAX = 30_000;
-const BEGIN_EVERY_MS = 20;
+const START_TIMEOUT_MS = 30_000;
+const START_POLL_MS = 20;
 /** Sockets and files in QEMU's working directory. */
 const FILES = ["monitor", "mirror", "changes", "serial", "vnc", "seed", "key", "replica-key"] as const;
 
-const Note = Type.Object({
-  machine: Machine,
+const VmState = Type.Object({
+  machine: VmHardware,
   /** QEMU's working directory. */
   home: Type.String(),
-  migration: Type.Optional(MigrationPart),
-  /** Set if this QEMU only receives writes for a disk replica; see `Up`. */
+  migration: Type.Optional(MigrationRole),
+  /** Set if this QEMU only receives writes for a disk replica; see `RunningStatus`. */
   replicaEpoch: Type.Optional(Type.Integer()),
   isMirrored: Type.Optional(Type.Literal(true)),
 });
-type Note = Readonly<Static<typeof Note>>;
+type VmState = Readonly<Static<typeof VmState>>;
 
 interface Deps {
   /** Runs QEMU like any program: adopts it after a restart, applies limits, and kills it when its lease expires. */
   readonly runner: Runner;
-  readonly images: Pick<Images, "find">;
-  readonly taps: Taps;
-  readonly ports: Ports;
+  readonly images: Pick<ImageCache, "find">;
+  readonly taps: TapDevices;
+  readonly ports: InstancePortAllocator;
 }
 
 interface Options {
   /** Contains one subdirectory per instance. */
-  readonly folder: string;
+  readonly directory: string;
   readonly systems: readonly SystemSetting[];
   /** The hypervisor, or the reason why this host cannot run VMs. */
   readonly hypervisor: Hypervisor | string;
@@ -98,47 +98,49 @@ interface Options {
 }
 
 /** The parameters of one migration, shared by its source and target hosts. */
-export interface Journey {
-  readonly part: MigrationPart;
+export interface MigrationSession {
+  readonly part: MigrationRole;
   /** Hex-encoded TLS key, used for this migration only. */
   readonly key: string;
   readonly sharesDisks: boolean;
 }
 
 /** Runs virtual machines with QEMU. */
-export class MachineDriver implements Driver {
+export class QemuDriver implements Driver {
   readonly kind = "vm";
   readonly #deps: Deps;
   readonly #options: Options;
-  readonly #notes: Notes<typeof Note>;
+  readonly #stateFiles: GuestStateFiles<typeof VmState>;
   readonly #files: Readonly<Record<(typeof FILES)[number], string>>;
   readonly #traffic = new Map<string, InstanceUsage>();
   /** Tail of each VM's queue of monitor sessions. */
-  readonly #turns = new Map<string, Promise<unknown>>();
+  readonly #monitorQueues = new Map<string, Promise<unknown>>();
 
   constructor(deps: Deps, options: Options) {
     const { tag } = options;
     this.#deps = deps;
     this.#options = options;
-    this.#notes = new Notes(options.folder, "machine.json", Note);
+    this.#stateFiles = new GuestStateFiles(options.directory, "machine.json", VmState);
     this.#files = Object.fromEntries(FILES.map((name) => [name, `${name}-${tag}`])) as never;
   }
 
-  async known(): Promise<readonly string[]> {
-    return (await this.#notes.among(await this.#deps.runner.known())).map(([uuid]) => uuid);
+  async list(): Promise<readonly string[]> {
+    return (await this.#stateFiles.getMany(await this.#deps.runner.list())).map(([uuid]) => uuid);
   }
 
-  async see(uuid: string): Promise<Seen> {
-    const seen = await this.#deps.runner.see(uuid);
-    if (seen.state === "ended")
-      return seen.code === 0 && seen.well ? { ...seen, why: "its guest has powered off" } : seen;
-    const note = seen.state === "up" ? await this.#notes.of(uuid) : null;
-    return seen.state === "up" && note !== null ? upOf(seen, note) : seen;
+  async inspect(uuid: string): Promise<DriverStatus> {
+    const observed = await this.#deps.runner.inspect(uuid);
+    if (observed.state === "ended")
+      return observed.code === 0 && observed.well
+        ? { ...observed, why: "its guest has powered off" }
+        : observed;
+    const vmState = observed.state === "up" ? await this.#stateFiles.get(uuid) : null;
+    return observed.state === "up" && vmState !== null ? runningStatusOf(observed, vmState) : observed;
   }
 
   async install(
-    { system }: Pick<Launch, "system">,
-    { disks: [first] }: Place,
+    { system }: Pick<LaunchSpec, "system">,
+    { disks: [first] }: InstancePaths,
     signal: AbortSignal,
   ): Promise<void> {
     const { image } = this.#systemOf(system);
@@ -147,9 +149,9 @@ export class MachineDriver implements Driver {
     await copyImage({ ...image, path: await this.#deps.images.find(image, signal) }, first, signal);
   }
 
-  async start(launch: Launch): Promise<Up> {
+  async start(launch: LaunchSpec): Promise<RunningStatus> {
     const { memory, vcpus, hvparams } = launch;
-    const machine = newMachine(
+    const machine = newVmHardware(
       { memory, vcpus, ...devicesOf(launch) },
       parametersOf(hvparams),
       this.#hypervisor,
@@ -158,71 +160,76 @@ export class MachineDriver implements Driver {
   }
 
   /** Hot-plugs disks and NICs to match the desired state, and recovers a guest that QEMU has paused. */
-  async adjust(wanted: Wanted, disks: Devices["disks"], adjusting: Adjusting): Promise<void> {
-    const { uuid } = wanted;
-    const note = await this.#notes.demand(uuid);
-    if (note.migration !== undefined) return;
-    const devices = { disks: sizesOf(disks), cards: cardsOf(wanted) };
-    await this.#talk(uuid, async (monitor, home) => {
-      await this.#keepGoing(uuid, monitor);
-      const cards = await this.#deps.taps.trafficOf(note.machine.cards.filter(({ link }) => link !== ""));
-      this.#traffic.set(uuid, { uuid, ...(await diskTrafficOf(monitor)), ...cards });
-      await changeDevices(monitor, note.machine, devices, {
-        ...adjusting,
+  async hotPlug(desired: DesiredInstance, disks: Devices["disks"], hooks: HotPlugHooks): Promise<void> {
+    const { uuid } = desired;
+    const vmState = await this.#stateFiles.require(uuid);
+    if (vmState.migration !== undefined) return;
+    const devices = { disks: sizesOf(disks), cards: nicsOf(desired) };
+    await this.#withMonitor(uuid, async (monitor, home) => {
+      await this.#recoverPausedGuest(uuid, monitor);
+      const cards = await this.#deps.taps.trafficOf(vmState.machine.cards.filter(({ link }) => link !== ""));
+      this.#traffic.set(uuid, { uuid, ...(await queryDiskIo(monitor)), ...cards });
+      await changeDevices(monitor, vmState.machine, devices, {
+        ...hooks,
         // The root helper has already given the VM's unit access to the volume.
         share: async (path, form) =>
           form === "volume" && process.getuid?.() !== 0 ? undefined : home.share(path),
-        connect: async (card) => {
-          await this.#connect({ ...wanted, home: note.home }, card);
-          return this.#connectionOf(card, null);
+        connect: async (nic) => {
+          await this.#connect({ ...desired, home: vmState.home }, nic);
+          return this.#connectionOf(nic, null);
         },
-        disconnect: (card) => this.#deps.taps.remove(card),
-        noteDown: (machine) => this.#notes.put(uuid, { ...note, machine }),
+        disconnect: (nic) => this.#deps.taps.remove(nic),
+        saveState: (machine) => this.#stateFiles.put(uuid, { ...vmState, machine }),
       });
     });
   }
 
   /** Returns the VM hardware that a migration target must reproduce. Rejects while device changes are pending. */
-  async machineOf(wanted: Wanted, disks: Devices["disks"]): Promise<Machine> {
-    const { machine } = await this.#notes.demand(wanted.uuid);
-    if (isUnchanged(changesTo(machine, { disks, cards: cardsOf(wanted) }))) return machine;
+  async machineOf(desired: DesiredInstance, disks: Devices["disks"]): Promise<VmHardware> {
+    const { machine } = await this.#stateFiles.require(desired.uuid);
+    if (isUnchanged(diffDevices(machine, { disks, cards: nicsOf(desired) }))) return machine;
     throw new Error("its disks or cards are not as they are to be yet");
   }
 
   /** Starts a VM that waits for an incoming migration on the local address `host`. */
   async receive(
-    launch: Launch,
-    like: Machine,
-    { host, ...journey }: Journey & { readonly host: string },
-  ): Promise<Reception> {
+    launch: LaunchSpec,
+    sourceVm: VmHardware,
+    { host, ...session }: MigrationSession & { readonly host: string },
+  ): Promise<MigrationEndpoint> {
     const { uuid, home } = launch;
     const { ports } = this.#deps;
-    demandFit(like, this.#hypervisor);
+    requireHypervisorSupport(sourceVm, this.#hypervisor);
     // The same NICs may connect to different bridges on this host.
-    const here = cardsOf(launch);
-    const cards = like.cards.map((card) => ({
-      ...card,
-      link: here.find((one) => one.uuid === card.uuid)?.link ?? "",
+    const localNics = nicsOf(launch);
+    const cards = sourceVm.cards.map((nic) => ({
+      ...nic,
+      link: localNics.find((one) => one.uuid === nic.uuid)?.link ?? "",
     }));
-    await this.#run(launch, { machine: { ...like, cards }, home, migration: journey.part });
+    await this.#run(launch, { machine: { ...sourceVm, cards }, home, migration: session.part });
     const holders = [`${uuid} memory`, `${uuid} disks`] as const;
     try {
-      const at = { host, memory: await ports.take(holders[0]), disks: await ports.take(holders[1]) };
-      await this.#talk(uuid, async (monitor, folder) =>
-        beginReceiving(monitor, { at, ...(await this.#wayOf(like, journey, folder)) }),
+      const at = { host, memory: await ports.allocate(holders[0]), disks: await ports.allocate(holders[1]) };
+      await this.#withMonitor(uuid, async (monitor, directory) =>
+        beginReceiving(monitor, { at, ...(await this.#channelOf(sourceVm, session, directory)) }),
       );
       return at;
     } finally {
-      for (const holder of holders) ports.giveBack(holder);
+      for (const holder of holders) ports.release(holder);
     }
   }
 
   /** Migrates the VM out; see migration.ts. Call `finishMigration` afterwards, whatever the outcome. */
-  async send(uuid: string, at: Reception, journey: Journey, how: Sending): Promise<number> {
-    return this.#talk(uuid, async (monitor, home) => {
-      const note = await this.#notes.demand(uuid);
-      await this.#notes.put(uuid, { ...note, migration: journey.part });
-      return send(monitor, { at, ...(await this.#wayOf(note.machine, journey, home)) }, how);
+  async send(
+    uuid: string,
+    at: MigrationEndpoint,
+    session: MigrationSession,
+    options: MigrationOptions,
+  ): Promise<number> {
+    return this.#withMonitor(uuid, async (monitor, home) => {
+      const vmState = await this.#stateFiles.require(uuid);
+      await this.#stateFiles.put(uuid, { ...vmState, migration: session.part });
+      return migrateOut(monitor, { at, ...(await this.#channelOf(vmState.machine, session, home)) }, options);
     });
   }
 
@@ -231,22 +238,26 @@ export class MachineDriver implements Driver {
    * here, its QEMU serves the replica.
    */
   async serveReplica(
-    launch: Launch,
+    launch: LaunchSpec,
     { epoch, key, host }: { readonly epoch: number; readonly key: string; readonly host: string },
   ): Promise<number> {
     const { uuid } = launch;
     const { ports } = this.#deps;
-    if ((await this.see(uuid)).state !== "up") await this.#runReplica(launch, epoch);
+    if ((await this.inspect(uuid)).state !== "up") await this.#runReplica(launch, epoch);
     const holder = `${uuid} replica`;
     try {
-      const port = await ports.take(holder);
-      await this.#talk(uuid, async (monitor, home) => {
-        const keyFolder = await keep(home, this.#files["replica-key"], key);
-        await serveDisks(monitor, (await this.#notes.demand(uuid)).machine.disks, { host, port, keyFolder });
+      const port = await ports.allocate(holder);
+      await this.#withMonitor(uuid, async (monitor, home) => {
+        const keyDirectory = await writeKey(home, this.#files["replica-key"], key);
+        await serveDisks(monitor, (await this.#stateFiles.require(uuid)).machine.disks, {
+          host,
+          port,
+          keyDirectory,
+        });
       });
       return port;
     } finally {
-      ports.giveBack(holder);
+      ports.release(holder);
     }
   }
 
@@ -255,70 +266,71 @@ export class MachineDriver implements Driver {
    * drops the replica.
    */
   async drainReplica(uuid: string): Promise<void> {
-    await this.#talk(uuid, drain).catch(() => undefined);
+    await this.#withMonitor(uuid, drain).catch(() => undefined);
   }
 
   /** Opens the VM's disk mirror. Only one may be open at a time. */
-  async mirrorOf(uuid: string): Promise<Mirror> {
-    const home = new Home((await this.#notes.demand(uuid)).home);
-    const monitor = await Monitor.open(await home.connect(this.#files.mirror));
-    return new Mirror({
+  async mirrorOf(uuid: string): Promise<DiskMirror> {
+    const home = new QemuWorkDir((await this.#stateFiles.require(uuid)).home);
+    const monitor = await QmpClient.open(await home.connect(this.#files.mirror));
+    return new DiskMirror({
       monitor,
       home,
-      disks: async () => (await this.#notes.demand(uuid)).machine.disks,
-      keep: (key) => keep(home, this.#files["replica-key"], key),
+      disks: async () => (await this.#stateFiles.require(uuid)).machine.disks,
+      writeKey: (key) => writeKey(home, this.#files["replica-key"], key),
       socket: this.#files.changes,
     });
   }
 
-  untilArrived(uuid: string): Promise<void> {
-    return this.#talk(uuid, untilLoaded);
+  waitForIncomingMigration(uuid: string): Promise<void> {
+    return this.#withMonitor(uuid, waitForLoadedState);
   }
 
   /** Resumes the VM on this host after its migration has ended. */
-  async conclude(uuid: string): Promise<void> {
-    await this.#talk(uuid, async (monitor, home) => {
-      const { migration, ...note } = await this.#notes.demand(uuid);
+  async finishMigration(uuid: string): Promise<void> {
+    await this.#withMonitor(uuid, async (monitor, home) => {
+      const { migration, ...vmState } = await this.#stateFiles.require(uuid);
       if (migration === undefined) return;
       // The source host's disks are identical at this point, so start tracking changes now.
-      if (migration.side === "destination" && note.isMirrored) await track(monitor, note.machine.disks);
-      await (migration.side === "source" ? takeBack(monitor) : takeOver(monitor));
+      if (migration.side === "destination" && vmState.isMirrored)
+        await trackDirtyBlocks(monitor, vmState.machine.disks);
+      await (migration.side === "source" ? resumeOnSource(monitor) : resumeOnTarget(monitor));
       await home.remove(this.#files.key);
-      await this.#notes.put(uuid, note);
+      await this.#stateFiles.put(uuid, vmState);
     });
   }
 
   /** Connects to a VM's console, which accepts one connection at a time. */
   async console(uuid: string, which: "serial" | "vnc"): Promise<Socket> {
-    const home = new Home((await this.#notes.demand(uuid)).home);
+    const home = new QemuWorkDir((await this.#stateFiles.require(uuid)).home);
     return await home.connect(this.#files[which]);
   }
 
   /** Presses the VM's power button. */
-  async ask(uuid: string): Promise<void> {
-    if ((await this.#notes.of(uuid)) !== null) await this.#deps.runner.ask(uuid);
+  async requestStop(uuid: string): Promise<void> {
+    if ((await this.#stateFiles.get(uuid)) !== null) await this.#deps.runner.requestStop(uuid);
   }
 
   async kill(uuid: string): Promise<void> {
     await this.#deps.runner.kill(uuid);
     this.#traffic.delete(uuid);
-    const note = await this.#notes.of(uuid);
-    if (note === null) return;
-    for (const card of note.machine.cards) await this.#deps.taps.remove(card);
+    const vmState = await this.#stateFiles.get(uuid);
+    if (vmState === null) return;
+    for (const nic of vmState.machine.cards) await this.#deps.taps.remove(nic);
     // The working directory may have been removed along with the disks.
-    const home = new Home(note.home);
+    const home = new QemuWorkDir(vmState.home);
     for (const name of Object.values(this.#files)) await home.remove(name).catch(() => {});
   }
 
-  end(uuid: string, why: string): Promise<void> {
-    return this.#deps.runner.end(uuid, why);
+  killAndKeepStopped(uuid: string, why: string): Promise<void> {
+    return this.#deps.runner.killAndKeepStopped(uuid, why);
   }
 
-  taken(uuid: string, folder: string): Promise<number> {
-    return this.#deps.runner.taken(uuid, folder);
+  diskUsageBytes(uuid: string, directory: string): Promise<number> {
+    return this.#deps.runner.diskUsageBytes(uuid, directory);
   }
 
-  async limit(_uuid: string, _limits: Limits): Promise<boolean> {
+  async setLimits(_uuid: string, _limits: Limits): Promise<boolean> {
     return false;
   }
 
@@ -327,13 +339,13 @@ export class MachineDriver implements Driver {
     return [...this.#traffic.values()];
   }
 
-  async forget(uuid: string): Promise<void> {
-    await this.#deps.runner.forget(uuid);
-    await this.#notes.remove(uuid);
+  async clearState(uuid: string): Promise<void> {
+    await this.#deps.runner.clearState(uuid);
+    await this.#stateFiles.remove(uuid);
   }
 
   async remove(uuid: string): Promise<void> {
-    await this.#notes.remove(uuid);
+    await this.#stateFiles.remove(uuid);
     await this.#deps.runner.remove(uuid);
   }
 
@@ -354,31 +366,31 @@ export class MachineDriver implements Driver {
     return { ...boot, user };
   }
 
-  async #runReplica(launch: Launch, replicaEpoch: number): Promise<void> {
+  async #runReplica(launch: LaunchSpec, replicaEpoch: number): Promise<void> {
     const { uuid, name, home } = launch;
     const empty = { memory: 1, vcpus: 1, disks: sizesOf(launch.disks), cards: [] };
-    const machine = newMachine(empty, parametersOf({ kvm_flag: "disabled" }), this.#hypervisor);
-    await this.#notes.put(uuid, { machine, home, replicaEpoch });
-    const around = { name, files: this.#files, fileOf: (disk: MachineDisk) => fileOf(launch, disk) };
-    const command = () => [QEMU, ...replicaArgumentsOf(machine.disks, around)] as const;
+    const machine = newVmHardware(empty, parametersOf({ kvm_flag: "disabled" }), this.#hypervisor);
+    await this.#stateFiles.put(uuid, { machine, home, replicaEpoch });
+    const environment = { name, files: this.#files, fileOf: (disk: VmDisk) => diskPathOf(launch, disk) };
+    const command = () => [QEMU, ...replicaQemuArguments(machine.disks, environment)] as const;
     const program = { command, user: this.#systemOf(launch.system).user };
     // `run` is 0 because a replica process does not satisfy any start request.
     await this.#deps.runner.start({ ...launch, ...processLimitsOf(machine), run: 0, params: {}, program });
-    await this.#untilItAnswers(uuid);
+    await this.#waitForMonitor(uuid);
   }
 
-  async #run(launch: Launch, note: Note): Promise<Up> {
+  async #run(launch: LaunchSpec, vmState: VmState): Promise<RunningStatus> {
     const { uuid, name, system, params, isMirrored } = launch;
-    const { machine } = note;
+    const { machine } = vmState;
     const { user, ...boot } = this.#systemOf(system);
-    await this.#notes.put(uuid, { ...note, ...(isMirrored && { isMirrored }) });
-    const home = new Home(launch.home);
+    await this.#stateFiles.put(uuid, { ...vmState, ...(isMirrored && { isMirrored }) });
+    const home = new QemuWorkDir(launch.home);
     for (const file of Object.values(this.#files)) await home.remove(file);
     await home.write(
       this.#files.seed,
-      await seedDisk(seedFiles(launch), join(this.#options.folder, uuid, "seed")),
+      await seedDisk(seedFiles(launch), join(this.#options.directory, uuid, "seed")),
     );
-    for (const card of machine.cards) await this.#connect(launch, card);
+    for (const nic of machine.cards) await this.#connect(launch, nic);
     const { root_path: root, kernel_args: more } = parametersOf(launch.hvparams);
     const append = ["console=ttyS0", boot.kernel?.args, root && `root=${root}`, more]
       .filter(Boolean)
@@ -390,17 +402,17 @@ export class MachineDriver implements Driver {
       "bash",
       MACHINE_FILE,
       QEMU,
-      ...argumentsOf(machine, {
+      ...qemuArguments(machine, {
         name,
         uuid,
         files: this.#files,
-        fileOf: (disk) => fileOf(launch, disk),
+        fileOf: (disk) => diskPathOf(launch, disk),
         form: launch.form,
-        connectionOf: (card) => this.#connectionOf(card, card === forwarded ? [port, guestPort] : null),
+        connectionOf: (nic) => this.#connectionOf(nic, nic === forwarded ? [port, guestPort] : null),
         kernel: boot.kernel && { ...boot.kernel, append },
-        isAwaited: note.migration !== undefined,
+        isMigrationTarget: vmState.migration !== undefined,
         isMirrored: isMirrored === true,
-        endsAtPanic: this.#hypervisor.endsAtPanic,
+        exitsOnPanic: this.#hypervisor.exitsOnPanic,
       }),
     ];
     const program = { command, user, isMachine: true } as const;
@@ -408,90 +420,100 @@ export class MachineDriver implements Driver {
     const { port } = params;
     const own = { ...processLimitsOf(machine), params: port === undefined ? {} : { port } };
     const up = await this.#deps.runner.start({ ...launch, ...own, program });
-    await this.#untilItAnswers(uuid);
-    return upOf(up, note);
+    await this.#waitForMonitor(uuid);
+    return runningStatusOf(up, vmState);
   }
 
-  async #untilItAnswers(uuid: string): Promise<void> {
-    const lateMs = performance.now() + BEGIN_MS_MAX;
+  async #waitForMonitor(uuid: string): Promise<void> {
+    const deadlineMs = performance.now() + START_TIMEOUT_MS;
     for (;;) {
-      const error = await this.#talk(uuid, statusOf).then(
+      const error = await this.#withMonitor(uuid, statusOf).then(
         () => null,
         (reason: unknown) => reason as Error,
       );
       if (error === null) return;
-      const seen = await this.#deps.runner.see(uuid);
-      if (seen.state === "ended") throw new Error(seen.said?.trim().split("\n").at(-1) || seen.why);
-      if (performance.now() > lateMs) throw error;
-      await sleep(BEGIN_EVERY_MS);
+      const observed = await this.#deps.runner.inspect(uuid);
+      if (observed.state === "ended")
+        throw new Error(observed.outputTail?.trim().split("\n").at(-1) || observed.why);
+      if (performance.now() > deadlineMs) throw error;
+      await sleep(START_POLL_MS);
     }
   }
 
   /** Kills or resumes a guest that QEMU has paused because of an error. */
-  async #keepGoing(uuid: string, monitor: Monitor): Promise<void> {
+  async #recoverPausedGuest(uuid: string, monitor: QmpClient): Promise<void> {
     const status = await statusOf(monitor);
     if (status === "internal-error" || status === "guest-panicked") await this.#deps.runner.kill(uuid);
     if (status !== "io-error") return;
     // Resuming retries the failed write, so the guest only sees a delay.
-    await monitor.tell("cont");
+    await monitor.execute("cont");
     throw new Error("its guest waits, as its host's disk is full or fails");
   }
 
-  async #connect(launch: Wanted & Pick<Place, "home">, { uuid, link }: MachineCard): Promise<void> {
-    const card = launch.cards.find((one) => one.uuid === uuid);
-    if (link === "" || card === undefined) return;
-    await this.#deps.taps.make(
-      card,
+  async #connect(
+    launch: DesiredInstance & Pick<InstancePaths, "home">,
+    { uuid, link }: VmNic,
+  ): Promise<void> {
+    const nic = launch.cards.find((one) => one.uuid === uuid);
+    if (link === "" || nic === undefined) return;
+    await this.#deps.taps.create(
+      nic,
       await this.#deps.runner.ownerOf(launch, this.#systemOf(launch.system).user),
     );
   }
 
-  #connectionOf(card: MachineCard, forward: readonly [number, number] | null): Connection {
-    return card.link === "" ? { forward } : { tap: this.#deps.taps.nameOf(card) };
+  #connectionOf(nic: VmNic, forward: readonly [number, number] | null): NicConnection {
+    return nic.link === "" ? { forward } : { tap: this.#deps.taps.nameOf(nic) };
   }
 
-  async #wayOf({ disks }: Machine, { key, sharesDisks }: Journey, home: Home) {
-    return { keyFolder: await keep(home, this.#files.key, key), disks: sharesDisks ? [] : disks };
+  async #channelOf({ disks }: VmHardware, { key, sharesDisks }: MigrationSession, home: QemuWorkDir) {
+    return { keyDirectory: await writeKey(home, this.#files.key, key), disks: sharesDisks ? [] : disks };
   }
 
   /** Runs `work` with a connection to the VM's monitor. Calls are serialized per VM. */
-  async #talk<T>(uuid: string, work: (monitor: Monitor, home: Home) => Promise<T>): Promise<T> {
-    const talk = async (): Promise<T> => {
-      const home = new Home((await this.#notes.demand(uuid)).home);
-      using monitor = await Monitor.open(await home.connect(this.#files.monitor));
+  async #withMonitor<T>(
+    uuid: string,
+    work: (monitor: QmpClient, home: QemuWorkDir) => Promise<T>,
+  ): Promise<T> {
+    const run = async (): Promise<T> => {
+      const home = new QemuWorkDir((await this.#stateFiles.require(uuid)).home);
+      using monitor = await QmpClient.open(await home.connect(this.#files.monitor));
       return await work(monitor, home);
     };
-    const turn = (this.#turns.get(uuid) ?? Promise.resolve()).then(talk, talk);
-    this.#turns.set(uuid, turn);
+    const result = (this.#monitorQueues.get(uuid) ?? Promise.resolve()).then(run, run);
+    this.#monitorQueues.set(uuid, result);
     try {
-      return await turn;
+      return await result;
     } finally {
-      if (this.#turns.get(uuid) === turn) this.#turns.delete(uuid);
+      if (this.#monitorQueues.get(uuid) === result) this.#monitorQueues.delete(uuid);
     }
   }
 }
 
 /** Writes a TLS pre-shared key for QEMU and returns the name of its directory. */
-async function keep(home: Home, name: string, key: string): Promise<string> {
+async function writeKey(home: QemuWorkDir, name: string, key: string): Promise<string> {
   await home.write(`${name}/keys.psk`, `${KEY_USER}:${key}\n`);
   return name;
 }
 
-function upOf(up: Up, { machine: { memory, vcpus }, migration, replicaEpoch }: Note): Up {
+function runningStatusOf(
+  up: RunningStatus,
+  { machine: { memory, vcpus }, migration, replicaEpoch }: VmState,
+): RunningStatus {
   return { ...up, memory, vcpus, ...(migration && { migration }), ...(replicaEpoch && { replicaEpoch }) };
 }
 
-function devicesOf(launch: Launch): Devices {
-  return { disks: sizesOf(launch.disks), cards: cardsOf(launch) };
+function devicesOf(launch: LaunchSpec): Devices {
+  return { disks: sizesOf(launch.disks), cards: nicsOf(launch) };
 }
 
 function sizesOf(disks: Devices["disks"]): Devices["disks"] {
   return disks.map(({ uuid, size }) => ({ uuid, size }));
 }
 
-function cardsOf({ cards, hvparams }: Pick<Launch, "cards" | "hvparams">): Devices["cards"] {
-  const model = cardModelOf(parametersOf(hvparams));
-  const linkOf = ({ mode, link, vlan }: ConnectedCard): string =>
+function nicsOf({ cards, hvparams }: Pick<LaunchSpec, "cards" | "hvparams">): Devices["cards"] {
+  const model = nicModelOf(parametersOf(hvparams));
+  const linkOf = ({ mode, link, vlan }: ResolvedNic): string =>
     link === "" ? "" : `${mode} ${link} ${vlan}`;
-  return cards.map((card) => ({ uuid: card.uuid, mac: card.mac, model, link: linkOf(card) }));
+  return cards.map((nic) => ({ uuid: nic.uuid, mac: nic.mac, model, link: linkOf(nic) }));
 }

@@ -2,40 +2,43 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { createInterface } from "node:readline";
 
-import { variablesFor } from "#agent/programs/surroundings.ts";
-import { runOf, type Run } from "#shared/instances/blocks.ts";
+import { childEnvironment } from "#agent/programs/surroundings.ts";
+import { blockRangeOf, type BlockRange } from "#shared/instances/blocks.ts";
 
-const MAP_MS_MAX = 100_000;
+const MAP_TIMEOUT_MS = 100_000;
 /** Path at which qemu-img opens the file or socket that it inherits. */
-const HANDED = "/proc/self/fd/3";
+const INHERITED_FD_PATH = "/proc/self/fd/3";
 const EXTENT = /"start": (\d+), "length": (\d+),.*"data": (true|false)/;
 
 /** Returns the blocks of an open file that are not holes. */
-export function writtenIn(fd: number): Promise<Run[]> {
-  return mapped(fd, ["--force-share", "-f", "raw", HANDED], true);
+export function allocatedBlocks(fd: number): Promise<BlockRange[]> {
+  return mapExtents(fd, ["--force-share", "-f", "raw", INHERITED_FD_PATH], true);
 }
 
 /** Returns the blocks in a dirty bitmap exported by the NBD server at this socket. qemu-img shows them as holes. */
-export function changedIn(fd: number, { name, bitmap }: Record<"name" | "bitmap", string>): Promise<Run[]> {
-  const server = `server.type=unix,server.path=${HANDED}`;
+export function dirtyBlocks(
+  fd: number,
+  { name, bitmap }: Record<"name" | "bitmap", string>,
+): Promise<BlockRange[]> {
+  const server = `server.type=unix,server.path=${INHERITED_FD_PATH}`;
   const options = `driver=nbd,${server},export=${name},x-dirty-bitmap=qemu:dirty-bitmap:${bitmap}`;
-  return mapped(fd, ["--image-opts", options], false);
+  return mapExtents(fd, ["--image-opts", options], false);
 }
 
 /** Parses the output of `qemu-img map` line by line, because a disk may have a million extents. */
-async function mapped(fd: number, image: readonly string[], hasData: boolean): Promise<Run[]> {
+async function mapExtents(fd: number, image: readonly string[], hasData: boolean): Promise<BlockRange[]> {
   const child = spawn("qemu-img", ["map", "--output=json", ...image], {
     stdio: ["ignore", "pipe", "ignore", fd],
-    env: variablesFor("tool"),
-    timeout: MAP_MS_MAX,
+    env: childEnvironment("tool"),
+    timeout: MAP_TIMEOUT_MS,
   });
-  const runs: Run[] = [];
+  const runs: BlockRange[] = [];
   let extents = 0;
   createInterface(child.stdout as NodeJS.ReadableStream).on("line", (line) => {
     const [, start, length, data] = EXTENT.exec(line) ?? [];
     if (data !== undefined) extents += 1;
     if (data !== String(hasData)) return;
-    const [run, last] = [runOf(Number(start), Number(length)), runs.at(-1)];
+    const [run, last] = [blockRangeOf(Number(start), Number(length)), runs.at(-1)];
     if (last !== undefined && run[0] <= last[1]) last[1] = run[1];
     else runs.push(run);
   });

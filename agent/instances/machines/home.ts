@@ -9,7 +9,7 @@ import { pathOf, WorkloadPath } from "#agent/files/workload-path.ts";
  * QEMU's working directory, which a guest controls if it escapes. No other user can reach the directory, so its files
  * may be world-readable.
  */
-export class Home {
+export class QemuWorkDir {
   readonly #path: WorkloadPath;
 
   constructor(path: string) {

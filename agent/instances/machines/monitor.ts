@@ -3,13 +3,13 @@ import type { Socket } from "node:net";
 import { Type, type Static, type TSchema } from "typebox";
 import { Value } from "typebox/value";
 
-import { checkerOf } from "#shared/lib/checker.ts";
+import { lazyValidator } from "#shared/lib/checker.ts";
 
 /** Commands need a timeout because QEMU stops responding while its network connections hang. */
-const ANSWER_MS_MAX = 10_000;
+const RESPONSE_TIMEOUT_MS = 10_000;
 const LINE_CHARS_MAX = 1024 * 1024;
 
-const said = checkerOf(
+const messageChecker = lazyValidator(
   Type.Object({
     id: Type.Optional(Type.Integer()),
     return: Type.Optional(Type.Unknown()),
@@ -19,20 +19,20 @@ const said = checkerOf(
   }),
 );
 /** Pseudo request ID for the greeting that QEMU sends on connect. */
-const GREETING = 0;
+const GREETING_ID = 0;
 
 type Arguments = Readonly<Record<string, unknown>>;
 
 /** QEMU received a command and responded with an error. */
-class Refused extends Error {}
+class QmpCommandError extends Error {}
 
 /** A QMP connection ("QEMU Machine Protocol Specification"). A monitor socket accepts one at a time. */
-export class Monitor implements Disposable {
+export class QmpClient implements Disposable {
   readonly #socket: Socket;
-  readonly #asked = new Map<number, PromiseWithResolvers<unknown>>();
-  #ids = GREETING;
+  readonly #pending = new Map<number, PromiseWithResolvers<unknown>>();
+  #lastId = GREETING_ID;
   #unread = "";
-  #news = Promise.withResolvers<void>();
+  #nextEvent = Promise.withResolvers<void>();
   #listener: ((event: string, data: Arguments) => void) | null = null;
 
   private constructor(socket: Socket) {
@@ -40,16 +40,16 @@ export class Monitor implements Disposable {
     socket.setEncoding("utf8").on("data", (text: string) => this.#read(text));
     socket.on("error", () => socket.destroy());
     socket.once("close", () => {
-      for (const { reject } of this.#asked.values()) reject(new Error("QEMU has ended"));
-      this.#news.resolve();
+      for (const { reject } of this.#pending.values()) reject(new Error("QEMU has ended"));
+      this.#nextEvent.resolve();
     });
   }
 
-  static async open(socket: Socket): Promise<Monitor> {
-    const monitor = new Monitor(socket);
+  static async open(socket: Socket): Promise<QmpClient> {
+    const monitor = new QmpClient(socket);
     try {
-      await monitor.#answer(GREETING, "a call");
-      await monitor.tell("qmp_capabilities", { enable: ["oob"] });
+      await monitor.#waitForResponse(GREETING_ID, "a call");
+      await monitor.execute("qmp_capabilities", { enable: ["oob"] });
       return monitor;
     } catch (error) {
       monitor[Symbol.dispose]();
@@ -61,20 +61,20 @@ export class Monitor implements Disposable {
     this.#listener = listener;
   }
 
-  async tell(command: string, given: Arguments = {}): Promise<void> {
-    await this.#send("execute", command, given);
+  async execute(command: string, args: Arguments = {}): Promise<void> {
+    await this.#send("execute", command, args);
   }
 
   /** Runs a command and ignores an error response, for changes that may already be in effect. */
-  async tellAnyway(command: string, given: Arguments = {}): Promise<void> {
-    await this.tell(command, given).catch((error: unknown) => {
-      if (!(error instanceof Refused)) throw error;
+  async tryExecute(command: string, args: Arguments = {}): Promise<void> {
+    await this.execute(command, args).catch((error: unknown) => {
+      if (!(error instanceof QmpCommandError)) throw error;
     });
   }
 
-  async ask<S extends TSchema>(command: string, form: S, given: Arguments = {}): Promise<Static<S>> {
-    const answer = await this.#send("execute", command, given);
-    if (Value.Check(form, answer)) return answer;
+  async query<S extends TSchema>(command: string, schema: S, args: Arguments = {}): Promise<Static<S>> {
+    const response = await this.#send("execute", command, args);
+    if (Value.Check(schema, response)) return response;
     throw new Error(`QEMU answers ${command} in an unknown form`);
   }
 
@@ -88,14 +88,14 @@ export class Monitor implements Disposable {
   }
 
   /** Calls `check` periodically and after each QEMU event, until it returns a non-null value. */
-  async until<T>(look: () => Promise<T | null>, everyMs: number): Promise<T> {
+  async pollUntil<T>(check: () => Promise<T | null>, everyMs: number): Promise<T> {
     for (;;) {
-      const news = Promise.withResolvers<void>();
-      this.#news = news;
-      const found = await look();
+      const nextEvent = Promise.withResolvers<void>();
+      this.#nextEvent = nextEvent;
+      const found = await check();
       if (found !== null) return found;
-      const timer = setTimeout(news.resolve, everyMs);
-      await news.promise;
+      const timer = setTimeout(nextEvent.resolve, everyMs);
+      await nextEvent.promise;
       clearTimeout(timer);
     }
   }
@@ -104,22 +104,25 @@ export class Monitor implements Disposable {
     this.#socket.destroy();
   }
 
-  #send(how: "execute" | "exec-oob", command: string, given: Arguments): Promise<unknown> {
+  #send(mode: "execute" | "exec-oob", command: string, args: Arguments): Promise<unknown> {
     if (this.#socket.destroyed) return Promise.reject(new Error("QEMU has ended"));
-    this.#ids += 1;
-    this.#socket.write(`${JSON.stringify({ [how]: command, arguments: given, id: this.#ids })}\n`);
-    return this.#answer(this.#ids, command);
+    this.#lastId += 1;
+    this.#socket.write(`${JSON.stringify({ [mode]: command, arguments: args, id: this.#lastId })}\n`);
+    return this.#waitForResponse(this.#lastId, command);
   }
 
-  async #answer(id: number, what: string): Promise<unknown> {
-    const answer = Promise.withResolvers<unknown>();
-    this.#asked.set(id, answer);
-    const timer = setTimeout(() => answer.reject(new Error(`QEMU does not answer ${what}`)), ANSWER_MS_MAX);
+  async #waitForResponse(id: number, what: string): Promise<unknown> {
+    const response = Promise.withResolvers<unknown>();
+    this.#pending.set(id, response);
+    const timer = setTimeout(
+      () => response.reject(new Error(`QEMU does not answer ${what}`)),
+      RESPONSE_TIMEOUT_MS,
+    );
     try {
-      return await answer.promise;
+      return await response.promise;
     } finally {
       clearTimeout(timer);
-      this.#asked.delete(id);
+      this.#pending.delete(id);
     }
   }
 
@@ -128,20 +131,20 @@ export class Monitor implements Disposable {
     this.#unread = lines.pop() ?? "";
     if (this.#unread.length > LINE_CHARS_MAX) this.#socket.destroy();
     for (const line of lines) {
-      const message = parsed(line);
-      if (!said.Check(message)) return void this.#socket.destroy();
+      const message = tryParseJson(line);
+      if (!messageChecker.Check(message)) return void this.#socket.destroy();
       if (message.event !== undefined) {
-        this.#news.resolve();
+        this.#nextEvent.resolve();
         this.#listener?.(message.event, message.data ?? {});
       }
-      const asked = this.#asked.get("QMP" in message ? GREETING : (message.id ?? -1));
-      if (message.error === undefined) asked?.resolve(message.return);
-      else asked?.reject(new Refused(message.error.desc));
+      const pending = this.#pending.get("QMP" in message ? GREETING_ID : (message.id ?? -1));
+      if (message.error === undefined) pending?.resolve(message.return);
+      else pending?.reject(new QmpCommandError(message.error.desc));
     }
   }
 }
 
-function parsed(line: string): unknown {
+function tryParseJson(line: string): unknown {
   try {
     return JSON.parse(line);
   } catch {

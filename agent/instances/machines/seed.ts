@@ -9,9 +9,9 @@ import { qemuImg } from "./disk-image.ts";
  *
  * @param directory Temporary directory, created and removed by this function.
  */
-export async function seedDisk(files: Readonly<Record<string, string>>, folder: string): Promise<Buffer> {
-  const [dir, disk] = [join(folder, "files"), join(folder, "disk")];
-  await rm(folder, { recursive: true, force: true });
+export async function seedDisk(files: Readonly<Record<string, string>>, directory: string): Promise<Buffer> {
+  const [dir, disk] = [join(directory, "files"), join(directory, "disk")];
+  await rm(directory, { recursive: true, force: true });
   await mkdir(dir, { recursive: true, mode: 0o700 });
   try {
     for (const [name, text] of Object.entries(files)) await writeFile(join(dir, name), text);
@@ -19,6 +19,6 @@ export async function seedDisk(files: Readonly<Record<string, string>>, folder: 
     await qemuImg(["convert", "-O", "raw", `json:${JSON.stringify(source)}`, disk]);
     return await readFile(disk);
   } finally {
-    await rm(folder, { recursive: true, force: true });
+    await rm(directory, { recursive: true, force: true });
   }
 }

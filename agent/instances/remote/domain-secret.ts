@@ -6,8 +6,8 @@ import { Type, type Static, type TSchema } from "typebox";
 import { Value } from "typebox/value";
 
 import { AppError } from "#shared/errors/app-error.ts";
-import { textOf } from "#shared/lib/text-bytes.ts";
-import { identityOf, type Identity } from "./identity.ts";
+import { decodeTextFile } from "#shared/lib/text-bytes.ts";
+import { deriveTlsIdentity, type TlsIdentity } from "./identity.ts";
 
 // Signed messages between clusters, in Ganeti's formats (design document "Moving instances between clusters"). A digest
 // is the HMAC-SHA-1 of a salt and a text.
@@ -22,14 +22,14 @@ const SIGNATURE = "X-Ganeti-Signature";
 /** Anyone who can read jobs sees the signed messages, so a short secret could be brute-forced. */
 const SECRET_CHARS_MIN = 20;
 const SECRET_BYTES_MAX = 4096;
-const OTHERS = 0o007;
+const OTHERS_MODE_MASK = 0o007;
 /** Validity of a generated key name, and the clock skew tolerated between clusters. */
-const NAME_MS = 86_400_000;
+const KEY_VALIDITY_MS = 86_400_000;
 
 const Hex = Type.String({ pattern: "^[0-9a-f]{1,128}$" });
 const Handshake = Type.Tuple([Type.Integer(), Hex, Hex]);
 const KeyName = Type.Tuple([Type.String({ pattern: "^x509-\\d{1,12}-[0-9a-f]{16}$" }), Hex, Hex]);
-const DiskPlace = Type.Tuple([
+const SignedEndpoint = Type.Tuple([
   Type.String({ minLength: 1, maxLength: 253 }),
   Type.Integer({ minimum: 1, maximum: 65_535 }),
   Hex,
@@ -38,7 +38,7 @@ const DiskPlace = Type.Tuple([
 ]);
 
 /** Where the receiving cluster listens for an instance. `magic` identifies the transfer. */
-export interface Place {
+export interface TransferEndpoint {
   readonly host: string;
   readonly port: number;
   readonly magic: string;
@@ -68,7 +68,8 @@ export class DomainSecret {
     const { mode, text } = await contentOf(path).catch((error: unknown) => {
       throw refuse(error instanceof Error ? error.message : String(error));
     });
-    if ((mode & OTHERS) !== 0) throw refuse("every user of this host may read it; take that away (chmod o=)");
+    if ((mode & OTHERS_MODE_MASK) !== 0)
+      throw refuse("every user of this host may read it; take that away (chmod o=)");
     const [secret = ""] = text.trim().split(/\s*[\r\n]\s*/);
     if (secret.length < SECRET_CHARS_MIN)
       throw refuse(`its first line is shorter than ${SECRET_CHARS_MIN} characters`);
@@ -80,16 +81,18 @@ export class DomainSecret {
   }
 
   checkHandshake(given: unknown): void {
-    const [version, digest, salt] = parsed(Handshake, given, "Invalid handshake");
+    const [version, digest, salt] = parse(Handshake, given, "Invalid handshake");
     if (!this.#isSigned(`${version}:${GREETING}`, digest, salt))
-      throw wrong("Invalid handshake: Hash didn't match, clusters don't share the same domain secret");
+      throw badParameters(
+        "Invalid handshake: Hash didn't match, clusters don't share the same domain secret",
+      );
     if (version !== PROTOCOL)
-      throw wrong(
+      throw badParameters(
         `Invalid handshake: Clusters don't have the same remote import/export protocol (local=${PROTOCOL}, remote=${version})`,
       );
   }
 
-  drawName(nowMs: number): string {
+  generateKeyName(nowMs: number): string {
     return `x509-${Math.floor(nowMs / 1000)}-${randomBytes(8).toString("hex")}`;
   }
 
@@ -97,17 +100,20 @@ export class DomainSecret {
     return [name, ...this.#sign(name)];
   }
 
-  nameIn(given: unknown): string {
-    const [name, digest, salt] = parsed(KeyName, given, "Invalid data for X509 key name");
-    if (!this.#isSigned(name, digest, salt)) throw wrong("HMAC for X509 key name is wrong");
+  verifyKeyName(given: unknown): string {
+    const [name, digest, salt] = parse(KeyName, given, "Invalid data for X509 key name");
+    if (!this.#isSigned(name, digest, salt)) throw badParameters("HMAC for X509 key name is wrong");
     return name;
   }
 
   /** Derives the TLS key and certificate for a key name. */
-  identityOf(name: string): Identity {
-    const drawnMs = Number(name.split("-")[1]) * 1000;
-    const times = { from: new Date(drawnMs - NAME_MS), until: new Date(drawnMs + NAME_MS) };
-    return identityOf(this.#secret, name, times);
+  identityOf(name: string): TlsIdentity {
+    const createdMs = Number(name.split("-")[1]) * 1000;
+    const times = {
+      from: new Date(createdMs - KEY_VALIDITY_MS),
+      until: new Date(createdMs + KEY_VALIDITY_MS),
+    };
+    return deriveTlsIdentity(this.#secret, name, times);
   }
 
   signCertificate(cert: string): string {
@@ -115,24 +121,26 @@ export class DomainSecret {
     return `${SIGNATURE}: ${salt}/${digest}\n\n${cert}`;
   }
 
-  certificateIn(given: string, nowMs: number): string {
+  verifyCertificate(given: string, nowMs: number): string {
     const [, salt = "", digest = ""] =
       /^X-Ganeti-Signature:\s*([0-9a-f]+)\/([0-9a-f]+)\s*$/im.exec(given) ?? [];
     let cert: X509Certificate;
     try {
       cert = new X509Certificate(given.slice(given.indexOf("-----BEGIN")));
     } catch {
-      throw wrong("Unable to load the X509 certificate of the other cluster");
+      throw badParameters("Unable to load the X509 certificate of the other cluster");
     }
     const text = cert.toString();
-    if (!this.#isSigned(text, digest, salt)) throw wrong("X509 certificate signature is invalid");
+    if (!this.#isSigned(text, digest, salt)) throw badParameters("X509 certificate signature is invalid");
     if (cert.validToDate.getTime() < nowMs)
-      throw wrong("Certificate is expired: prepare the instance anew, and compare the clusters' clocks");
+      throw badParameters(
+        "Certificate is expired: prepare the instance anew, and compare the clusters' clocks",
+      );
     return text;
   }
 
   /** Signs the endpoint once per disk, in Ganeti's per-disk format. */
-  signPlaces({ host, port, magic }: Place, count: number): Static<typeof DiskPlace>[] {
+  signEndpoints({ host, port, magic }: TransferEndpoint, count: number): Static<typeof SignedEndpoint>[] {
     return Array.from({ length: count }, (_, i) => [
       host,
       port,
@@ -142,16 +150,16 @@ export class DomainSecret {
   }
 
   /** Verifies the per-disk endpoints and returns the single endpoint that all disks must share. */
-  placeIn(given: readonly unknown[]): Place {
-    const places = given.map((one, i) => {
-      const [host, port, magic, digest, salt] = parsed(DiskPlace, one, `Target info for disk ${i}`);
+  verifyEndpoints(given: readonly unknown[]): TransferEndpoint {
+    const endpoints = given.map((one, i) => {
+      const [host, port, magic, digest, salt] = parse(SignedEndpoint, one, `Target info for disk ${i}`);
       if (!this.#isSigned(`${i}:${host}:${port}:${magic}`, digest, salt))
-        throw wrong(`Target info for disk ${i}: HMAC is wrong`);
+        throw badParameters(`Target info for disk ${i}: HMAC is wrong`);
       return { host, port, magic };
     });
-    const [first] = places;
-    if (first === undefined || places.some(({ magic }) => magic !== first.magic))
-      throw wrong("The disks of an instance go to one place together");
+    const [first] = endpoints;
+    if (first === undefined || endpoints.some(({ magic }) => magic !== first.magic))
+      throw badParameters("The disks of an instance go to one place together");
     return first;
   }
 
@@ -175,14 +183,15 @@ async function contentOf(path: string): Promise<{ readonly mode: number; readonl
   await using file = await open(path, "r");
   const { mode, size } = await file.stat();
   if (size > SECRET_BYTES_MAX) throw new Error(`it is larger than ${SECRET_BYTES_MAX} bytes`);
-  return { mode, text: textOf(await file.readFile()) };
+  return { mode, text: decodeTextFile(await file.readFile()) };
 }
 
-function parsed<S extends TSchema>(schema: S, given: unknown, what: string): Static<S> {
-  if (!Value.Check(schema, given)) throw wrong(`${what}: it is not in the form that clusters tell it in`);
+function parse<S extends TSchema>(schema: S, given: unknown, what: string): Static<S> {
+  if (!Value.Check(schema, given))
+    throw badParameters(`${what}: it is not in the form that clusters tell it in`);
   return given;
 }
 
-function wrong(rule: string): AppError {
+function badParameters(rule: string): AppError {
   return new AppError("bad_request", { field: "parameters", rule });
 }

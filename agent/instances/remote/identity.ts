@@ -14,17 +14,17 @@ const LONG_YEARS_FROM = 2050;
 const TAG = { integer: 0x02, bits: 0x03, text: 0x0c, shortTime: 0x17, longTime: 0x18, list: 0x30, set: 0x31 };
 
 /** The PEM-encoded key and certificate of one end of a transfer. */
-export interface Identity {
+export interface TlsIdentity {
   readonly key: string;
   readonly cert: string;
 }
 
 /** Derives a key and certificate deterministically from the secret, name and validity period. */
-export function identityOf(
+export function deriveTlsIdentity(
   secret: string,
   name: string,
   { from, until }: { readonly from: Date; readonly until: Date },
-): Identity {
+): TlsIdentity {
   const seed = Buffer.from(hkdfSync("sha256", secret, "", `muster transfer ${name}`, SEED_BYTES));
   const key = createPrivateKey({ key: Buffer.concat([PKCS8, seed]), format: "der", type: "pkcs8" });
   return {

@@ -9,21 +9,26 @@ import type { HostTask } from "#agent/ports/jobs.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { SystemUser } from "#agent/supervision/users.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
-import { AWAITED } from "#shared/instances/remote.ts";
+import { REMOTE_IMPORT_LOG_PREFIX } from "#shared/instances/remote.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { CommandOf } from "#shared/registry/commands.ts";
 import { REFUSAL_NAMES_MAX } from "#shared/registry/limits.ts";
 import { Count } from "#shared/registry/records/fields.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import { formed, isPlainUuid, PlainUuid } from "#agent/instances/names.ts";
-import { adopt, ARRIVING, renameDisks, type Storage } from "#agent/instances/storage.ts";
-import { Unpacking } from "#agent/instances/unpacking.ts";
-import { Door } from "./door.ts";
+import { parseOrBadRequest, isPlainUuid, PlainUuid } from "#agent/instances/names.ts";
+import {
+  adoptDirectory,
+  ARRIVING_SUFFIX,
+  renameDisks,
+  type InstanceStorage,
+} from "#agent/instances/storage.ts";
+import { ArchiveExtractor } from "#agent/instances/unpacking.ts";
+import { ImportListener } from "./door.ts";
 import { DomainSecret } from "./domain-secret.ts";
 
-const ANSWER_MS_MAX = 10_000;
+const QUORUM_TIMEOUT_MS = 10_000;
 /** Time limit for turning the received files into an instance. */
-const MAKE_MS_MAX = 120_000;
+const ADOPT_TIMEOUT_MS = 120_000;
 const RETRY_MS = 1000;
 /** Longer paths are truncated in the job log. */
 const PATH_CHARS_MAX = 100;
@@ -31,7 +36,7 @@ const PATH_CHARS_MAX = 100;
 type Create = CommandOf<"instance.create">;
 
 /** Parameters of the receive task. The registry validates the rest of the `create` command. */
-const Order = Type.Object({
+const ReceiveParams = Type.Object({
   create: Type.Object({
     uuid: PlainUuid,
     system: Type.String(),
@@ -45,8 +50,8 @@ interface Deps {
   readonly registry: Pick<Registry, "state" | "submit" | "readBarrier">;
   readonly clock: Clock;
   readonly self: MemberId;
-  readonly storage: Pick<Storage, "folderOf">;
-  /** Stops the reconciler from touching an instance's disks; see `InstanceKeeper`. */
+  readonly storage: Pick<InstanceStorage, "directoryOf">;
+  /** Stops the reconciler from touching an instance's disks; see `InstanceReconciler`. */
   readonly hold: (uuid: string, signal: AbortSignal) => Promise<Disposable>;
   readonly ownerOf: (system: string) => Promise<SystemUser | null>;
 }
@@ -55,7 +60,7 @@ interface Deps {
 export class RemoteReceiver implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #secretPath: string | null;
-  readonly #doors = new Set<Door>();
+  readonly #listeners = new Set<ImportListener>();
 
   constructor(deps: Deps, options: { readonly secretPath: string | null }) {
     this.#deps = deps;
@@ -63,99 +68,102 @@ export class RemoteReceiver implements AsyncDisposable {
   }
 
   /** Runs the receive task on the instance's future host. The instance is created stopped. */
-  async receive({ params, signal, tell }: HostTask): Promise<null> {
-    const { handshake, certificate } = formed(Order, params);
+  async receive({ params, signal, appendLog }: HostTask): Promise<null> {
+    const { handshake, certificate } = parseOrBadRequest(ReceiveParams, params);
     const create = params["create"] as Create;
     const { registry, clock, self } = this.#deps;
-    const arriving = this.#arriving(create);
-    await registry.readBarrier({ timeoutMs: ANSWER_MS_MAX, signal });
+    const stagingPath = this.#stagingPath(create);
+    await registry.readBarrier({ timeoutMs: QUORUM_TIMEOUT_MS, signal });
     // The instance already exists if this agent restarted during the task.
-    if (registry.state.instances.has(create.uuid)) return this.#place(create.uuid);
-    if (await isThere(arriving)) {
-      await rm(arriving, { recursive: true });
+    if (registry.state.instances.has(create.uuid)) return this.#adoptDisks(create.uuid);
+    if (await exists(stagingPath)) {
+      await rm(stagingPath, { recursive: true });
       throw refused("this host's agent was restarted while its disks came");
     }
 
     const secret = await DomainSecret.read(this.#secretPath);
     secret.checkHandshake(handshake);
-    const caller = secret.certificateIn(certificate, clock.now());
-    const identity = secret.identityOf(secret.drawName(clock.now()));
+    const caller = secret.verifyCertificate(certificate, clock.now());
+    const identity = secret.identityOf(secret.generateKeyName(clock.now()));
     const magic = randomBytes(16).toString("hex");
-    const door = new Door(
+    const listener = new ImportListener(
       {
         clock,
-        keep: async (content, disks) => {
-          const leftOut = await this.#keep(create, content, disks);
-          if (leftOut.length > 0) tell(`left out, as they lead out of its home: ${namesOf(leftOut)}`);
+        store: async (content, disks) => {
+          const skippedLinks = await this.#storeArchive(create, content, disks);
+          if (skippedLinks.length > 0)
+            appendLog(`left out, as they lead out of its home: ${namesOf(skippedLinks)}`);
         },
-        take: () => this.#make(create, signal),
+        commit: () => this.#commit(create, signal),
       },
       { magic, identity, caller },
     );
-    this.#doors.add(door);
-    const stop = (): void => door.giveUp(signal.reason);
+    this.#listeners.add(listener);
+    const stop = (): void => listener.abort(signal.reason);
     signal.addEventListener("abort", stop, { once: true });
     try {
       const host = registry.state.members.get(self)?.addr ?? "";
-      const port = await door.open(host).catch((error: unknown) => {
+      const port = await listener.open(host).catch((error: unknown) => {
         throw refused(`this host cannot listen at its address ${host} (${String(error)})`);
       });
-      const disks = secret.signPlaces({ host, port, magic }, create.disks.length);
-      tell(AWAITED + JSON.stringify({ disks, x509_ca: secret.signCertificate(identity.cert) }));
-      await door.over;
+      const disks = secret.signEndpoints({ host, port, magic }, create.disks.length);
+      appendLog(
+        REMOTE_IMPORT_LOG_PREFIX + JSON.stringify({ disks, x509_ca: secret.signCertificate(identity.cert) }),
+      );
+      await listener.completion;
     } catch (error) {
       // Keep the disks if the instance may have been created.
-      if (!isKind(error, "outcome_unknown")) await rm(arriving, { recursive: true, force: true });
+      if (!isKind(error, "outcome_unknown")) await rm(stagingPath, { recursive: true, force: true });
       throw error;
     } finally {
       signal.removeEventListener("abort", stop);
-      void this.#close(door);
+      void this.#close(listener);
     }
     return null;
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    await Promise.all([...this.#doors].map((door) => door[Symbol.asyncDispose]()));
+    await Promise.all([...this.#listeners].map((listener) => listener[Symbol.asyncDispose]()));
   }
 
-  async #close(door: Door): Promise<void> {
-    await door.linger();
-    this.#doors.delete(door);
-    await door[Symbol.asyncDispose]();
+  async #close(listener: ImportListener): Promise<void> {
+    await listener.linger();
+    this.#listeners.delete(listener);
+    await listener[Symbol.asyncDispose]();
   }
 
-  #arriving({ uuid, disk_template: diskTemplate }: Pick<Create, "uuid" | "disk_template">): string {
-    return `${this.#deps.storage.folderOf({ uuid, diskTemplate })}${ARRIVING}`;
+  #stagingPath({ uuid, disk_template: diskTemplate }: Pick<Create, "uuid" | "disk_template">): string {
+    return `${this.#deps.storage.directoryOf({ uuid, diskTemplate })}${ARRIVING_SUFFIX}`;
   }
 
   /** Unpacks the received archive and returns the links that were skipped. */
-  async #keep(
+  async #storeArchive(
     create: Create,
     content: AsyncIterable<Uint8Array>,
     files: readonly string[],
   ): Promise<readonly string[]> {
     if (files.length !== create.disks.length || !files.every(isPlainUuid))
       throw refused("it has other disks than was said");
-    const arriving = this.#arriving(create);
+    const stagingPath = this.#stagingPath(create);
     const diskMax = Math.max(0, ...create.disks.map(({ size }) => size));
     const owner = await this.#deps.ownerOf(create.system);
-    await using archive = await Unpacking.into(arriving, { diskMax, owner, keepsLinks: false });
-    for await (const piece of content) await archive.write(piece);
-    const leftOut = await archive.finish();
-    await renameDisks(arriving, create.disks, files);
-    return leftOut;
+    await using archive = await ArchiveExtractor.into(stagingPath, { diskMax, owner, keepsLinks: false });
+    for await (const chunk of content) await archive.write(chunk);
+    const skippedLinks = await archive.finish();
+    await renameDisks(stagingPath, create.disks, files);
+    return skippedLinks;
   }
 
   /** Creates the instance from the received disks. Rejects with `outcome_unknown` if it may exist despite an error. */
-  async #make(create: Create, signal: AbortSignal): Promise<void> {
+  async #commit(create: Create, signal: AbortSignal): Promise<void> {
     const { registry } = this.#deps;
     await this.#create(create, signal);
     try {
-      await this.#place(create.uuid);
+      await this.#adoptDisks(create.uuid);
     } catch (error) {
       await registry.submit(
         { type: "instance.delete", uuid: create.uuid },
-        { by: "agent", timeoutMs: ANSWER_MS_MAX },
+        { by: "agent", timeoutMs: QUORUM_TIMEOUT_MS },
       );
       throw error;
     }
@@ -166,12 +174,12 @@ export class RemoteReceiver implements AsyncDisposable {
     const { registry, clock } = this.#deps;
     for (;;) {
       try {
-        const { result } = await registry.submit(create, { by: "agent", timeoutMs: ANSWER_MS_MAX });
+        const { result } = await registry.submit(create, { by: "agent", timeoutMs: QUORUM_TIMEOUT_MS });
         if (result.ok || registry.state.instances.has(create.uuid)) return;
         throw AppError.of(result.refusal);
       } catch (error) {
-        const isOpen = isKind(error, "outcome_unknown") || isKind(error, "quorum_lost");
-        if (!isOpen) throw error;
+        const isUndecided = isKind(error, "outcome_unknown") || isKind(error, "quorum_lost");
+        if (!isUndecided) throw error;
         if (signal.aborted) throw new AppError("outcome_unknown", { key: null });
         await clock.sleep(RETRY_MS, signal).catch(() => undefined);
       }
@@ -179,12 +187,13 @@ export class RemoteReceiver implements AsyncDisposable {
   }
 
   /** Moves the received files into the instance's directory. Idempotent. */
-  async #place(uuid: string): Promise<null> {
+  async #adoptDisks(uuid: string): Promise<null> {
     const { registry, storage, hold } = this.#deps;
-    using _held = await hold(uuid, AbortSignal.timeout(MAKE_MS_MAX));
+    using _held = await hold(uuid, AbortSignal.timeout(ADOPT_TIMEOUT_MS));
     const instance = registry.state.instances.get(uuid) as Instance;
-    const folder = storage.folderOf(instance);
-    if (await isThere(`${folder}${ARRIVING}`)) await adopt(`${folder}${ARRIVING}`, folder, instance);
+    const directory = storage.directoryOf(instance);
+    if (await exists(`${directory}${ARRIVING_SUFFIX}`))
+      await adoptDirectory(`${directory}${ARRIVING_SUFFIX}`, directory, instance);
     return null;
   }
 }
@@ -200,7 +209,7 @@ function refused(reason: string): AppError {
   return new AppError("change_refused", { what: "take the instance", reason });
 }
 
-function isThere(path: string): Promise<boolean> {
+function exists(path: string): Promise<boolean> {
   return access(path).then(
     () => true,
     () => false,

@@ -13,20 +13,20 @@ import type { Registry } from "#agent/ports/registry.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import type { Command } from "#shared/registry/commands.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import type { Packing } from "#agent/instances/archive.ts";
-import { formed, PlainUuid } from "#agent/instances/names.ts";
-import { DISKS_HEADER, SILENT_MS_MAX } from "./door.ts";
-import { DomainSecret, type Place } from "./domain-secret.ts";
-import type { Identity } from "./identity.ts";
+import type { ArchiveStream } from "#agent/instances/archive.ts";
+import { parseOrBadRequest, PlainUuid } from "#agent/instances/names.ts";
+import { DISKS_HEADER, TRANSFER_IDLE_TIMEOUT_MS } from "./door.ts";
+import { DomainSecret, type TransferEndpoint } from "./domain-secret.ts";
+import type { TlsIdentity } from "./identity.ts";
 
-const ANSWER_MS_MAX = 30_000;
+const QUORUM_TIMEOUT_MS = 30_000;
 /** Total time for which the commit request to the receiving cluster is retried. */
-const ASK_MS_MAX = 120_000;
-const ANSWER_EACH_MS_MAX = 30_000;
+const COMMIT_TIMEOUT_MS = 120_000;
+const REQUEST_TIMEOUT_MS = 30_000;
 const RETRY_MS = 1000;
 
 /** Parameters of the send task. Parts signed by the other cluster are verified with the shared secret. */
-const Order = Type.Object({
+const SendParams = Type.Object({
   uuid: PlainUuid,
   leaves: Type.Boolean(),
   disks: Type.Array(Type.Unknown()),
@@ -38,13 +38,13 @@ interface Deps {
   readonly registry: Pick<Registry, "state" | "submit">;
   readonly clock: Clock;
   readonly log: Log;
-  readonly pack: (uuid: string, signal: AbortSignal) => Promise<Packing>;
-  /** Keeps an instance stopped until the result is disposed; see `InstanceKeeper`. */
+  readonly pack: (uuid: string, signal: AbortSignal) => Promise<ArchiveStream>;
+  /** Keeps an instance stopped until the result is disposed; see `InstanceReconciler`. */
   readonly hold: (uuid: string, signal: AbortSignal) => Promise<Disposable>;
 }
 
 /** The receiver's endpoint and the credentials for mutual TLS. */
-interface Peer extends Place, Identity {
+interface Peer extends TransferEndpoint, TlsIdentity {
   readonly ca: string;
 }
 
@@ -61,7 +61,7 @@ export class RemoteSender {
   /** Runs the prepare task, which returns this cluster's handshake and certificate in Ganeti's format. */
   async prepare(): Promise<object> {
     const secret = await DomainSecret.read(this.#secretPath);
-    const name = secret.drawName(this.#deps.clock.now());
+    const name = secret.generateKeyName(this.#deps.clock.now());
     return {
       handshake: secret.handshake(),
       x509_key_name: secret.signName(name),
@@ -70,22 +70,22 @@ export class RemoteSender {
   }
 
   /** Runs the send task, which follows the prepare task. */
-  async send({ params, signal, tell }: HostTask): Promise<null> {
-    const { uuid, leaves, ...to } = formed(Order, params);
+  async send({ params, signal, appendLog }: HostTask): Promise<null> {
+    const { uuid, leaves, ...to } = parseOrBadRequest(SendParams, params);
     const secret = await DomainSecret.read(this.#secretPath);
-    const place = secret.placeIn(to.disks);
-    const ca = secret.certificateIn(to.certificate, this.#deps.clock.now());
-    const peer = { ...place, ...secret.identityOf(secret.nameIn(to.key)), ca };
+    const endpoint = secret.verifyEndpoints(to.disks);
+    const ca = secret.verifyCertificate(to.certificate, this.#deps.clock.now());
+    const peer = { ...endpoint, ...secret.identityOf(secret.verifyKeyName(to.key)), ca };
     // A stopped instance may already have been handed over by a previous agent run.
-    const isDown = leaves && this.#demand(uuid).wanted !== "up";
-    if (isDown && (await this.#isTaken(peer))) return null;
+    const isDown = leaves && this.#requireInstance(uuid).wanted !== "up";
+    if (isDown && (await this.#isCommitted(peer))) return null;
     try {
-      await this.#sendTo(peer, { uuid, leaves }, { signal, tell });
+      await this.#sendTo(peer, { uuid, leaves }, { signal, appendLog });
     } catch (error) {
       if (!isDown || !isKind(error, "change_refused")) throw error;
       const { what, reason } = error.facts;
-      const look = "it stays down: look whether the other cluster has it before you start it here";
-      throw new AppError("change_refused", { what, reason: `${reason}; ${look}` });
+      const advice = "it stays down: look whether the other cluster has it before you start it here";
+      throw new AppError("change_refused", { what, reason: `${reason}; ${advice}` });
     }
     return null;
   }
@@ -93,26 +93,26 @@ export class RemoteSender {
   async #sendTo(
     peer: Peer,
     { uuid, leaves }: { readonly uuid: string; readonly leaves: boolean },
-    { signal, tell }: Pick<HostTask, "signal" | "tell">,
+    { signal, appendLog }: Pick<HostTask, "signal" | "appendLog">,
   ): Promise<void> {
-    const { name, disks } = this.#demand(uuid);
+    const { name, disks } = this.#requireInstance(uuid);
     const files = disks.map((disk) => disk.uuid).join();
-    const delivery = ask(peer, "PUT", { expect: "100-continue", [DISKS_HEADER]: files });
-    const answer = answerOf(delivery);
-    answer.catch(() => undefined); // The request may fail before its response is awaited.
+    const delivery = openRequest(peer, "PUT", { expect: "100-continue", [DISKS_HEADER]: files });
+    const response = readResponse(delivery);
+    response.catch(() => undefined); // The request may fail before its response is awaited.
     signal.addEventListener("abort", () => delivery.destroy(), { once: true });
     try {
       delivery.flushHeaders();
       // Do not stop the instance until the receiver is known to be reachable.
       await once(delivery, "continue", { signal }).catch((error: unknown) => {
-        throw broken(peer, error);
+        throw connectionError(peer, error);
       });
-      tell(`${name} is ended, and sent to ${peer.host}:${peer.port}`);
+      appendLog(`${name} is ended, and sent to ${peer.host}:${peer.port}`);
       using _held = await this.#deps.hold(uuid, signal);
-      await this.#deliver(delivery, answer, peer, await this.#deps.pack(uuid, signal));
-      tell("the other cluster has all of its disks");
+      await this.#deliver(delivery, response, peer, await this.#deps.pack(uuid, signal));
+      appendLog("the other cluster has all of its disks");
       signal.throwIfAborted();
-      await this.#giveUp(uuid, { leaves, peer, signal });
+      await this.#commitTransfer(uuid, { leaves, peer, signal });
     } finally {
       delivery.destroy();
     }
@@ -120,18 +120,18 @@ export class RemoteSender {
 
   async #deliver(
     delivery: ClientRequest,
-    answer: Promise<Answer>,
+    response: Promise<PeerResponse>,
     peer: Peer,
-    archive: Packing,
+    archive: ArchiveStream,
   ): Promise<void> {
     try {
       await pipeline(archive.content, delivery, { end: false });
-      if (!(await archive.isWhole)) throw new Error("its disks cannot be read");
+      if (!(await archive.isComplete)) throw new Error("its disks cannot be read");
       delivery.end();
-      const { status, reason } = await answer;
+      const { status, reason } = await response;
       if (status !== 200) throw refused(reason);
     } catch (error) {
-      throw error instanceof AppError ? error : broken(peer, error);
+      throw error instanceof AppError ? error : connectionError(peer, error);
     } finally {
       archive.stop();
     }
@@ -141,22 +141,22 @@ export class RemoteSender {
    * Resolves once the other cluster has created the instance. A refusal restores its local state; an unknown outcome
    * leaves it stopped. Both reject.
    */
-  async #giveUp(
+  async #commitTransfer(
     uuid: string,
     { leaves, peer, signal }: { readonly leaves: boolean; readonly peer: Peer; readonly signal: AbortSignal },
   ): Promise<void> {
-    const { name, wanted } = this.#demand(uuid);
-    const ends = leaves && wanted === "up";
-    if (ends) await this.#stop(uuid);
+    const { name, wanted: desired } = this.#requireInstance(uuid);
+    const mustStop = leaves && desired === "up";
+    if (mustStop) await this.#stop(uuid);
     const refusal = await this.#handOver(name, peer, signal);
     if (refusal === null) return;
-    if (ends) await this.#resume(uuid);
+    if (mustStop) await this.#resume(uuid);
     throw refused(refusal);
   }
 
   async #stop(uuid: string): Promise<void> {
     try {
-      await this.#say({ type: "instance.stop", uuid });
+      await this.#submit({ type: "instance.stop", uuid });
     } catch (error) {
       await this.#resume(uuid);
       throw error;
@@ -166,10 +166,10 @@ export class RemoteSender {
   /** Returns the other cluster's reason for refusing the instance, or null once it has created it. */
   async #handOver(name: string, peer: Peer, signal: AbortSignal): Promise<string | null> {
     const { clock, log } = this.#deps;
-    const untilMs = clock.monotonicMs() + ASK_MS_MAX;
+    const untilMs = clock.monotonicMs() + COMMIT_TIMEOUT_MS;
     while (clock.monotonicMs() < untilMs && !signal.aborted) {
       try {
-        const { status, reason } = await this.#question(peer);
+        const { status, reason } = await this.#requestCommit(peer);
         return status === 200 ? null : reason;
       } catch (err) {
         log.warn(
@@ -183,52 +183,55 @@ export class RemoteSender {
     throw new AppError("change_refused", { what: `send ${name}`, reason });
   }
 
-  async #isTaken(peer: Peer): Promise<boolean> {
-    return this.#question(peer).then(
+  async #isCommitted(peer: Peer): Promise<boolean> {
+    return this.#requestCommit(peer).then(
       ({ status }) => status === 200,
       () => false, // The receiver is not listening.
     );
   }
 
-  async #question(peer: Peer): Promise<Answer> {
-    const question = ask(peer, "POST", {});
-    const over = new AbortController();
-    this.#deps.clock.sleep(ANSWER_EACH_MS_MAX, over.signal).then(
-      () => question.destroy(new Error("no answer")),
+  async #requestCommit(peer: Peer): Promise<PeerResponse> {
+    const request = openRequest(peer, "POST", {});
+    const finished = new AbortController();
+    this.#deps.clock.sleep(REQUEST_TIMEOUT_MS, finished.signal).then(
+      () => request.destroy(new Error("no answer")),
       () => undefined, // The response arrived in time.
     );
     try {
-      question.end();
-      return await answerOf(question);
+      request.end();
+      return await readResponse(request);
     } finally {
-      over.abort();
+      finished.abort();
     }
   }
 
   async #resume(uuid: string): Promise<void> {
-    await this.#say({ type: "instance.start", uuid }).catch((err: unknown) =>
+    await this.#submit({ type: "instance.start", uuid }).catch((err: unknown) =>
       this.#deps.log.warn({ err, instance: uuid }, "failed to restart an instance after a failed transfer"),
     );
   }
 
-  async #say(command: Command): Promise<void> {
-    const { result } = await this.#deps.registry.submit(command, { by: "agent", timeoutMs: ANSWER_MS_MAX });
+  async #submit(command: Command): Promise<void> {
+    const { result } = await this.#deps.registry.submit(command, {
+      by: "agent",
+      timeoutMs: QUORUM_TIMEOUT_MS,
+    });
     if (!result.ok) throw AppError.of(result.refusal);
   }
 
-  #demand(uuid: string): Instance {
+  #requireInstance(uuid: string): Instance {
     const instance = this.#deps.registry.state.instances.get(uuid);
     if (instance === undefined) throw new AppError("instance_not_found", { instance: uuid });
     return instance;
   }
 }
 
-interface Answer {
+interface PeerResponse {
   readonly status: number;
   readonly reason: string;
 }
 
-function ask(
+function openRequest(
   { host, port, magic, key, cert, ca }: Peer,
   method: "PUT" | "POST",
   headers: Readonly<Record<string, string>>,
@@ -246,19 +249,21 @@ function ask(
     checkServerIdentity: () => undefined,
     minVersion: "TLSv1.3",
     agent: false,
-    timeout: SILENT_MS_MAX,
+    timeout: TRANSFER_IDLE_TIMEOUT_MS,
   });
-  request.on("timeout", () => request.destroy(new Error(`nothing has come for ${SILENT_MS_MAX / 1000} s`)));
+  request.on("timeout", () =>
+    request.destroy(new Error(`nothing has come for ${TRANSFER_IDLE_TIMEOUT_MS / 1000} s`)),
+  );
   request.on("error", () => undefined); // Errors surface where the response is awaited.
   return request;
 }
 
-async function answerOf(request: ClientRequest): Promise<Answer> {
+async function readResponse(request: ClientRequest): Promise<PeerResponse> {
   const [response] = (await once(request, "response")) as [IncomingMessage];
   return { status: response.statusCode ?? 0, reason: await text(response) };
 }
 
-function broken({ host, port }: Place, error: unknown): AppError {
+function connectionError({ host, port }: TransferEndpoint, error: unknown): AppError {
   const cause = error instanceof Error ? error.message : String(error);
   return new AppError("change_refused", {
     what: "send the instance",

@@ -2,8 +2,8 @@ import { hash } from "node:crypto";
 import type { FileHandle } from "node:fs/promises";
 
 import { WorkloadPath } from "#agent/files/workload-path.ts";
-import { writtenIn } from "#agent/instances/machines/extents.ts";
-import { BLOCK_BYTES, type Run } from "#shared/instances/blocks.ts";
+import { allocatedBlocks } from "#agent/instances/machines/extents.ts";
+import { BLOCK_BYTES, type BlockRange } from "#shared/instances/blocks.ts";
 
 /** Block-level access to a disk file. QEMU may be using it concurrently, and may have replaced it with anything. */
 export class DiskFile implements AsyncDisposable {
@@ -18,14 +18,14 @@ export class DiskFile implements AsyncDisposable {
   /** @param disk `size` is in MiB. */
   static async open(
     disk: { readonly path: string; readonly size: number },
-    to: "read" | "write",
+    mode: "read" | "write",
   ): Promise<DiskFile> {
-    const file = await WorkloadPath.entry(disk.path).open(to === "read" ? "read" : "update");
+    const file = await WorkloadPath.entry(disk.path).open(mode === "read" ? "read" : "update");
     return new DiskFile(file, (disk.size * 2 ** 20) / BLOCK_BYTES);
   }
 
-  async written(): Promise<Run[]> {
-    return this.blocks === 0 ? [] : writtenIn(this.#file.fd);
+  async written(): Promise<BlockRange[]> {
+    return this.blocks === 0 ? [] : allocatedBlocks(this.#file.fd);
   }
 
   async read(block: number, into = Buffer.allocUnsafe(BLOCK_BYTES)): Promise<Buffer> {

@@ -4,8 +4,8 @@ import { Type, type Static } from "typebox";
 import { Value } from "typebox/value";
 
 import { WorkloadPath } from "#agent/files/workload-path.ts";
-import { writeWhole } from "#agent/files/whole-file.ts";
-import { laterWriter, withWriter, Writers } from "#shared/instances/writers.ts";
+import { writeFileAtomic } from "#agent/files/whole-file.ts";
+import { laterWriter, withWriter, DiskWriters } from "#shared/instances/writers.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -15,37 +15,37 @@ const FILE = "history.json";
 const FORMAT = 1;
 
 /** Records which hosts have written a guest's disks. Stored next to the disks if several hosts may run it. */
-const History = Type.Object({
+const WriterHistory = Type.Object({
   /** Exports include the history file, so it is ignored if this UUID is another instance's. */
   uuid: Type.String(),
-  writers: Writers,
+  writers: DiskWriters,
   /** Set until a replica's first full sync: the replica's `madeAt`, or 0 if its disks were lost. */
   unfinished: Type.Optional(Type.Integer()),
 });
-export type History = Readonly<Static<typeof History>>;
+export type WriterHistory = Readonly<Static<typeof WriterHistory>>;
 
-class NewerHistory extends Error {}
+class NewerFormatError extends Error {}
 
 /** Returns null if the instance has no history file. */
-export async function readHistory(folder: string, uuid: string): Promise<History | null> {
-  const path = join(folder, FILE);
+export async function readHistory(directory: string, uuid: string): Promise<WriterHistory | null> {
+  const path = join(directory, FILE);
   const text = await WorkloadPath.entry(path)
     .readText()
     .catch(() => null);
   if (text === null) return null;
   const { format = FORMAT, ...found } = fieldsOf(text);
   if (typeof format === "number" && format > FORMAT)
-    throw new NewerHistory(
+    throw new NewerFormatError(
       `${path} has format ${format}, and this agent reads format ${FORMAT}; upgrade muster`,
     );
-  if (format !== FORMAT || !Value.Check(History, found))
+  if (format !== FORMAT || !Value.Check(WriterHistory, found))
     throw new Error(`${path} is damaged; remove it if these disks are the newest`);
   return found.uuid === uuid ? found : null;
 }
 
 /** A `catch` handler for replicas, which rebuild a damaged history but must not overwrite one of a newer format. */
 export function nullIfDamaged(error: unknown): null {
-  if (error instanceof NewerHistory) throw error;
+  if (error instanceof NewerFormatError) throw error;
   return null;
 }
 
@@ -57,23 +57,23 @@ function fieldsOf(text: string): Readonly<Record<string, unknown>> {
   }
 }
 
-export function writeHistory(folder: string, history: History): Promise<void> {
-  return writeWhole(join(folder, FILE), `${JSON.stringify({ format: FORMAT, ...history })}\n`, 0o600);
+export function writeHistory(directory: string, history: WriterHistory): Promise<void> {
+  return writeFileAtomic(join(directory, FILE), `${JSON.stringify({ format: FORMAT, ...history })}\n`, 0o600);
 }
 
 /**
  * Records the instance's host as the disks' writer. Rejects if the history has a writer newer than the local registry.
  */
-export async function claim(
-  folder: string,
+export async function claimDisks(
+  directory: string,
   { uuid, term, host }: Instance,
   state: Readonly<RegistryState>,
-): Promise<Writers> {
-  const { writers: before = [] } = (await readHistory(folder, uuid)) ?? {};
+): Promise<DiskWriters> {
+  const { writers: before = [] } = (await readHistory(directory, uuid)) ?? {};
   const later = laterWriter(before, state.index);
   if (later !== undefined)
     throw new Error(`its disks were taken over by ${later.host}, of which this cluster does not know`);
   const writers = withWriter(before, { term, host: nameOf(state, host ?? "") });
-  if (writers !== before) await writeHistory(folder, { uuid, writers });
+  if (writers !== before) await writeHistory(directory, { uuid, writers });
   return writers;
 }

@@ -1,8 +1,8 @@
 import { Type } from "typebox";
 
 import { PlainUuid } from "#agent/instances/names.ts";
-import { Run, RUNS_MAX } from "#shared/instances/blocks.ts";
-import { Writers } from "#shared/instances/writers.ts";
+import { BlockRange, BLOCK_RANGES_MAX } from "#shared/instances/blocks.ts";
+import { DiskWriters } from "#shared/instances/writers.ts";
 
 // Requests that an instance's host sends to the host of its disk replica, in this order.
 
@@ -12,19 +12,19 @@ export const WRITE = "instances.replica.write";
 export const FINISH = "instances.replica.finish";
 
 /** Maximum number of blocks per request. */
-export const COMPARED_MAX = 64;
-export const WRITTEN_MAX = 4;
+export const COMPARE_BLOCKS_MAX = 64;
+export const WRITE_BLOCKS_MAX = 4;
 
 const Index = Type.Integer({ minimum: 0 });
 
-export const Opening = Type.Object({
+export const OpenRequest = Type.Object({
   uuid: PlainUuid,
   epoch: Index,
-  writers: Writers,
+  writers: DiskWriters,
   /** The TLS key with which QEMU will mirror the guest's writes. Null if the guest is stopped. */
   key: Type.Union([Type.String({ pattern: "^[0-9a-f]{64}$" }), Type.Null()]),
 });
-export const Opened = Type.Object({
+export const OpenResponse = Type.Object({
   /** Session ID, so that delayed requests from an earlier resync have no effect. */
   session: Type.String(),
   /** The port that accepts mirrored writes, or 0 if there is none. */
@@ -32,7 +32,7 @@ export const Opened = Type.Object({
   /** Whether the replica was ever fully synced. If not, it may lack more than the tracked changes. */
   wasWhole: Type.Boolean(),
   /** The replica's allocated blocks, by disk UUID. */
-  written: Type.Record(PlainUuid, Type.Array(Run, { maxItems: RUNS_MAX })),
+  written: Type.Record(PlainUuid, Type.Array(BlockRange, { maxItems: BLOCK_RANGES_MAX })),
 });
 
 export const Session = Type.Object({ uuid: PlainUuid, session: Type.String() });
@@ -42,7 +42,10 @@ const Blocks = (max: number) => ({
   blocks: Type.Array(Index, { maxItems: max }),
 });
 /** The response lists the blocks whose hashes differ on the replica. */
-export const Comparing = Type.Object({ ...Blocks(COMPARED_MAX), hashes: Type.Array(Type.String()) });
-export const Differing = Type.Array(Index, { maxItems: COMPARED_MAX });
+export const CompareRequest = Type.Object({
+  ...Blocks(COMPARE_BLOCKS_MAX),
+  hashes: Type.Array(Type.String()),
+});
+export const CompareResponse = Type.Array(Index, { maxItems: COMPARE_BLOCKS_MAX });
 /** Block data is in base64. The response is sent once the blocks are on disk. */
-export const Writing = Type.Object({ ...Blocks(WRITTEN_MAX), data: Type.Array(Type.String()) });
+export const WriteRequest = Type.Object({ ...Blocks(WRITE_BLOCKS_MAX), data: Type.Array(Type.String()) });

@@ -20,9 +20,9 @@ export function parseMemInfo(text: string): Memory | null {
 
 /** Returns the machine's memory, capped by the cgroup limit. */
 export async function readMemory(machine: Machine): Promise<Memory> {
-  const whole = parseMemInfo((await machine.text("/proc/meminfo")) ?? "");
-  if (whole === null) throw new Error("/proc/meminfo cannot be read");
+  const system = parseMemInfo((await machine.text("/proc/meminfo")) ?? "");
+  if (system === null) throw new Error("/proc/meminfo cannot be read");
   const limit = await memoryLimit(machine);
-  if (limit === null) return whole;
-  return { total: Math.min(whole.total, limit.total), free: Math.min(whole.free, limit.free) };
+  if (limit === null) return system;
+  return { total: Math.min(system.total, limit.total), free: Math.min(system.free, limit.free) };
 }

@@ -8,7 +8,7 @@ import { byText } from "#shared/lib/order.ts";
 import type { HostAddress } from "#shared/model/hardware.ts";
 
 /** Interface details are cached because reading the speed queries each driver. */
-const READ_AGAIN_MS = 60_000;
+const LINK_CACHE_TTL_MS = 60_000;
 
 /** Details of one interface from /sys/class/net. */
 export interface Link {
@@ -30,7 +30,7 @@ export function hostAddresses(
   found: Readonly<Record<string, readonly NetworkInterfaceInfo[] | undefined>>,
   links: ReadonlyMap<string, Link>,
 ): readonly HostAddress[] {
-  const usual: HostAddress[] = [];
+  const external: HostAddress[] = [];
   const loopback: HostAddress[] = [];
   for (const [name, infos] of Object.entries(found)) {
     const device = deviceOf(name);
@@ -51,11 +51,11 @@ export function hostAddresses(
         speed_mbps: link?.speedMbps ?? null,
         bridge: link?.bridge ?? false,
       };
-      (range === "loopback" ? loopback : usual).push(address);
+      (range === "loopback" ? loopback : external).push(address);
     }
   }
-  const kept = usual.length === 0 ? loopback : usual;
-  return kept
+  const selected = external.length === 0 ? loopback : external;
+  return selected
     .toSorted(
       (a, b) => byText(a.if_name, b.if_name) || byText(a.format, b.format) || byText(a.address, b.address),
     )
@@ -66,7 +66,7 @@ export function hostAddresses(
 export class NetworkProbe {
   readonly #machine: Machine;
   readonly #monotonicMs: () => number;
-  #read: { readonly atMs: number; readonly links: ReadonlyMap<string, Link> } | null = null;
+  #cache: { readonly atMs: number; readonly links: ReadonlyMap<string, Link> } | null = null;
 
   constructor(machine: Machine, monotonicMs: () => number) {
     this.#machine = machine;
@@ -85,11 +85,11 @@ export class NetworkProbe {
   /** Returns cached link details, rereading them when they expire or the set of interfaces changes. */
   async #links(names: readonly string[]): Promise<ReadonlyMap<string, Link>> {
     const nowMs = this.#monotonicMs();
-    const known = this.#read;
-    const same = known?.links.size === names.length && names.every((name) => known.links.has(name));
-    if (known !== null && same && nowMs - known.atMs < READ_AGAIN_MS) return known.links;
+    const cached = this.#cache;
+    const same = cached?.links.size === names.length && names.every((name) => cached.links.has(name));
+    if (cached !== null && same && nowMs - cached.atMs < LINK_CACHE_TTL_MS) return cached.links;
     const links = await readLinks(this.#machine, names);
-    this.#read = { atMs: nowMs, links };
+    this.#cache = { atMs: nowMs, links };
     return links;
   }
 }
@@ -97,12 +97,12 @@ export class NetworkProbe {
 async function readLinks(machine: Machine, names: readonly string[]): Promise<ReadonlyMap<string, Link>> {
   const links = new Map<string, Link>();
   for (const name of names) {
-    const folder = `/sys/class/net/${name}`;
-    const speed = Number((await machine.text(`${folder}/speed`)) ?? Number.NaN);
+    const directory = `/sys/class/net/${name}`;
+    const speed = Number((await machine.text(`${directory}/speed`)) ?? Number.NaN);
     links.set(name, {
-      mac: realMac((await machine.text(`${folder}/address`)) ?? ""),
+      mac: realMac((await machine.text(`${directory}/address`)) ?? ""),
       speedMbps: speed > 0 ? speed : null, // The driver reports −1 for an unknown speed.
-      bridge: await machine.exists(`${folder}/bridge`),
+      bridge: await machine.exists(`${directory}/bridge`),
     });
   }
   return links;

@@ -1,7 +1,13 @@
 import { dirname } from "node:path";
 
-import type { Machine, Space } from "#agent/inventory/machine.ts";
-import { isRotational, mountOf, parseMountInfo, unfolded, type Mount } from "#agent/inventory/mounts.ts";
+import type { Machine, FilesystemSpace } from "#agent/inventory/machine.ts";
+import {
+  isRotational,
+  mountOf,
+  parseMountInfo,
+  underlyingMount,
+  type Mount,
+} from "#agent/inventory/mounts.ts";
 import { Probe } from "#agent/inventory/probe.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { StoragePaths } from "#agent/ports/inventory.ts";
@@ -16,7 +22,7 @@ const HUNG_MOUNTS_MAX = 2;
 
 type Measured = Pick<StoragePath, "size" | "free" | "filesystem" | "device" | "mount_point" | "rotational">;
 
-const NOTHING: Measured = {
+const UNMEASURED: Measured = {
   size: null,
   free: null,
   filesystem: null,
@@ -55,9 +61,9 @@ export class StorageProbe {
 
   /** The latest measurements; fields are null for a directory that was never measured. */
   get value(): StoragePath[] {
-    return this.#folders().map(({ kind, path }) => {
+    return this.#directories().map(({ kind, path }) => {
       const measured = this.#byMount.get(this.#keyOf(path))?.value.get(path);
-      return { kind, path, ...(measured ?? NOTHING) };
+      return { kind, path, ...(measured ?? UNMEASURED) };
     });
   }
 
@@ -66,13 +72,13 @@ export class StorageProbe {
     const text = await this.#deps.machine.text("/proc/self/mountinfo");
     if (text !== null) this.#mounts = parseMountInfo(text);
     // Pick the mount by the literal path. Resolving symlinks can hang, so it happens inside the probe.
-    const wanted = new Set(this.#folders().map(({ path }) => this.#keyOf(path)));
+    const mountPoints = new Set(this.#directories().map(({ path }) => this.#keyOf(path)));
     for (const [key, probe] of this.#byMount) {
-      if (!wanted.has(key) && !probe.running) this.#byMount.delete(key);
+      if (!mountPoints.has(key) && !probe.running) this.#byMount.delete(key);
     }
     // Probe sequentially so that a stall ties up few threads; the probes share the deadline.
     let stale = false;
-    for (const key of wanted) {
+    for (const key of mountPoints) {
       const probe = this.#probe(key);
       const hung = [...this.#byMount.values()].filter((other) => other !== probe && other.running).length;
       if (hung < HUNG_MOUNTS_MAX) await probe.run(deadlineMs / HUNG_MOUNTS_MAX);
@@ -81,7 +87,7 @@ export class StorageProbe {
     this.#stale = stale;
   }
 
-  #folders(): readonly { readonly kind: StoragePath["kind"]; readonly path: string }[] {
+  #directories(): readonly { readonly kind: StoragePath["kind"]; readonly path: string }[] {
     const { persistent, ephemeral, bigstore } = this.#paths;
     return [
       { kind: "persistent", path: persistent },
@@ -99,7 +105,7 @@ export class StorageProbe {
     if (existing !== undefined) return existing;
     const read = async (): Promise<ReadonlyMap<string, Measured>> => {
       const found = new Map<string, Measured>();
-      for (const { path } of this.#folders()) {
+      for (const { path } of this.#directories()) {
         if (this.#keyOf(path) === key) found.set(path, await this.#measure(path));
       }
       return found;
@@ -114,11 +120,11 @@ export class StorageProbe {
   }
 
   async #measure(path: string): Promise<Measured> {
-    const real = await nearestReal(this.#deps.machine, path);
-    const space: Space = await this.#deps.machine.space(real);
+    const real = await nearestExistingRealPath(this.#deps.machine, path);
+    const space: FilesystemSpace = await this.#deps.machine.space(real);
     const seen = mountOf(real, this.#mounts);
-    if (seen === null) return { ...NOTHING, ...space };
-    const mount = unfolded(seen, this.#mounts);
+    if (seen === null) return { ...UNMEASURED, ...space };
+    const mount = underlyingMount(seen, this.#mounts);
     return {
       size: space.size,
       free: space.free,
@@ -131,7 +137,7 @@ export class StorageProbe {
 }
 
 /** Resolves symlinks in a path, falling back to its nearest existing ancestor. */
-async function nearestReal(machine: Machine, path: string): Promise<string> {
+async function nearestExistingRealPath(machine: Machine, path: string): Promise<string> {
   for (let at = path; at !== dirname(at); at = dirname(at)) {
     try {
       return await machine.realPath(at);

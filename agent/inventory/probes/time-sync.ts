@@ -5,18 +5,18 @@ import type { LiveFacts } from "#shared/model/hardware.ts";
  * Initial delay between `timedatectl` calls, doubled each time: every call starts a service that writes five journal
  * lines.
  */
-const ASK_AGAIN_MS = 60_000;
+const INITIAL_BACKOFF_MS = 60_000;
 /**
  * Maximum delay between `timedatectl` calls. Also used once synchronized, as the kernel retains that state for hours.
  */
-const ASK_AGAIN_MS_MAX = 3_600_000;
-const ASK_DEADLINE_MS = 3000;
+const BACKOFF_MS_MAX = 3_600_000;
+const QUERY_TIMEOUT_MS = 3000;
 
 /**
  * Three of systemd-timesyncd's maximum sync intervals (2048 s). It rewrites its marker file on each sync and leaves it
  * in place when no server is reachable.
  */
-const SET_MS_MAX = 3 * 2_048_000;
+const SYNC_AGE_MS_MAX = 3 * 2_048_000;
 
 /** Time daemons, each identified by a path that exists while it runs. */
 const DAEMONS = [
@@ -27,7 +27,7 @@ const DAEMONS = [
 ] as const;
 
 /** The last `timedatectl` result, the daemon running at the time, and when the result expires. */
-interface Asked {
+interface CachedQuery {
   readonly source: string | null;
   readonly synchronized: boolean | null;
   readonly pauseMs: number;
@@ -47,7 +47,7 @@ export function parseTimedatectl(text: string): boolean | null {
 export class TimeSync {
   readonly #machine: Machine;
   readonly #monotonicMs: () => number;
-  #asked: Asked | null = null;
+  #cached: CachedQuery | null = null;
 
   constructor(machine: Machine, monotonicMs: () => number) {
     this.#machine = machine;
@@ -57,19 +57,24 @@ export class TimeSync {
   async read(): Promise<LiveFacts["clock"]> {
     const source = await this.#daemon();
     const ageMs = await this.#machine.ageMs("/run/systemd/timesync/synchronized");
-    if (ageMs !== null) return { synchronized: ageMs < SET_MS_MAX, source };
-    return { synchronized: await this.#ask(source), source };
+    if (ageMs !== null) return { synchronized: ageMs < SYNC_AGE_MS_MAX, source };
+    return { synchronized: await this.#queryTimedatectl(source), source };
   }
 
-  async #ask(source: string | null): Promise<boolean | null> {
+  async #queryTimedatectl(source: string | null): Promise<boolean | null> {
     const atMs = this.#monotonicMs();
-    const before = this.#asked?.source === source ? this.#asked : null; // A change of time daemon invalidates the cache.
+    const before = this.#cached?.source === source ? this.#cached : null; // A change of time daemon invalidates the cache.
     if (before !== null && atMs < before.untilMs) return before.synchronized;
-    const output = await this.#machine.run("timedatectl", ["show", "-p", "NTPSynchronized"], ASK_DEADLINE_MS);
+    const output = await this.#machine.run(
+      "timedatectl",
+      ["show", "-p", "NTPSynchronized"],
+      QUERY_TIMEOUT_MS,
+    );
     const synchronized = output === null ? null : parseTimedatectl(output);
-    const longerMs = before === null || before.synchronized === true ? ASK_AGAIN_MS : 2 * before.pauseMs;
-    const pauseMs = synchronized === true ? ASK_AGAIN_MS_MAX : Math.min(ASK_AGAIN_MS_MAX, longerMs);
-    this.#asked = { source, synchronized, pauseMs, untilMs: atMs + pauseMs };
+    const longerMs =
+      before === null || before.synchronized === true ? INITIAL_BACKOFF_MS : 2 * before.pauseMs;
+    const pauseMs = synchronized === true ? BACKOFF_MS_MAX : Math.min(BACKOFF_MS_MAX, longerMs);
+    this.#cached = { source, synchronized, pauseMs, untilMs: atMs + pauseMs };
     return synchronized;
   }
 

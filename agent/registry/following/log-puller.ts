@@ -3,14 +3,14 @@ import type { Log } from "#agent/ports/log.ts";
 import type { Transport } from "#agent/ports/transport.ts";
 import type { Leadership } from "#agent/registry/log/leadership.ts";
 import type { ConsensusLoop } from "#agent/registry/log/loop.ts";
-import { METHOD, admit, check, type PullAnswer } from "#agent/registry/protocol/wire.ts";
-import type { Arrivals } from "#agent/registry/state/arrivals.ts";
+import { METHOD, requireSchema, check, type PullResponse } from "#agent/registry/protocol/wire.ts";
+import type { SendTimeEstimator } from "#agent/registry/state/arrivals.ts";
 import type { Freshness } from "#agent/registry/state/freshness.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { fnv1a64 } from "#shared/registry/digest.ts";
 
 /** Network time allowed for a pull response, on top of the long-poll wait. */
-const ANSWER_MS = 2000;
+const RESPONSE_MARGIN_MS = 2000;
 /** How long a failed or stale peer is deprioritized as a log source. */
 const AVOIDED_MS = 5000;
 /** Delay before retrying when no peer is available or a pull failed. */
@@ -24,7 +24,7 @@ interface Deps {
   readonly clock: Clock;
   readonly log: Log;
   readonly freshness: Freshness;
-  readonly arrivals: Arrivals;
+  readonly arrivals: SendTimeEstimator;
   readonly applied: () => number;
   /** Fetches the peer's newest snapshot and gives it to the core. */
   readonly fetchSnapshot: (from: MemberId) => Promise<void>;
@@ -38,7 +38,7 @@ export class LogPuller {
   readonly #deps: Deps;
   readonly #waitMs: number;
   readonly #avoidedUntil = new Map<MemberId, number>();
-  #asked: MemberId | null = null;
+  #lastPeer: MemberId | null = null;
   #leadership: Leadership & { readonly atMs: number } = { leader: null, term: 0, atMs: -Infinity };
   #stop: AbortController | null = null;
 
@@ -62,7 +62,7 @@ export class LogPuller {
     if (this.#stop !== null) return;
     const stop = new AbortController();
     this.#stop = stop;
-    this.#asked = null;
+    this.#lastPeer = null;
     void this.#run(stop.signal).catch((error: unknown) => {
       if (!stop.signal.aborted) this.#deps.log.error({ err: error }, "pulling the registry has stopped");
     });
@@ -78,7 +78,7 @@ export class LogPuller {
     while (!signal.aborted) {
       const peer = this.#choose();
       if (peer === null) {
-        await this.#peerUp(signal);
+        await this.#waitForPeer(signal);
         continue;
       }
       try {
@@ -93,7 +93,7 @@ export class LogPuller {
   }
 
   /** Resolves when a peer connects, or after a pause. */
-  async #peerUp(signal: AbortSignal): Promise<void> {
+  async #waitForPeer(signal: AbortSignal): Promise<void> {
     const { transport, clock } = this.#deps;
     const connected = Promise.withResolvers<void>();
     using _listening = transport.onPeer(({ type }) => {
@@ -108,28 +108,28 @@ export class LogPuller {
     const from = loop.status.commit + 1;
     // Only responses reveal the leader, so while it is unknown, query a new peer without long-polling. A new leader's
     // first entry ends any long poll.
-    const waitMs = this.leadership.leader === null && peer !== this.#asked ? 0 : this.#waitMs;
-    this.#asked = peer;
+    const waitMs = this.leadership.leader === null && peer !== this.#lastPeer ? 0 : this.#waitMs;
+    this.#lastPeer = peer;
     const body = await transport.request(
       peer,
       "bulk",
       METHOD.pull,
       { from, waitMs },
-      { timeoutMs: waitMs + ANSWER_MS, signal },
+      { timeoutMs: waitMs + RESPONSE_MARGIN_MS, signal },
     );
     const sentMs = arrivals.sentMs(clock.monotonicMs());
-    const answer = admit(check.pullAnswer, body, METHOD.pull);
-    this.#noteLeader(answer, sentMs);
-    if (answer.snapshot) await this.#deps.fetchSnapshot(peer);
-    else if (answer.entries.length > 0) await this.#feed(answer);
-    if (answer.ageMs !== null) {
-      freshness.heard(answer.commit, sentMs - answer.ageMs, this.#deps.applied());
+    const response = requireSchema(check.pullResponse, body, METHOD.pull);
+    this.#noteLeader(response, sentMs);
+    if (response.snapshot) await this.#deps.fetchSnapshot(peer);
+    else if (response.entries.length > 0) await this.#feed(response);
+    if (response.ageMs !== null) {
+      freshness.recordLeaderCommit(response.commit, sentMs - response.ageMs, this.#deps.applied());
     }
-    if (answer.ageMs === null || answer.ageMs > STALE_MS) this.#avoid(peer);
+    if (response.ageMs === null || response.ageMs > STALE_MS) this.#avoid(peer);
   }
 
   /** Feeds entries to the Raft core and resolves once it has them, so that the next pull starts after them. */
-  #feed({ entries, commit }: PullAnswer): Promise<void> {
+  #feed({ entries, commit }: PullResponse): Promise<void> {
     const { loop } = this.#deps;
     return new Promise((resolve, reject) => {
       if (loop.ended) reject(new Error("consensus has stopped on this agent"));
@@ -144,7 +144,7 @@ export class LogPuller {
    * Records the reported leader, backdated by the peer's staleness. Otherwise two members pulling from each other would
    * report a dead leader forever.
    */
-  #noteLeader({ leader, term, ageMs }: PullAnswer, sentMs: number): void {
+  #noteLeader({ leader, term, ageMs }: PullResponse, sentMs: number): void {
     const before = this.#leadership;
     if (term < before.term) return;
     if (leader === null && term === before.term) return;

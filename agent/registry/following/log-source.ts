@@ -20,7 +20,7 @@ interface Deps {
  * otherwise. An outgoing voter never receives the entry that completes its removal, which goes only to the new
  * configuration.
  */
-export class LogSource {
+export class LogSourceSelector {
   readonly #deps: Deps;
   readonly #self: MemberId;
   #leaderlessSinceMs: number | null = null;
@@ -37,7 +37,7 @@ export class LogSource {
       return;
     }
     const { config, leader, role } = loop.status;
-    if (role !== "leader" && !staysPart(config, this.#self)) {
+    if (role !== "leader" && !isInNewConfig(config, this.#self)) {
       puller.start();
       return;
     }
@@ -52,6 +52,6 @@ export class LogSource {
   }
 }
 
-function staysPart({ voters, learners }: VoterConfig, self: MemberId): boolean {
+function isInNewConfig({ voters, learners }: VoterConfig, self: MemberId): boolean {
   return voters.includes(self) || learners.includes(self);
 }

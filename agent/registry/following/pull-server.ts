@@ -2,16 +2,16 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { Wire } from "#agent/ports/transport.ts";
 import type { Leadership } from "#agent/registry/log/leadership.ts";
 import type { ConsensusLoop } from "#agent/registry/log/loop.ts";
-import { METHOD, admit, check, toWire, type PullAnswer } from "#agent/registry/protocol/wire.ts";
+import { METHOD, requireSchema, check, toWire, type PullResponse } from "#agent/registry/protocol/wire.ts";
 import type { Consensus } from "#shared/consensus/ready.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { APPEND_BYTES_MAX, PULLS_WAITING_MAX } from "#shared/lib/limits.ts";
 
-interface Waiting {
+interface PendingPull {
   readonly from: number;
   readonly deadlineMs: number;
-  readonly resolve: (answer: Wire) => void;
+  readonly resolve: (response: Wire) => void;
   readonly reject: (error: AppError) => void;
 }
 
@@ -28,7 +28,7 @@ interface Deps {
 /** Serves committed entries to members that pull them. Any member can, with or without a leader. */
 export class PullServer {
   readonly #deps: Deps;
-  readonly #waiting = new Set<Waiting>();
+  readonly #waiting = new Set<PendingPull>();
 
   constructor(deps: Deps) {
     this.#deps = deps;
@@ -36,11 +36,11 @@ export class PullServer {
 
   /** Serves a long poll: responds when new entries are committed or the client's wait time expires. */
   serve(puller: MemberId, body: Wire, signal: AbortSignal): Promise<Wire> {
-    const { from, waitMs } = admit(check.pullRequest, body, METHOD.pull);
+    const { from, waitMs } = requireSchema(check.pullRequest, body, METHOD.pull);
     const { role, lastIndex } = this.#deps.loop.status;
     if (role === "leader" && from > lastIndex + 1) this.#deps.onAhead(puller);
     if (waitMs === 0 || from <= this.#deps.loop.status.commit) {
-      return Promise.resolve(toWire(this.#answer(from)));
+      return Promise.resolve(toWire(this.#buildResponse(from)));
     }
     if (this.#waiting.size >= PULLS_WAITING_MAX) {
       return Promise.reject(new AppError("overloaded", { what: "serving the log" }));
@@ -69,7 +69,7 @@ export class PullServer {
     for (const waiting of this.#waiting) {
       if (waiting.from > commit && waiting.deadlineMs > now) continue;
       this.#waiting.delete(waiting);
-      waiting.resolve(toWire(this.#answer(waiting.from)));
+      waiting.resolve(toWire(this.#buildResponse(waiting.from)));
     }
   }
 
@@ -78,7 +78,7 @@ export class PullServer {
     this.#waiting.clear();
   }
 
-  #answer(from: number): PullAnswer {
+  #buildResponse(from: number): PullResponse {
     const { core, loop } = this.#deps;
     const entries = core.committedFrom(from, APPEND_BYTES_MAX);
     const { leader, term } = this.#deps.leadership();

@@ -3,7 +3,7 @@ import type { Log } from "#agent/ports/log.ts";
 import { StoreDamaged } from "#agent/ports/store.ts";
 import type { Transport } from "#agent/ports/transport.ts";
 import type { ConsensusLoop } from "#agent/registry/log/loop.ts";
-import { METHOD, admit, check, type PullAnswer } from "#agent/registry/protocol/wire.ts";
+import { METHOD, requireSchema, check, type PullResponse } from "#agent/registry/protocol/wire.ts";
 import type { StateMachine } from "#agent/registry/state/apply.ts";
 import { isVoter } from "#shared/consensus/quorum.ts";
 import type { Consensus } from "#shared/consensus/ready.ts";
@@ -11,11 +11,11 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 
 /** Maximum time that a starting voter waits for other members, which may all be down. */
-const PATIENCE_MS = 3000;
-const ANSWER_MS = 1000;
+const PEER_WAIT_MS = 3000;
+const PULL_TIMEOUT_MS = 1000;
 /** Retry delay when no peer is connected or none has responded. */
 const PAUSE_MS = 50;
-const ASKED_MAX = 9;
+const PEERS_MAX = 9;
 
 interface Deps {
   readonly loop: Pick<ConsensusLoop, "status" | "ended" | "do" | "fail">;
@@ -31,10 +31,10 @@ interface Deps {
  * none, but the disk may have been rolled back (VM snapshot, restored image), and a sole voter that became leader
  * immediately would reuse ids.
  */
-export class StartCheck {
+export class StartupCatchUp {
   readonly #deps: Deps;
   readonly #stopped = new AbortController();
-  #runs = false;
+  #running = false;
 
   constructor(deps: Deps) {
     this.#deps = deps;
@@ -45,37 +45,37 @@ export class StartCheck {
    * had acknowledged.
    */
   get running(): boolean {
-    return this.#runs;
+    return this.#running;
   }
 
   /** Resolves when this host has caught up with its peers, or none responds in time. Never rejects. */
   async run(): Promise<void> {
-    this.#runs = true;
+    this.#running = true;
     try {
-      await this.#replayed();
-      if (this.#hasOthers()) await this.#askOthers();
+      await this.#waitForReplay();
+      if (this.#hasOthers()) await this.#queryPeers();
     } catch (error) {
       this.#deps.log.debug({ err: error }, "consensus stopped during the startup catch-up");
     } finally {
-      this.#runs = false;
+      this.#running = false;
     }
   }
 
-  async #askOthers(): Promise<void> {
+  async #queryPeers(): Promise<void> {
     const { clock, transport } = this.#deps;
     const { signal } = this.#stopped;
-    const endMs = clock.monotonicMs() + PATIENCE_MS;
+    const endMs = clock.monotonicMs() + PEER_WAIT_MS;
     while (!signal.aborted && clock.monotonicMs() < endMs) {
-      const asked = transport.connected().slice(0, ASKED_MAX);
-      const answered = await Promise.all(asked.map((peer) => this.#ask(peer)));
-      if (answered.includes(true)) return;
+      const peers = transport.connected().slice(0, PEERS_MAX);
+      const responded = await Promise.all(peers.map((peer) => this.#tryCatchUp(peer)));
+      if (responded.includes(true)) return;
       await clock.sleep(PAUSE_MS, signal);
     }
   }
 
-  async #ask(peer: MemberId): Promise<boolean> {
+  async #tryCatchUp(peer: MemberId): Promise<boolean> {
     try {
-      await this.#takeFrom(peer);
+      await this.#catchUpFrom(peer);
       return true;
     } catch (error) {
       this.#deps.log.debug({ peer, err: error }, "failed to fetch committed entries from a member");
@@ -91,9 +91,9 @@ export class StartCheck {
    * Waits until the committed log is applied. Two loop iterations suffice: each starts after the previous one has
    * applied its commits.
    */
-  async #replayed(): Promise<void> {
-    await this.#turn(() => undefined);
-    await this.#turn(() => undefined);
+  async #waitForReplay(): Promise<void> {
+    await this.#runInLoop(() => undefined);
+    await this.#runInLoop(() => undefined);
   }
 
   #hasOthers(): boolean {
@@ -105,19 +105,21 @@ export class StartCheck {
   }
 
   /** Pulls from the peer, starting at the last committed entry, which must match on both hosts. */
-  async #takeFrom(peer: MemberId): Promise<void> {
+  async #catchUpFrom(peer: MemberId): Promise<void> {
     const { loop, fetchSnapshot, log } = this.#deps;
     for (;;) {
       const { commit } = loop.status;
-      let answer = await this.#pull(peer, commit);
-      if (answer.commit < commit) answer = await this.#pull(peer, answer.commit);
-      if (answer.snapshot && answer.commit > commit) await fetchSnapshot(peer);
-      else if ((await this.#turn((core) => core.feed(answer.entries, answer.commit))) === "contradiction") {
-        loop.fail(setBack(this.#deps.machine, peer));
+      let response = await this.#pull(peer, commit);
+      if (response.commit < commit) response = await this.#pull(peer, response.commit);
+      if (response.snapshot && response.commit > commit) await fetchSnapshot(peer);
+      else if (
+        (await this.#runInLoop((core) => core.feed(response.entries, response.commit))) === "contradiction"
+      ) {
+        loop.fail(diskRolledBackError(this.#deps.machine, peer));
         return;
       }
-      if (answer.commit <= commit) return;
-      await this.#replayed();
+      if (response.commit <= commit) return;
+      await this.#waitForReplay();
       if (loop.status.commit > commit) {
         log.info(
           { peer, from: commit, to: loop.status.commit },
@@ -127,14 +129,14 @@ export class StartCheck {
     }
   }
 
-  async #pull(peer: MemberId, from: number): Promise<PullAnswer> {
-    const options = { timeoutMs: ANSWER_MS, signal: this.#stopped.signal };
-    const question = { from: Math.max(1, from), waitMs: 0 };
-    const body = await this.#deps.transport.request(peer, "bulk", METHOD.pull, question, options);
-    return admit(check.pullAnswer, body, METHOD.pull);
+  async #pull(peer: MemberId, from: number): Promise<PullResponse> {
+    const options = { timeoutMs: PULL_TIMEOUT_MS, signal: this.#stopped.signal };
+    const request = { from: Math.max(1, from), waitMs: 0 };
+    const body = await this.#deps.transport.request(peer, "bulk", METHOD.pull, request, options);
+    return requireSchema(check.pullResponse, body, METHOD.pull);
   }
 
-  #turn<T>(task: (core: Consensus) => T): Promise<T> {
+  #runInLoop<T>(task: (core: Consensus) => T): Promise<T> {
     const { loop } = this.#deps;
     return new Promise((resolve, reject) => {
       this.#stopped.signal.addEventListener("abort", () => reject(new Error("stopped")), { once: true });
@@ -148,7 +150,7 @@ export class StartCheck {
  * Returns the error for a rolled-back disk: the peer's committed entries conflict with this host's, or are missing on
  * this leader.
  */
-export function setBack({ state }: Pick<StateMachine, "state">, peer: MemberId): StoreDamaged {
+export function diskRolledBackError({ state }: Pick<StateMachine, "state">, peer: MemberId): StoreDamaged {
   const name = nameOf(state, peer);
   return new StoreDamaged(
     `${name} holds changes that this host had acknowledged and lacks now; its disk was set back to an older state`,

@@ -35,11 +35,11 @@ export class StatusTracker {
   readonly #deps: Deps;
   readonly #startedMs: number;
   /** Earliest possible send time (monotonic) of each peer's latest Raft message in this term. */
-  readonly #heardAtMs = new Map<MemberId, number>();
+  readonly #lastMessageMs = new Map<MemberId, number>();
   /**
    * Monotonic send time of the latest heartbeat that each peer acknowledged; the peer had no newer leader until then.
    */
-  readonly #followedAtMs = new Map<MemberId, number>();
+  readonly #lastAckedMs = new Map<MemberId, number>();
   /** Cached times of the latest quorum contact and quorum acknowledgement. Reset to null by every message. */
   #majority: { readonly config: VoterConfig; readonly heardMs: number; readonly followedMs: number } | null =
     null;
@@ -54,7 +54,7 @@ export class StatusTracker {
     const { loop, puller, transport } = this.#deps;
     const { config, leader, term } = loop.status;
     if (loop.ended || this.#deposed) return { leader: null, term };
-    if (leader !== null && takesPart(config, transport.self)) return { leader, term };
+    if (leader !== null && isVoterOrLearner(config, transport.self)) return { leader, term };
     const pulled = puller.leadership;
     return puller.running && pulled.term >= term && pulled.leader !== transport.self
       ? pulled
@@ -65,7 +65,7 @@ export class StatusTracker {
   ageMs(): number | null {
     const { clock, freshness } = this.#deps;
     const now = clock.monotonicMs();
-    if (this.#leads && now - this.#majorityAt(now).followedMs < FRESH_MAJORITY_MS) return 0;
+    if (this.#isLeader && now - this.#majorityAt(now).followedMs < FRESH_MAJORITY_MS) return 0;
     return freshness.ageMs(now);
   }
 
@@ -84,7 +84,7 @@ export class StatusTracker {
     const { role, commit, config } = loop.status;
     const { leader, term } = this.leadership();
     const now = clock.monotonicMs();
-    const live = !this.#leads || now - this.#majorityAt(now).heardMs < LIVE_MAJORITY_MS;
+    const live = !this.#isLeader || now - this.#majorityAt(now).heardMs < LIVE_MAJORITY_MS;
     const quorum = leader !== null && live;
     const missing = quorum ? [] : this.missing();
     const linking = now - this.#startedMs < FIRST_LINKS_MS;
@@ -105,28 +105,28 @@ export class StatusTracker {
     };
   }
 
-  /** Records a Raft message from the peer. For `sentMs`, see `Arrivals`. */
-  heardFrom(peer: MemberId, message: Message, sentMs: number): void {
+  /** Records a Raft message from the peer. For `sentMs`, see `SendTimeEstimator`. */
+  recordMessage(peer: MemberId, message: Message, sentMs: number): void {
     const { loop } = this.#deps;
     // Ignore other terms: a peer in a later term may already follow another leader.
     if (message.term !== loop.status.term) return;
-    this.#heardAtMs.set(peer, sentMs);
+    this.#lastMessageMs.set(peer, sentMs);
     if (message.type === "heartbeat_answer") {
       const followedMs = loop.rounds.sentMs(message);
-      if (followedMs !== null) this.#followedAtMs.set(peer, followedMs);
+      if (followedMs !== null) this.#lastAckedMs.set(peer, followedMs);
     }
     this.#majority = null;
   }
 
   /** On the leader, marks the registry as current up to the latest heartbeat that a quorum acknowledged. */
   onTurn(): void {
-    if (!this.#leads) return;
+    if (!this.#isLeader) return;
     const { loop, clock, freshness, machine } = this.#deps;
     const { followedMs } = this.#majorityAt(clock.monotonicMs());
-    if (followedMs > -Infinity) freshness.heard(loop.status.commit, followedMs, machine.index);
+    if (followedMs > -Infinity) freshness.recordLeaderCommit(loop.status.commit, followedMs, machine.index);
   }
 
-  get #leads(): boolean {
+  get #isLeader(): boolean {
     const { loop } = this.#deps;
     return loop.status.role === "leader" && !loop.ended && !loop.silent;
   }
@@ -145,8 +145,8 @@ export class StatusTracker {
     const { loop } = this.#deps;
     const { config } = loop.status;
     if (this.#majority?.config !== config) {
-      const heardMs = this.#reachedAt(config, this.#heardAtMs);
-      this.#majority = { config, heardMs, followedMs: this.#reachedAt(config, this.#followedAtMs) };
+      const heardMs = this.#reachedAt(config, this.#lastMessageMs);
+      this.#majority = { config, heardMs, followedMs: this.#reachedAt(config, this.#lastAckedMs) };
     }
     const { heardMs, followedMs } = this.#majority;
     return { heardMs: Math.min(now, heardMs), followedMs: Math.min(now, followedMs) };
@@ -158,6 +158,6 @@ export class StatusTracker {
   }
 }
 
-function takesPart(config: VoterConfig, self: MemberId): boolean {
+function isVoterOrLearner(config: VoterConfig, self: MemberId): boolean {
   return isVoter(config, self) || config.learners.includes(self);
 }

@@ -13,7 +13,7 @@ const TRANSFER_MS = 1000;
 interface Deps {
   readonly loop: Pick<
     ConsensusLoop,
-    "status" | "ended" | "silent" | "waitsMs" | "savedAtMs" | "failure" | "hold" | "fail"
+    "status" | "ended" | "silent" | "waitsMs" | "savedAtMs" | "failure" | "suspendUntil" | "fail"
   >;
   readonly transfer: Pick<LeadershipTransfer, "toAny">;
   readonly tracker: Pick<StatusTracker, "status">;
@@ -24,7 +24,7 @@ interface Deps {
 export class DiskFailover implements MonitoredConsensus {
   readonly #deps: Deps;
   readonly #self: MemberId;
-  #steppingAside = false;
+  #steppingDown = false;
 
   constructor(deps: Deps, options: { readonly self: MemberId }) {
     this.#deps = deps;
@@ -64,18 +64,18 @@ export class DiskFailover implements MonitoredConsensus {
     this.#deps.loop.fail(error);
   }
 
-  stepAside(until: Promise<unknown>): void {
-    if (this.#steppingAside) return;
-    this.#steppingAside = true;
+  stepDown(until: Promise<unknown>): void {
+    if (this.#steppingDown) return;
+    this.#steppingDown = true;
     this.#deps.log.error({}, "disk is hung; giving up leadership");
-    void this.#stepAside(until).finally(() => {
-      this.#steppingAside = false;
+    void this.#stepDown(until).finally(() => {
+      this.#steppingDown = false;
     });
   }
 
-  async #stepAside(until: Promise<unknown>): Promise<void> {
+  async #stepDown(until: Promise<unknown>): Promise<void> {
     await this.#deps.transfer.toAny(TRANSFER_MS);
-    if (this.leads) this.#deps.loop.hold(until);
+    if (this.leads) this.#deps.loop.suspendUntil(until);
     await until;
   }
 }

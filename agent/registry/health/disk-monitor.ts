@@ -6,9 +6,9 @@ import { WriteFailed, type StoreDamaged, type StoreDisk } from "#agent/ports/sto
 import { DISK_STALL_MS } from "#agent/registry/log/loop.ts";
 
 /** Interval between disk checks. Querying free space takes only microseconds. */
-const LOOK_MS = 1000;
+const POLL_INTERVAL_MS = 1000;
 /** Interval between free space checks on a non-leader that has enough space. */
-const CALM_MS = 5000;
+const SLOW_POLL_INTERVAL_MS = 5000;
 /**
  * How often a leader that writes nothing probes its disk. Together with DISK_STALL_MS, the transfer and an election, leadership leaves a
  * hanging disk within 10 s. A probe overwrites one block in place: 43,200 a day, 180 MB, a thousandth of a small flash disk's endurance.
@@ -31,7 +31,7 @@ export interface MonitoredConsensus extends Leader {
   readonly savedAtMs: number;
   status(): Pick<RegistryStatus, "applied" | "commit" | "halted">;
   /** Transfers leadership. If that fails, suspends Raft messages until the promise settles. */
-  stepAside(until: Promise<unknown>): void;
+  stepDown(until: Promise<unknown>): void;
   fail(error: Error): void;
 }
 
@@ -59,7 +59,7 @@ export class DiskMonitor implements AsyncDisposable {
   #probedAtMs = -Infinity;
   #scrubAtMs: number;
   #scrubRoundAtMs = -Infinity;
-  #calmUntilMs = 0;
+  #nextMeasureMs = 0;
   #scrubbing: Promise<void> | null = null;
   #damaged = false;
   #resuming: Promise<void> | null = null;
@@ -73,7 +73,7 @@ export class DiskMonitor implements AsyncDisposable {
 
   start(): void {
     void this.#deps.space.measure();
-    this.#timer = this.#deps.clock.every(LOOK_MS, () => this.#look());
+    this.#timer = this.#deps.clock.every(POLL_INTERVAL_MS, () => this.#poll());
   }
 
   /** For the watchdog. False when a restart may help: the disk has hung, or committed entries have not been applied, for UNHEALTHY_MS. */
@@ -94,13 +94,13 @@ export class DiskMonitor implements AsyncDisposable {
     return this.#deps.disk.failure ?? this.#deps.consensus()?.failure ?? null;
   }
 
-  #look(): void {
+  #poll(): void {
     const { space, clock } = this.#deps;
     const now = clock.monotonicMs();
     const consensus = this.#deps.consensus();
-    const matters = consensus?.leads === true || !space.enough || this.#failure !== null;
-    if (matters || now >= this.#calmUntilMs) {
-      this.#calmUntilMs = now + CALM_MS;
+    const isUrgent = consensus?.leads === true || !space.enough || this.#failure !== null;
+    if (isUrgent || now >= this.#nextMeasureMs) {
+      this.#nextMeasureMs = now + SLOW_POLL_INTERVAL_MS;
       void space.measure();
     }
     if (consensus?.leads === true && !space.enough) void space.moveLeader(consensus);
@@ -115,7 +115,7 @@ export class DiskMonitor implements AsyncDisposable {
     const { disk } = this.#deps;
     if (this.#probe !== null) {
       if (now - this.#probe.sinceMs >= DISK_STALL_MS && consensus?.leads === true) {
-        consensus.stepAside(this.#probe.ended);
+        consensus.stepDown(this.#probe.ended);
       }
       return;
     }
@@ -145,14 +145,14 @@ export class DiskMonitor implements AsyncDisposable {
     if (now < this.#scrubAtMs || this.#scrubbing !== null || this.#damaged || disk.failure !== null) return;
     if (disk.scrubbedAll) this.#scrubRoundAtMs = now;
     this.#scrubAtMs = now + SCRUB_MS;
-    this.#scrubbing = this.#scrubPiece().finally(() => {
+    this.#scrubbing = this.#scrubChunk().finally(() => {
       this.#scrubbing = null;
       if (!disk.scrubbedAll) return;
       this.#scrubAtMs = Math.max(this.#scrubAtMs, this.#scrubRoundAtMs + SCRUB_ROUND_MS);
     });
   }
 
-  async #scrubPiece(): Promise<void> {
+  async #scrubChunk(): Promise<void> {
     const { disk, onDamage, log } = this.#deps;
     try {
       const damage = await disk.scrub();

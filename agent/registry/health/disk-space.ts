@@ -1,15 +1,15 @@
 import type { Log } from "#agent/ports/log.ts";
 import type { StoreDisk } from "#agent/ports/store.ts";
 import type { Transport } from "#agent/ports/transport.ts";
-import { METHOD, admit, check, toWire } from "#agent/registry/protocol/wire.ts";
+import { METHOD, requireSchema, check, toWire } from "#agent/registry/protocol/wire.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
 /** On a small disk this share is kept free instead of the configured reserve, which could be the whole disk. */
 const RESERVE_SHARE = 0.05;
 /** Timeout for querying a voter's free disk space. */
-const ASK_MS = 1000;
-const TRANSFER_MS = 2000;
+const QUERY_TIMEOUT_MS = 1000;
+const TRANSFER_TIMEOUT_MS = 2000;
 
 /** The leader operations needed to move leadership away from a full disk. */
 export interface Leader {
@@ -35,7 +35,7 @@ export class DiskSpace {
   #free = Number.POSITIVE_INFINITY;
   #needed = 0;
   /** Whether no other voter has disk space either. */
-  #nobodyElse = false;
+  #noTransferTarget = false;
   #transferring = false;
   #measuring = false;
 
@@ -50,7 +50,7 @@ export class DiskSpace {
 
   /** Whether this agent, if it leads, refuses new commands. */
   get refuses(): boolean {
-    return !this.enough && this.#nobodyElse;
+    return !this.enough && this.#noTransferTarget;
   }
 
   /** Creates the `disk_full` error for callers. `host` is this host's name. */
@@ -75,7 +75,7 @@ export class DiskSpace {
     } finally {
       this.#measuring = false;
     }
-    if (this.enough) this.#nobodyElse = false;
+    if (this.enough) this.#noTransferTarget = false;
     if (this.enough === before) return;
     const facts = { path: disk.path, free_bytes: this.#free, needed_bytes: this.#needed };
     if (this.enough) log.info(facts, "disk has enough free space again");
@@ -88,22 +88,22 @@ export class DiskSpace {
     this.#transferring = true;
     try {
       const voters = leader.otherVoters();
-      const answers = await Promise.all(voters.map((peer) => this.#ask(peer)));
-      const fit = new Set(voters.filter((_, i) => answers[i] === true));
-      if (fit.size > 0) await leader.transfer(TRANSFER_MS, fit);
-      this.#nobodyElse = leader.leads;
+      const responses = await Promise.all(voters.map((peer) => this.#hasSpace(peer)));
+      const eligible = new Set(voters.filter((_, i) => responses[i] === true));
+      if (eligible.size > 0) await leader.transfer(TRANSFER_TIMEOUT_MS, eligible);
+      this.#noTransferTarget = leader.leads;
     } finally {
       this.#transferring = false;
     }
   }
 
   /** Returns whether the voter has disk space. One that lacks the method or does not respond counts as full. */
-  async #ask(peer: MemberId): Promise<boolean> {
+  async #hasSpace(peer: MemberId): Promise<boolean> {
     try {
       const body = await this.#deps.transport.request(peer, "control", METHOD.room, toWire({}), {
-        timeoutMs: ASK_MS,
+        timeoutMs: QUERY_TIMEOUT_MS,
       });
-      return admit(check.roomAnswer, body, METHOD.room).room;
+      return requireSchema(check.roomResponse, body, METHOD.room).room;
     } catch (error) {
       this.#deps.log.debug({ peer, err: error }, "failed to query a voter's disk space");
       return false;

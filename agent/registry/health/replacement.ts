@@ -3,9 +3,13 @@ import type { Log } from "#agent/ports/log.ts";
 import type { Stores } from "#agent/ports/store.ts";
 import type { Transport } from "#agent/ports/transport.ts";
 import type { ConsensusLoop } from "#agent/registry/log/loop.ts";
-import { METHOD, admit, check, toWire } from "#agent/registry/protocol/wire.ts";
+import { METHOD, requireSchema, check, toWire } from "#agent/registry/protocol/wire.ts";
 import type { Snapshotter } from "#agent/registry/snapshots/snapshotter.ts";
-import { fetchSnapshot, unsound, type Packing } from "#agent/registry/snapshots/transfer.ts";
+import {
+  fetchSnapshot,
+  invalidPeerDataError,
+  type SnapshotCompression,
+} from "#agent/registry/snapshots/transfer.ts";
 import type { StateMachine } from "#agent/registry/state/apply.ts";
 import type { Freshness } from "#agent/registry/state/freshness.ts";
 import { decodeConfig } from "#shared/consensus/config-change.ts";
@@ -20,7 +24,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 const PULL_MS = 5000;
 /** Delay before pulling again from a peer that lacks the newest entries. */
 const PAUSE_MS = 100;
-const COPY_MS = 120_000;
+const REBUILD_TIMEOUT_MS = 120_000;
 
 interface Deps {
   readonly transport: Pick<Transport, "request">;
@@ -31,7 +35,7 @@ interface Deps {
   readonly machine: StateMachine;
   readonly snapshotter: Snapshotter;
   readonly freshness: Freshness;
-  readonly packing?: Packing | undefined;
+  readonly packing?: SnapshotCompression | undefined;
 }
 
 interface Copy {
@@ -43,7 +47,7 @@ interface Copy {
  * Replaces a damaged registry state with one rebuilt solely from another member's snapshot and committed entries. The
  * local Raft log and votes are unchanged.
  */
-export class Replacement {
+export class StateRepair {
   readonly #deps: Deps;
 
   constructor(deps: Deps) {
@@ -51,9 +55,9 @@ export class Replacement {
   }
 
   /** Resolves when the rebuilt state is installed in memory and on disk. Rejects if the peer cannot supply it. */
-  async from(peer: MemberId, signal: AbortSignal): Promise<void> {
+  async restoreFrom(peer: MemberId, signal: AbortSignal): Promise<void> {
     const { snapshotter, stores, clock, log } = this.#deps;
-    const copy = await this.#copy(peer, signal);
+    const copy = await this.#rebuild(peer, signal);
     const { index, term } = copy.state;
     const meta: SnapshotMeta = { index, term, config: copy.config };
     const body = await stateToBytes(copy.state, clock);
@@ -65,9 +69,9 @@ export class Replacement {
     log.warn({ peer, index }, "this agent's registry was replaced by a copy of another member's");
   }
 
-  async #copy(peer: MemberId, signal: AbortSignal): Promise<Copy> {
+  async #rebuild(peer: MemberId, signal: AbortSignal): Promise<Copy> {
     const { transport, clock, loop, packing } = this.#deps;
-    const endMs = clock.monotonicMs() + COPY_MS;
+    const endMs = clock.monotonicMs() + REBUILD_TIMEOUT_MS;
     let state = emptyState();
     let config: VoterConfig = { voters: [], outgoing: [], learners: [] };
     while (clock.monotonicMs() < endMs) {
@@ -78,23 +82,24 @@ export class Replacement {
         toWire({ from: state.index + 1, waitMs: 0 }),
         { timeoutMs: PULL_MS, signal },
       );
-      const answer = admit(check.pullAnswer, body, METHOD.pull);
-      if (answer.snapshot) {
+      const response = requireSchema(check.pullResponse, body, METHOD.pull);
+      if (response.snapshot) {
         const fetched = await fetchSnapshot({ transport, clock }, peer, signal, packing);
-        if (fetched.meta.index <= state.index) throw unsound(peer, "an old snapshot");
+        if (fetched.meta.index <= state.index) throw invalidPeerDataError(peer, "an old snapshot");
         state = fetched.state;
         config = fetched.meta.config;
         continue;
       }
-      for (const entry of answer.entries) {
-        if (applyEntry(state, entry).halted !== null) throw unsound(peer, "an entry of a newer version");
+      for (const entry of response.entries) {
+        if (applyEntry(state, entry).halted !== null)
+          throw invalidPeerDataError(peer, "an entry of a newer version");
         if (entry.kind !== "config") continue;
         const decoded = decodeConfig(entry.data);
-        if (decoded === null) throw unsound(peer, "a configuration of an unknown shape");
+        if (decoded === null) throw invalidPeerDataError(peer, "a configuration of an unknown shape");
         config = decoded;
       }
       if (state.index >= loop.status.applied) return { state, config };
-      if (answer.entries.length === 0) await clock.sleep(PAUSE_MS, signal);
+      if (response.entries.length === 0) await clock.sleep(PAUSE_MS, signal);
     }
     throw new AppError("peer_timeout", { peer });
   }

@@ -1,11 +1,11 @@
-import type { Replacement } from "./replacement.ts";
+import type { StateRepair } from "./replacement.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Transport, Wire } from "#agent/ports/transport.ts";
-import { METHOD, admit, check, toWire, type StatePoint } from "#agent/registry/protocol/wire.ts";
+import { METHOD, requireSchema, check, toWire, type StatePoint } from "#agent/registry/protocol/wire.ts";
 import type { StateMachine } from "#agent/registry/state/apply.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { reviewOf } from "#shared/registry/fingerprint.ts";
+import { scrubRecords } from "#shared/registry/fingerprint.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /** How often this agent compares its state with another member's, so that a difference is found within a minute. Milliseconds. */
@@ -21,7 +21,7 @@ const REVIEW_SLICE = 200;
 const POINTS_MAX = 8;
 /** Maximum members queried to resolve a state hash mismatch. */
 const REFEREES_MAX = 9;
-const ASK_MS = 2000;
+const QUERY_TIMEOUT_MS = 2000;
 
 interface Deps {
   readonly machine: StateMachine;
@@ -31,7 +31,7 @@ interface Deps {
   readonly random: () => number;
   readonly leader: () => MemberId | null;
   readonly voters: () => readonly MemberId[];
-  readonly replacement: Pick<Replacement, "from">;
+  readonly replacement: Pick<StateRepair, "restoreFrom">;
 }
 
 /**
@@ -39,13 +39,15 @@ interface Deps {
  * index with one member, and with several on a mismatch. An agent that differs from the majority serves nothing until
  * it has copied another member's state. Per-record checksums detect records modified in memory without a command.
  */
-export class StateGuard {
+export class ConsistencyChecker {
   readonly #deps: Deps;
   readonly #stopped = new AbortController();
   #compareAtMs: number;
   #reviewAtMs = 0;
-  #review: { readonly state: Readonly<RegistryState>; readonly steps: ReturnType<typeof reviewOf> } | null =
-    null;
+  #review: {
+    readonly state: Readonly<RegistryState>;
+    readonly steps: ReturnType<typeof scrubRecords>;
+  } | null = null;
   /** Records left to verify in the current pass. */
   #unreviewed = 0;
   #busy: Promise<void> | null = null;
@@ -62,8 +64,10 @@ export class StateGuard {
     if (this.#busy !== null || this.#stopped.signal.aborted) return;
     if (now >= this.#reviewAtMs) {
       this.#reviewAtMs = now + REVIEW_MS;
-      this.#unreviewed = Math.ceil((this.#deps.machine.state.fingerprint.marks.size + 1) / REVIEW_PARTS);
-      this.#reviewSome();
+      this.#unreviewed = Math.ceil(
+        (this.#deps.machine.state.fingerprint.recordHashes.size + 1) / REVIEW_PARTS,
+      );
+      this.#verifySlice();
     }
     if (now < this.#compareAtMs) return;
     this.#compareAtMs = now + COMPARE_MS;
@@ -81,7 +85,7 @@ export class StateGuard {
 
   /** Responds to a peer's comparison with the local state hash at the newest offered index still available. */
   serve(body: Wire): Wire {
-    const { points } = admit(check.stateQuestion, body, METHOD.stateHash);
+    const { points } = requireSchema(check.stateQuestion, body, METHOD.stateHash);
     const { machine } = this.#deps;
     if (machine.halted !== null) return toWire({ point: null });
     for (const { index, hash } of points.toSorted((a, b) => b.index - a.index)) {
@@ -99,11 +103,11 @@ export class StateGuard {
   }
 
   /** Verifies one slice of records, then yields so that requests can be served. */
-  #reviewSome(): void {
+  #verifySlice(): void {
     const { machine, clock } = this.#deps;
     if (machine.halted !== null || this.#stopped.signal.aborted) return;
     const { state } = machine;
-    if (this.#review?.state !== state) this.#review = { state, steps: reviewOf(state) };
+    if (this.#review?.state !== state) this.#review = { state, steps: scrubRecords(state) };
     const { steps } = this.#review;
     for (let slice = REVIEW_SLICE; slice > 0 && this.#unreviewed > 0; slice -= 1) {
       this.#unreviewed -= 1;
@@ -111,7 +115,7 @@ export class StateGuard {
       if (done === true) [this.#review, this.#unreviewed] = [null, 0];
       else if (differs !== null) return this.#quarantine(`the record ${differs} is not what was written`);
     }
-    if (this.#unreviewed > 0) void clock.sleep(1).then(() => this.#reviewSome());
+    if (this.#unreviewed > 0) void clock.sleep(1).then(() => this.#verifySlice());
   }
 
   #quarantine(why: string): void {
@@ -127,27 +131,31 @@ export class StateGuard {
     const peers = transport.connected();
     const peer = peers[Math.floor(random() * peers.length)];
     if (peer === undefined) return;
-    const theirs = await this.#ask(peer, machine.points(POINTS_MAX));
+    const theirs = await this.#queryHash(peer, machine.recentHashes(POINTS_MAX));
     if (theirs === null || this.#agrees(theirs)) return;
-    await this.#settle(theirs.index);
+    await this.#resolveMismatch(theirs.index);
   }
 
   /** Resolves a state hash mismatch: the most common hash wins, and the leader breaks ties. */
-  async #settle(index: number): Promise<void> {
+  async #resolveMismatch(index: number): Promise<void> {
     const { machine, transport, leader, log } = this.#deps;
     const own = machine.hashAt(index);
     if (own === null) throw new Error(`states differ, but ${index} is too long ago`);
     const referees = this.#referees();
-    const heard = await Promise.all(referees.map((peer) => this.#ask(peer, [{ index, hash: own }])));
+    const responses = await Promise.all(
+      referees.map((peer) => this.#queryHash(peer, [{ index, hash: own }])),
+    );
     const votes = new Map<string, MemberId[]>([[own, [transport.self]]]);
-    for (const [i, point] of heard.entries()) {
+    for (const [i, point] of responses.entries()) {
       if (point !== null) votes.set(point.hash, [...(votes.get(point.hash) ?? []), referees[i] ?? ""]);
     }
     const most = Math.max(...[...votes.values()].map((peers) => peers.length));
-    const right = [...votes.entries()].filter(([, peers]) => peers.length === most);
+    const mostCommon = [...votes.entries()].filter(([, peers]) => peers.length === most);
     const chosen = leader();
     const settled =
-      right.length === 1 ? right[0] : right.find(([, peers]) => chosen !== null && peers.includes(chosen));
+      mostCommon.length === 1
+        ? mostCommon[0]
+        : mostCommon.find(([, peers]) => chosen !== null && peers.includes(chosen));
     if (settled === undefined) throw new Error(`states differ at ${index}, and nobody can say who is right`);
     const [hash, holders] = settled;
     if (hash === own) {
@@ -164,7 +172,7 @@ export class StateGuard {
     const connected = new Set(transport.connected());
     const peer = holders.find((one) => one !== null && connected.has(one)) ?? null;
     if (peer === null) throw new Error("nobody is there to fetch the registry from");
-    await replacement.from(peer, this.#stopped.signal);
+    await replacement.restoreFrom(peer, this.#stopped.signal);
   }
 
   /** Connected members, voters first, because their state is the newest. */
@@ -180,8 +188,8 @@ export class StateGuard {
     return own === null || own === hash;
   }
 
-  async #ask(peer: MemberId, points: readonly StatePoint[]): Promise<StatePoint | null> {
-    const options = { timeoutMs: ASK_MS, signal: this.#stopped.signal };
+  async #queryHash(peer: MemberId, points: readonly StatePoint[]): Promise<StatePoint | null> {
+    const options = { timeoutMs: QUERY_TIMEOUT_MS, signal: this.#stopped.signal };
     try {
       const body = await this.#deps.transport.request(
         peer,
@@ -190,7 +198,7 @@ export class StateGuard {
         toWire({ points }),
         options,
       );
-      return admit(check.stateAnswer, body, METHOD.stateHash).point;
+      return requireSchema(check.stateResponse, body, METHOD.stateHash).point;
     } catch (error) {
       this.#deps.log.debug({ peer, err: error }, "failed to query a member's state hash");
       return null;

@@ -1,11 +1,11 @@
-import type { DutyRunner } from "./duty-runner.ts";
+import type { ControllerRunner } from "./duty-runner.ts";
 import type { LeadershipTransfer } from "./leadership-transfer.ts";
-import type { VoterKeeper } from "./voter-keeper.ts";
+import type { VoterReconciler } from "./voter-keeper.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Voting } from "#agent/ports/registry.ts";
 import type { Transport, Wire } from "#agent/ports/transport.ts";
 import type { Leadership } from "#agent/registry/log/leadership.ts";
-import { METHOD, admit, check } from "#agent/registry/protocol/wire.ts";
+import { METHOD, requireSchema, check } from "#agent/registry/protocol/wire.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
@@ -16,7 +16,7 @@ const TRANSFER_MS_MAX = 5000;
 /** Timeout for demoting a voter; its replacement may have to catch up first. */
 const VOTE_OUT_MS_MAX = 12_000;
 /** Network time allowed for the leader's response, on top of the operation's timeout. */
-const ANSWER_MS = 2000;
+const RESPONSE_MARGIN_MS = 2000;
 /** How long to wait for a leader to be elected, and for a link to it. Milliseconds. */
 const LEADER_MS_MAX = 3000;
 const RETRY_MS = 100;
@@ -29,12 +29,12 @@ interface Deps {
   readonly leadership: () => Leadership;
   readonly missing: () => readonly MemberId[];
   readonly transfer: LeadershipTransfer;
-  readonly keeper: VoterKeeper;
-  readonly duties: DutyRunner;
+  readonly voterReconciler: VoterReconciler;
+  readonly controllers: ControllerRunner;
 }
 
 /** Result of a forwarded request; null if the receiving agent is not the leader. */
-type Done = { readonly leader: MemberId } | null;
+type Outcome = { readonly leader: MemberId } | null;
 
 /** Forwards an administrator's leadership transfers and voter demotions to the leader, and runs them there. */
 export class AdminRequests implements Voting {
@@ -47,35 +47,35 @@ export class AdminRequests implements Voting {
   async lead(to: MemberId | null): Promise<MemberId> {
     const { leader } = await this.#request(METHOD.lead, { to }, TRANSFER_MS_MAX, () => this.#lead(to));
     // Wait until this agent sees the new leader, or its next responses could still name the old one.
-    await this.#until((known) => known === leader);
+    await this.#pollLeader((known) => known === leader);
     return leader;
   }
 
-  async voteOut(peer: MemberId): Promise<void> {
+  async revokeVote(peer: MemberId): Promise<void> {
     await this.#request(METHOD.voteOut, { peer }, VOTE_OUT_MS_MAX, () => this.#voteOut(peer));
   }
 
   /** Serves a forwarded leadership transfer. Any member may send one; the forwarding agent has authorized the user. */
   async serveLead(body: Wire): Promise<Wire> {
-    const { to } = admit(check.leadRequest, body, METHOD.lead);
+    const { to } = requireSchema(check.leadRequest, body, METHOD.lead);
     return this.#lead(to);
   }
 
   async serveVoteOut(body: Wire): Promise<Wire> {
-    const { peer } = admit(check.voteOutRequest, body, METHOD.voteOut);
+    const { peer } = requireSchema(check.voteOutRequest, body, METHOD.voteOut);
     return this.#voteOut(peer);
   }
 
-  async #lead(to: MemberId | null): Promise<Done> {
+  async #lead(to: MemberId | null): Promise<Outcome> {
     const { transfer, leadership, transport } = this.#deps;
     if (leadership().leader !== transport.self) return null;
     const leader = await transfer.to(to, TRANSFER_MS_MAX);
     return leader === null ? null : { leader };
   }
 
-  async #voteOut(peer: MemberId): Promise<Done> {
-    const { keeper, duties, transport } = this.#deps;
-    const outcome = await keeper.voteOut(peer, duties.view(), VOTE_OUT_MS_MAX);
+  async #voteOut(peer: MemberId): Promise<Outcome> {
+    const { voterReconciler, controllers, transport } = this.#deps;
+    const outcome = await voterReconciler.voteOut(peer, controllers.view(), VOTE_OUT_MS_MAX);
     return outcome === "done" ? { leader: transport.self } : null;
   }
 
@@ -83,17 +83,15 @@ export class AdminRequests implements Voting {
     method: string,
     body: Wire,
     timeoutMs: number,
-    carryOutHere: () => Promise<Done>,
+    runLocally: () => Promise<Outcome>,
   ): Promise<{ readonly leader: MemberId }> {
     const { transport, clock } = this.#deps;
     const endMs = clock.monotonicMs() + LEADER_MS_MAX;
     for (let tries = 0; tries < TRIES_MAX || clock.monotonicMs() < endMs; tries += 1) {
-      const leader = await this.#leader();
+      const leader = await this.#waitForLeader();
       if (leader === null) break;
       const done =
-        leader === transport.self
-          ? await carryOutHere()
-          : await this.#forward(leader, method, body, timeoutMs);
+        leader === transport.self ? await runLocally() : await this.#forward(leader, method, body, timeoutMs);
       if (done !== null) return done;
       await clock.sleep(RETRY_MS);
     }
@@ -103,13 +101,13 @@ export class AdminRequests implements Voting {
     });
   }
 
-  async #forward(leader: MemberId, method: string, body: Wire, timeoutMs: number): Promise<Done> {
+  async #forward(leader: MemberId, method: string, body: Wire, timeoutMs: number): Promise<Outcome> {
     const { transport } = this.#deps;
     try {
-      const answer = await transport.request(leader, "control", method, body, {
-        timeoutMs: timeoutMs + ANSWER_MS,
+      const response = await transport.request(leader, "control", method, body, {
+        timeoutMs: timeoutMs + RESPONSE_MARGIN_MS,
       });
-      return admit(check.votingAnswer, answer, method);
+      return requireSchema(check.votingResponse, response, method);
     } catch (error) {
       if (isKind(error, "peer_unreachable") || isKind(error, "not_in_cluster")) return null;
       throw error;
@@ -117,15 +115,15 @@ export class AdminRequests implements Voting {
   }
 
   /** Returns the leader, waiting briefly for an election. */
-  #leader(): Promise<MemberId | null> {
-    return this.#until((known) => known !== null);
+  #waitForLeader(): Promise<MemberId | null> {
+    return this.#pollLeader((known) => known !== null);
   }
 
   /** Returns the locally known leader once it satisfies the predicate, or after `LEADER_MS_MAX`. */
-  async #until(isWanted: (leader: MemberId | null) => boolean): Promise<MemberId | null> {
+  async #pollLeader(predicate: (leader: MemberId | null) => boolean): Promise<MemberId | null> {
     const { clock, leadership } = this.#deps;
     const endMs = clock.monotonicMs() + LEADER_MS_MAX;
-    while (!isWanted(leadership().leader) && clock.monotonicMs() < endMs) await clock.sleep(RETRY_MS);
+    while (!predicate(leadership().leader) && clock.monotonicMs() < endMs) await clock.sleep(RETRY_MS);
     return leadership().leader;
   }
 }

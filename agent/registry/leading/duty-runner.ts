@@ -1,13 +1,13 @@
-import type { LeaderView, VoterKeeper } from "./voter-keeper.ts";
-import { Gathering } from "#agent/clock/gathering.ts";
+import type { LeaderView, VoterReconciler } from "./voter-keeper.ts";
+import { Debouncer } from "#agent/clock/gathering.ts";
 import type { Clock } from "#agent/ports/clock.ts";
-import type { Duty, DutyView } from "#agent/ports/duties.ts";
+import type { Controller, ControllerView } from "#agent/ports/duties.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { ConsensusLoop } from "#agent/registry/log/loop.ts";
 import type { StateMachine } from "#agent/registry/state/apply.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
-const RUN_MS = 200;
+const RUN_INTERVAL_MS = 200;
 
 interface Deps {
   readonly loop: Pick<ConsensusLoop, "status" | "ended" | "do">;
@@ -15,34 +15,34 @@ interface Deps {
   readonly clock: Clock;
   readonly log: Log;
   readonly isAlive: (peer: MemberId) => boolean;
-  readonly keeper: Pick<VoterKeeper, "run" | "reset">;
-  readonly duties: readonly Duty[];
+  readonly voterReconciler: Pick<VoterReconciler, "run" | "reset">;
+  readonly controllers: readonly Controller[];
 }
 
 /** Runs the controllers several times a second while this agent is the leader. */
-export class DutyRunner {
+export class ControllerRunner {
   readonly #deps: Deps;
   readonly #self: MemberId;
   #nextRunMs = 0;
   /** The term in which this agent is leader, and when that was first observed. */
   #lead = { term: -1, sinceMs: 0 };
   /** Time of each member's last read index request. */
-  readonly #askedMs = new Map<MemberId, number>();
+  readonly #readIndexRequestMs = new Map<MemberId, number>();
   /** Debounces requests to run the controllers ahead of schedule. */
-  readonly #early: Gathering;
-  #leads = false;
+  readonly #earlyRun: Debouncer;
+  #wasLeader = false;
 
   constructor(deps: Deps, options: { readonly self: MemberId }) {
     this.#deps = deps;
     this.#self = options.self;
-    this.#early = new Gathering(deps, () => {
+    this.#earlyRun = new Debouncer(deps, () => {
       this.#nextRunMs = 0;
       deps.loop.do(() => undefined);
     });
   }
 
   /** Returns the leader's current view of the cluster. */
-  view(): LeaderView & DutyView {
+  view(): LeaderView & ControllerView {
     const { loop, machine, clock, isAlive } = this.#deps;
     const { status } = loop;
     const nowMs = clock.monotonicMs();
@@ -58,47 +58,47 @@ export class DutyRunner {
       nowMs,
       alive,
       term: status.term,
-      askedMs: (peer) =>
+      lastBarrierMs: (peer) =>
         peer === this.#self
           ? clock.monotonicMs()
-          : Math.max(this.#lead.sinceMs, this.#askedMs.get(peer) ?? 0),
-      runAgain: (inMs) => this.#early.add(inMs),
+          : Math.max(this.#lead.sinceMs, this.#readIndexRequestMs.get(peer) ?? 0),
+      runAgain: (inMs) => this.#earlyRun.schedule(inMs),
     };
   }
 
   /** Records a member's read index request. Must be called before responding. */
-  asked(peer: MemberId): void {
-    this.#askedMs.set(peer, this.#deps.clock.monotonicMs());
+  recordReadIndexRequest(peer: MemberId): void {
+    this.#readIndexRequestMs.set(peer, this.#deps.clock.monotonicMs());
   }
 
   onTurn(): void {
-    const { loop, machine, clock, keeper, duties } = this.#deps;
+    const { loop, machine, clock, voterReconciler, controllers } = this.#deps;
     if (loop.status.role !== "leader" || loop.ended) {
-      if (!this.#leads) return;
-      keeper.reset(loop.status);
+      if (!this.#wasLeader) return;
+      voterReconciler.reset(loop.status);
       this.stop();
       return;
     }
-    this.#leads = true;
+    this.#wasLeader = true;
     const now = clock.monotonicMs();
     if (now < this.#nextRunMs || machine.halted !== null) return;
-    this.#nextRunMs = now + RUN_MS;
+    this.#nextRunMs = now + RUN_INTERVAL_MS;
     const view = this.view();
-    keeper.run(view);
-    for (const duty of duties) this.#run(duty, view);
+    voterReconciler.run(view);
+    for (const controller of controllers) this.#run(controller, view);
   }
 
   /** Resets the controllers, which are reused when consensus restarts. */
   stop(): void {
-    this.#leads = false;
-    this.#early.drop();
-    for (const duty of this.#deps.duties) duty.reset();
+    this.#wasLeader = false;
+    this.#earlyRun.cancel();
+    for (const controller of this.#deps.controllers) controller.reset();
   }
 
   /** Runs one controller, logging any error so that it stops neither other controllers nor consensus. */
-  #run(duty: Duty, view: DutyView): void {
+  #run(controller: Controller, view: ControllerView): void {
     try {
-      duty.run(view);
+      controller.run(view);
     } catch (error) {
       this.#deps.log.error({ err: error }, "leader controller failed");
     }

@@ -1,9 +1,9 @@
 import { AdminRequests } from "./admin-requests.ts";
-import { DutyRunner } from "./duty-runner.ts";
+import { ControllerRunner } from "./duty-runner.ts";
 import { LeadershipTransfer } from "./leadership-transfer.ts";
-import { VoterKeeper } from "./voter-keeper.ts";
+import { VoterReconciler } from "./voter-keeper.ts";
 import type { Clock } from "#agent/ports/clock.ts";
-import type { Duty } from "#agent/ports/duties.ts";
+import type { Controller } from "#agent/ports/duties.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Transport } from "#agent/ports/transport.ts";
 import type { StatusTracker } from "#agent/registry/following/status-tracker.ts";
@@ -13,8 +13,8 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 
 /** Components that are active only on the leader. Every agent has them, since any may be elected. */
-export interface LeaderParts {
-  readonly duties: DutyRunner;
+export interface LeaderComponents {
+  readonly controllers: ControllerRunner;
   readonly transfer: LeadershipTransfer;
   readonly requests: AdminRequests;
 }
@@ -27,23 +27,26 @@ interface Deps {
   readonly clock: Clock;
   readonly log: Log;
   readonly isAlive: (peer: MemberId) => boolean;
-  readonly duties: readonly Duty[];
+  readonly controllers: readonly Controller[];
 }
 
-export function leaderParts(deps: Deps, options: { readonly deadVoterMs: number }): LeaderParts {
+export function createLeaderComponents(
+  deps: Deps,
+  options: { readonly deadVoterMs: number },
+): LeaderComponents {
   const { machine, tracker, transport } = deps;
   const { self } = transport;
-  const keeper = new VoterKeeper(deps, { ...options, self });
-  const duties = new DutyRunner({ ...deps, keeper }, { self });
-  const towardsLeader = {
+  const voterReconciler = new VoterReconciler(deps, { ...options, self });
+  const controllers = new ControllerRunner({ ...deps, voterReconciler }, { self });
+  const leaderAwareDeps = {
     ...deps,
     leadership: () => tracker.leadership(),
     missing: () => tracker.missing(),
   };
   const transfer = new LeadershipTransfer(
-    { ...towardsLeader, nameOf: (peer) => nameOf(machine.state, peer) },
+    { ...leaderAwareDeps, nameOf: (peer) => nameOf(machine.state, peer) },
     { self },
   );
-  const requests = new AdminRequests({ ...towardsLeader, transfer, keeper, duties });
-  return { duties, transfer, requests };
+  const requests = new AdminRequests({ ...leaderAwareDeps, transfer, voterReconciler, controllers });
+  return { controllers, transfer, requests };
 }

@@ -9,7 +9,7 @@ const POLL_MS = 20;
 /**
  * How long to wait for the transfer target to become eligible; voter activity flags reset at every election timeout.
  */
-const FIT_MS = 1500;
+const ELIGIBILITY_WAIT_MS = 1500;
 /** Maximum lag of a transfer target, in entries. More would block writes while it catches up. */
 const LAG_MAX = 1000;
 
@@ -51,17 +51,17 @@ export class LeadershipTransfer {
    * Transfers leadership to the requested voter, or the best one if null. Returns the resulting leader, or null if
    * unknown. Rejects with `change_refused`.
    */
-  async to(wanted: MemberId | null, timeoutMs: number): Promise<MemberId | null> {
+  async to(requested: MemberId | null, timeoutMs: number): Promise<MemberId | null> {
     const { loop, clock, leadership } = this.#deps;
-    if (loop.status.role !== "leader" || loop.ended || wanted === this.#self) return leadership().leader;
-    const transferee = await this.#choose(wanted);
+    if (loop.status.role !== "leader" || loop.ended || requested === this.#self) return leadership().leader;
+    const transferee = await this.#choose(requested);
     const endMs = clock.monotonicMs() + timeoutMs;
     await this.#transfer(() => transferee, timeoutMs);
     if (loop.status.role === "leader") throw this.#refused(transferee, "it did not take over in time");
     while (leadership().leader === null && clock.monotonicMs() < endMs) await clock.sleep(POLL_MS);
     const { leader } = leadership();
-    if (leader !== null && wanted !== null && leader !== wanted) {
-      throw this.#refused(wanted, `${this.#deps.nameOf(leader)} was elected instead`);
+    if (leader !== null && requested !== null && leader !== requested) {
+      throw this.#refused(requested, `${this.#deps.nameOf(leader)} was elected instead`);
     }
     return leader;
   }
@@ -74,19 +74,19 @@ export class LeadershipTransfer {
    * Returns the requested or best voter. Rejects with `change_refused` if it is still ineligible after
    * `ELIGIBILITY_WAIT_MS`.
    */
-  async #choose(wanted: MemberId | null): Promise<MemberId> {
+  async #choose(requested: MemberId | null): Promise<MemberId> {
     const { clock } = this.#deps;
-    const endMs = clock.monotonicMs() + FIT_MS;
+    const endMs = clock.monotonicMs() + ELIGIBILITY_WAIT_MS;
     for (;;) {
-      const transferee = wanted ?? this.#best();
-      const reason = transferee === null ? "no other voter answers" : this.#unfit(transferee);
+      const transferee = requested ?? this.#best();
+      const reason = transferee === null ? "no other voter answers" : this.#ineligibleReason(transferee);
       if (transferee !== null && reason === null) return transferee;
       if (clock.monotonicMs() >= endMs) throw this.#refused(transferee, reason ?? "");
       await clock.sleep(POLL_MS);
     }
   }
 
-  #unfit(transferee: MemberId): string | null {
+  #ineligibleReason(transferee: MemberId): string | null {
     const { config, progress, lastIndex } = this.#deps.loop.status;
     if (!config.voters.includes(transferee)) return "it does not vote, and only a voter can lead";
     const known = progress.get(transferee);
@@ -98,14 +98,14 @@ export class LeadershipTransfer {
   async #transfer(choose: () => MemberId | null, timeoutMs: number): Promise<void> {
     const { loop, clock } = this.#deps;
     const endMs = clock.monotonicMs() + timeoutMs;
-    let asked: MemberId | null = null;
+    let lastTarget: MemberId | null = null;
     while (!loop.ended && loop.status.role === "leader" && clock.monotonicMs() < endMs) {
       const transferee = choose();
       if (transferee === null) return;
       // Raft abandons a leadership transfer after an election timeout, so request it again.
-      if (transferee !== asked || loop.status.transferee === null)
+      if (transferee !== lastTarget || loop.status.transferee === null)
         loop.do((core) => void core.transferTo(transferee));
-      asked = transferee;
+      lastTarget = transferee;
       await clock.sleep(POLL_MS);
     }
   }

@@ -3,10 +3,10 @@ import type { HostView } from "#agent/ports/membership.ts";
 import type { ConsensusLoop } from "#agent/registry/log/loop.ts";
 import type { StateMachine } from "#agent/registry/state/apply.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { stampOf, votersTime } from "#shared/registry/log-time.ts";
+import { entryTimestamp, medianVoterTime } from "#shared/registry/log-time.ts";
 
 /** How long the measured offset to the voters' clocks is cached. */
-const COMPARED_MS = 1000;
+const OFFSET_CACHE_MS = 1000;
 
 interface Deps {
   readonly clock: Clock;
@@ -20,7 +20,7 @@ export class LogClock {
   readonly #deps: Deps;
   readonly #self: MemberId;
   /** Offset of the voters' time from the local monotonic clock, which never jumps, and when it was measured. */
-  #compared: { readonly aheadMs: number; readonly atMs: number } | null = null;
+  #cachedOffset: { readonly aheadMs: number; readonly atMs: number } | null = null;
 
   constructor(deps: Deps, options: { readonly self: MemberId }) {
     this.#deps = deps;
@@ -30,10 +30,10 @@ export class LogClock {
   now(): number {
     const { clock } = this.#deps;
     const nowMs = clock.monotonicMs();
-    if (this.#compared === null || nowMs - this.#compared.atMs >= COMPARED_MS) {
-      this.#compared = { aheadMs: this.#votersTime() - nowMs, atMs: nowMs };
+    if (this.#cachedOffset === null || nowMs - this.#cachedOffset.atMs >= OFFSET_CACHE_MS) {
+      this.#cachedOffset = { aheadMs: this.#votersTime() - nowMs, atMs: nowMs };
     }
-    return stampOf(clock.now(), nowMs + this.#compared.aheadMs);
+    return entryTimestamp(clock.now(), nowMs + this.#cachedOffset.aheadMs);
   }
 
   #votersTime(): number {
@@ -42,6 +42,6 @@ export class LogClock {
       .filter((peer) => peer !== this.#self)
       .map((peer) => membership.view(peer).clockOffsetMs)
       .filter((offsetMs) => offsetMs !== null);
-    return votersTime(clock.now(), offsets, machine.state.at);
+    return medianVoterTime(clock.now(), offsets, machine.state.at);
   }
 }

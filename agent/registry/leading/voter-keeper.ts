@@ -14,7 +14,7 @@ import { SETTINGS_DEFAULT } from "#shared/registry/records/cluster.ts";
 /** How long a new voter may take to catch up before another member is tried. Milliseconds. */
 const CATCH_UP_MS_MAX = 120_000;
 /** How long a member that failed to catch up is excluded from promotion to voter. */
-const PASSED_OVER_MS = 300_000;
+const SLOW_LEARNER_SKIP_MS = 300_000;
 /** How long a demoted member is excluded from promotion; it should have left the cluster by then. */
 const LEAVING_MS = 30_000;
 
@@ -30,24 +30,24 @@ export interface LeaderView extends ClusterView {
 }
 
 /** A caller that waits until a member no longer votes. */
-interface VotedOut {
+interface DemotionWaiter {
   readonly peer: MemberId;
   readonly settle: (outcome: "done" | "not_leader") => void;
 }
 
 /** Reconciles the Raft voter set with the result of `planVoters`, one configuration change at a time. */
-export class VoterKeeper {
+export class VoterReconciler {
   readonly #deps: Deps;
   readonly #self: MemberId;
   readonly #deadVoterMs: number;
   /** When each voter became unresponsive. All times in this class are monotonic. */
-  readonly #silentSince = new Map<MemberId, number>();
+  readonly #unresponsiveSince = new Map<MemberId, number>();
   /** When each learner started catching up, and until when slow ones are excluded from promotion. */
   readonly #learnerSince = new Map<MemberId, number>();
-  readonly #passedOverUntil = new Map<MemberId, number>();
+  readonly #skippedUntil = new Map<MemberId, number>();
   /** Time until which each departing member must not become a voter. */
   readonly #leavingUntil = new Map<MemberId, number>();
-  #waiting: readonly VotedOut[] = [];
+  #waiting: readonly DemotionWaiter[] = [];
 
   constructor(deps: Deps, options: { readonly self: MemberId; readonly deadVoterMs: number }) {
     this.#deps = deps;
@@ -69,9 +69,9 @@ export class VoterKeeper {
 
   /** Clears leader-only state and settles waiters after this agent loses leadership. */
   reset(status: CoreStatus): void {
-    this.#silentSince.clear();
+    this.#unresponsiveSince.clear();
     this.#learnerSince.clear();
-    this.#passedOverUntil.clear();
+    this.#skippedUntil.clear();
     this.#leavingUntil.clear();
     if (this.#waiting.length === 0) return;
     // A leader that demoted itself steps down because the change committed, so report that as success.
@@ -89,13 +89,13 @@ export class VoterKeeper {
     if (view.status.role !== "leader") return "not_leader";
     const what = `take the vote of ${nameOf(view.state, peer)}`;
     this.#leavingUntil.set(peer, view.nowMs + LEAVING_MS);
-    const reason = this.#whyNot(view);
+    const reason = this.#refusalReason(view);
     if (reason !== null) {
       this.#leavingUntil.delete(peer);
       throw new AppError("change_refused", { what, reason });
     }
     const { promise, resolve } = Promise.withResolvers<"done" | "not_leader">();
-    const waiting: VotedOut = { peer, settle: resolve };
+    const waiting: DemotionWaiter = { peer, settle: resolve };
     this.#waiting = [...this.#waiting, waiting];
     const over = new AbortController();
     const late = this.#deps.clock.sleep(timeoutMs, over.signal).then(() => "late" as const);
@@ -111,7 +111,7 @@ export class VoterKeeper {
     }
   }
 
-  #whyNot(view: LeaderView): string | null {
+  #refusalReason(view: LeaderView): string | null {
     const { status, alive } = view;
     if (!hasLiveMajority(status.config.voters, alive)) return "too few voters answer to agree on it";
     const next = chooseVoters(this.#view(view));
@@ -123,19 +123,19 @@ export class VoterKeeper {
   #settle({ config, configIndex, commit }: CoreStatus): void {
     if (configIndex > commit) return;
     this.#waiting = this.#waiting.filter(({ peer, settle }) => {
-      if (takesPart(config, peer)) return true;
+      if (isInConfig(config, peer)) return true;
       settle("done");
       return false;
     });
   }
 
   #view({ status, state, nowMs, alive }: LeaderView): VoterView {
-    for (const until of [this.#passedOverUntil, this.#leavingUntil]) {
+    for (const until of [this.#skippedUntil, this.#leavingUntil]) {
       for (const [peer, endMs] of until) if (endMs <= nowMs) until.delete(peer);
     }
-    this.#passOverSlow(status, nowMs);
+    this.#skipSlowLearners(status, nowMs);
     const usable = [...alive].filter(
-      (peer) => status.config.voters.includes(peer) || !this.#passedOverUntil.has(peer),
+      (peer) => status.config.voters.includes(peer) || !this.#skippedUntil.has(peer),
     );
     return {
       self: this.#self,
@@ -156,34 +156,34 @@ export class VoterKeeper {
       if (member.peer !== this.#self && isBarred(member)) yield member.peer;
   }
 
-  #passOverSlow({ config }: CoreStatus, nowMs: number): void {
+  #skipSlowLearners({ config }: CoreStatus, nowMs: number): void {
     for (const peer of this.#learnerSince.keys()) {
       if (!config.learners.includes(peer)) this.#learnerSince.delete(peer);
     }
     for (const peer of config.learners) {
       const since = this.#learnerSince.get(peer) ?? nowMs;
       this.#learnerSince.set(peer, since);
-      if (nowMs - since <= CATCH_UP_MS_MAX || this.#passedOverUntil.has(peer)) continue;
-      this.#passedOverUntil.set(peer, nowMs + PASSED_OVER_MS);
+      if (nowMs - since <= CATCH_UP_MS_MAX || this.#skippedUntil.has(peer)) continue;
+      this.#skippedUntil.set(peer, nowMs + SLOW_LEARNER_SKIP_MS);
       this.#deps.log.warn({ peer }, "learner is not catching up; choosing another member as voter");
     }
   }
 
   #dead({ config }: CoreStatus, alive: ReadonlySet<MemberId>, nowMs: number): ReadonlySet<MemberId> {
-    for (const peer of this.#silentSince.keys()) {
-      if (alive.has(peer) || !config.voters.includes(peer)) this.#silentSince.delete(peer);
+    for (const peer of this.#unresponsiveSince.keys()) {
+      if (alive.has(peer) || !config.voters.includes(peer)) this.#unresponsiveSince.delete(peer);
     }
     const dead = new Set<MemberId>();
     for (const peer of config.voters) {
       if (alive.has(peer)) continue;
-      const since = this.#silentSince.get(peer) ?? nowMs;
-      this.#silentSince.set(peer, since);
+      const since = this.#unresponsiveSince.get(peer) ?? nowMs;
+      this.#unresponsiveSince.set(peer, since);
       if (nowMs - since > this.#deadVoterMs) dead.add(peer);
     }
     return dead;
   }
 }
 
-function takesPart({ voters, outgoing, learners }: VoterConfig, peer: MemberId): boolean {
+function isInConfig({ voters, outgoing, learners }: VoterConfig, peer: MemberId): boolean {
   return voters.includes(peer) || outgoing.includes(peer) || learners.includes(peer);
 }

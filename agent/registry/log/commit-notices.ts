@@ -8,7 +8,7 @@ const HOLD_MS_MAX = 2;
  * A commit of this many entries is announced immediately, so the follower applies them in parallel with the leader
  * instead of while saving the next batch.
  */
-const ENTRIES_AT_ONCE = 16;
+const IMMEDIATE_ENTRIES_MIN = 16;
 
 type CommitMessage = Extract<Message, { type: "commit" }>;
 
@@ -34,14 +34,14 @@ export class CommitNotices {
   readonly #awaited = new Map<MemberId, number>();
   /** The newest commit index that each member was sent. */
   readonly #newest = new Map<MemberId, number>();
-  #timed = false;
+  #timerRunning = false;
 
   constructor(deps: Deps) {
     this.#deps = deps;
   }
 
   /** Marks a log index as awaited by a client of this member, so its commit is announced without delay. */
-  awaited(member: MemberId, index: number): void {
+  markAwaited(member: MemberId, index: number): void {
     this.#awaited.set(member, Math.max(index, this.#awaited.get(member) ?? 0));
     const held = this.#held.get(member);
     if (held !== undefined && held.message.commit >= index) this.#release(member, held);
@@ -51,7 +51,7 @@ export class CommitNotices {
   send(message: Message): void {
     if (message.type === "commit" && !this.#isAwaited(message) && !this.#isLarge(message)) {
       this.#held.set(message.to, { message, sinceMs: this.#deps.clock.monotonicMs() });
-      if (!this.#timed) void this.#releaseLate();
+      if (!this.#timerRunning) void this.#releaseLate();
       return;
     }
     if (message.type === "append" || message.type === "heartbeat" || message.type === "commit") {
@@ -73,7 +73,7 @@ export class CommitNotices {
   }
 
   #isLarge({ to, commit }: CommitMessage): boolean {
-    return commit - (this.#newest.get(to) ?? 0) >= ENTRIES_AT_ONCE;
+    return commit - (this.#newest.get(to) ?? 0) >= IMMEDIATE_ENTRIES_MIN;
   }
 
   #sent(member: MemberId, commit: number): void {
@@ -92,7 +92,7 @@ export class CommitNotices {
 
   /** Sends delayed notifications as they expire, until none is left. */
   async #releaseLate(): Promise<void> {
-    this.#timed = true;
+    this.#timerRunning = true;
     while (this.#held.size > 0) {
       await this.#deps.clock.sleep(HOLD_MS_MAX);
       const now = this.#deps.clock.monotonicMs();
@@ -100,6 +100,6 @@ export class CommitNotices {
         if (now - held.sinceMs >= HOLD_MS_MAX) this.#release(member, held);
       }
     }
-    this.#timed = false;
+    this.#timerRunning = false;
   }
 }

@@ -52,8 +52,8 @@ export class LogWriter {
       this.#unsaved = hardState ?? this.#unsaved;
       return;
     }
-    const kept = commitToo ? this.#hardState : (hardState ?? this.#unsaved);
-    await this.waitFor(this.#deps.store.append({ truncateFrom, entries, hardState: kept, sync }));
+    const toSave = commitToo ? this.#hardState : (hardState ?? this.#unsaved);
+    await this.waitFor(this.#deps.store.append({ truncateFrom, entries, hardState: toSave, sync }));
     if (sync) this.#savedAtMs = this.#deps.clock.monotonicMs();
     this.#unsaved = null;
   }

@@ -1,7 +1,7 @@
 import { CommitNotices } from "./commit-notices.ts";
 import { LogWriter } from "./log-writer.ts";
-import { Rounds } from "./rounds.ts";
-import { Ticker } from "./ticker.ts";
+import { HeartbeatSendTimes } from "./rounds.ts";
+import { RaftTicker } from "./ticker.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import { StoreDamaged, WriteFailed, type LogStore } from "#agent/ports/store.ts";
@@ -19,7 +19,7 @@ import { changesUsers } from "#shared/registry/rights.ts";
 /** Appends larger than this use the bulk stream, so that they do not delay heartbeats. */
 const CONTROL_APPEND_CHARS_MAX = 32 * 1024;
 /** Entries applied before yielding to the event loop. */
-const APPLY_AT_ONCE = 512;
+const APPLY_BATCH_SIZE = 512;
 
 /** A leader steps down if its disk hangs for longer than this. */
 export const DISK_STALL_MS = 3000;
@@ -46,10 +46,10 @@ export interface LoopDeps {
 export class ConsensusLoop {
   readonly #deps: LoopDeps;
   /** Send times of this agent's heartbeats as leader. */
-  readonly rounds = new Rounds();
+  readonly rounds = new HeartbeatSendTimes();
   readonly #writer: LogWriter;
   readonly #notices: CommitNotices;
-  readonly #ticker: Ticker;
+  readonly #ticker: RaftTicker;
   #inbox: Message[] = [];
   #tasks: ((core: Consensus) => void)[] = [];
   /** Whether the last iteration had no input other than ticks. */
@@ -58,14 +58,14 @@ export class ConsensusLoop {
   #scheduled = false;
   #ended = false;
   #status: CoreStatus;
-  #hold: { readonly over: Promise<void>; readonly release: () => void } | null = null;
+  #suspension: { readonly over: Promise<void>; readonly release: () => void } | null = null;
   #failure: WriteFailed | null = null;
 
   constructor(deps: LoopDeps, options: { readonly hardState: HardState }) {
     this.#deps = deps;
     this.#writer = new LogWriter(deps, options);
     this.#notices = new CommitNotices({ clock: deps.clock, send: (message) => this.#sendOne(message) });
-    this.#ticker = new Ticker({
+    this.#ticker = new RaftTicker({
       core: deps.core,
       clock: deps.clock,
       leads: () => this.#status.role === "leader",
@@ -108,24 +108,24 @@ export class ConsensusLoop {
    * shows it.
    */
   get silent(): boolean {
-    return this.#hold !== null || this.waitsMs >= DISK_STALL_MS;
+    return this.#suspension !== null || this.waitsMs >= DISK_STALL_MS;
   }
 
   /**
    * Suspends ticks and messages until the promise settles, as a hung write would, so the other voters elect a new
    * leader.
    */
-  hold(until: Promise<unknown>): void {
-    if (this.#ended || this.#hold !== null) return;
+  suspendUntil(until: Promise<unknown>): void {
+    if (this.#ended || this.#suspension !== null) return;
     const { promise, resolve } = Promise.withResolvers<void>();
-    this.#hold = { over: promise, release: resolve };
+    this.#suspension = { over: promise, release: resolve };
     until.then(() => resolve()).catch(() => resolve());
     this.#wake();
   }
 
   /** Returns whether the Raft core would process this message; see `Consensus.hears`. */
-  hears(message: Message): boolean {
-    return this.#deps.core.hears(message);
+  accepts(message: Message): boolean {
+    return this.#deps.core.accepts(message);
   }
 
   /** Queues a validated Raft message from a member. */
@@ -148,8 +148,8 @@ export class ConsensusLoop {
   }
 
   /** Marks a log index as awaited by a client of this member, so its commit is announced without delay. */
-  awaited(member: MemberId, index: number): void {
-    if (!this.#ended) this.#notices.awaited(member, index);
+  markAwaited(member: MemberId, index: number): void {
+    if (!this.#ended) this.#notices.markAwaited(member, index);
   }
 
   /** Stops the loop after the current iteration. */
@@ -183,7 +183,7 @@ export class ConsensusLoop {
     this.#inbox = [];
     this.#tasks = [];
     this.#notices.drop();
-    this.#hold?.release();
+    this.#suspension?.release();
   }
 
   /** Schedules an iteration with `setImmediate`, so that all messages read by then are batched. */
@@ -213,7 +213,7 @@ export class ConsensusLoop {
   async #run(): Promise<void> {
     const { core } = this.#deps;
     do {
-      await this.#held();
+      await this.#waitWhileSuspended();
       if (this.#ended) return; // The loop was stopped while suspended, and the disk may still be hung.
       this.#quiet = this.#takeInput();
       if (core.hasReady()) await this.#process(core.ready());
@@ -223,10 +223,10 @@ export class ConsensusLoop {
     } while (!this.#ended && (this.#hasInput || core.hasReady()));
   }
 
-  async #held(): Promise<void> {
-    if (this.#hold === null) return;
-    await this.#writer.waitFor(this.#hold.over);
-    this.#hold = null;
+  async #waitWhileSuspended(): Promise<void> {
+    if (this.#suspension === null) return;
+    await this.#writer.waitFor(this.#suspension.over);
+    this.#suspension = null;
   }
 
   /** Feeds all queued input to the Raft core. Returns true if there were no messages or tasks. */
@@ -238,8 +238,8 @@ export class ConsensusLoop {
     this.#tasks = [];
     for (const message of inbox) core.step(message);
     for (const task of tasks) task(core);
-    const forgiven = this.#ticker.deliver();
-    if (forgiven > 0) log.debug({ ticks: forgiven }, "consensus loop was delayed; dropped ticks");
+    const droppedTicks = this.#ticker.deliver();
+    if (droppedTicks > 0) log.debug({ ticks: droppedTicks }, "consensus loop was delayed; dropped ticks");
     return inbox.length === 0 && tasks.length === 0;
   }
 
@@ -265,11 +265,11 @@ export class ConsensusLoop {
   }
 
   async #apply(committed: readonly Entry[]): Promise<void> {
-    let since = 0;
+    let count = 0;
     for (const entry of committed) {
       this.#deps.machine.apply(entry);
-      since += 1;
-      if (since % APPLY_AT_ONCE === 0) await new Promise((resolve) => setImmediate(resolve));
+      count += 1;
+      if (count % APPLY_BATCH_SIZE === 0) await new Promise((resolve) => setImmediate(resolve));
     }
   }
 
@@ -278,7 +278,7 @@ export class ConsensusLoop {
   }
 
   #sendOne(message: Message): void {
-    if (message.type === "heartbeat") this.rounds.sent(message, this.#deps.clock.monotonicMs());
+    if (message.type === "heartbeat") this.rounds.record(message, this.#deps.clock.monotonicMs());
     const sent = this.#deps.transport.send(message.to, streamOf(message), CONSENSUS, encodeMessage(message));
     if (!sent && (message.type === "append" || message.type === "snapshot")) {
       this.#tasks.push((core) => core.reportUnreachable(message.to));

@@ -1,4 +1,4 @@
-import type { Beat, Clock } from "#agent/ports/clock.ts";
+import type { IntervalTimer, Clock } from "#agent/ports/clock.ts";
 import type { Consensus } from "#shared/consensus/ready.ts";
 
 /**
@@ -9,14 +9,14 @@ const TICKS_PER_TURN_MAX = 2;
 /** Ticks after which a loop iteration is forced, because some work is triggered only by time. */
 const QUIET_TICKS_MAX = 8;
 /** The most ticks that are skipped at a time. */
-const REST_TICKS_MAX = 10;
+const SLEEP_TICKS_MAX = 10;
 /**
  * Leader heartbeats are aligned to multiples of this monotonic time, when an idle agent wakes for other timers anyway.
  */
 const HEARTBEAT_GRID_MS = 1000;
 
 interface Deps {
-  readonly core: Pick<Consensus, "tick" | "restTicks" | "hasReady">;
+  readonly core: Pick<Consensus, "tick" | "idleTicks" | "hasReady">;
   readonly clock: Clock;
   readonly leads: () => boolean;
   /** Starts a consensus loop iteration, which calls `beginTurn`. */
@@ -29,14 +29,14 @@ interface Deps {
  *
  * Ticks that occur during a loop iteration are queued until `deliver`.
  */
-export class Ticker implements Disposable {
+export class RaftTicker implements Disposable {
   readonly #deps: Deps;
-  #beat: Beat | null = null;
+  #timer: IntervalTimer | null = null;
   #tickMs = 0;
   /** Monotonic time up to which ticks have been counted; null before the first tick. */
   #countedMs: number | null = null;
   /** Number of ticks after `#countedMs` to sleep through. */
-  #restTicks = 0;
+  #sleepTicks = 0;
   /** Ticks since the last loop iteration. */
   #quietTicks = 0;
   /** Ticks queued during a loop iteration. */
@@ -49,11 +49,11 @@ export class Ticker implements Disposable {
 
   start(tickMs: number): void {
     this.#tickMs = tickMs;
-    this.#beat = this.#deps.clock.every(tickMs, (lateMs) => this.#onBeat(lateMs));
+    this.#timer = this.#deps.clock.every(tickMs, (lateMs) => this.#onTimer(lateMs));
   }
 
   [Symbol.dispose](): void {
-    this.#beat?.[Symbol.dispose]();
+    this.#timer?.[Symbol.dispose]();
   }
 
   /** Whether ticks wait for `deliver`. */
@@ -65,22 +65,22 @@ export class Ticker implements Disposable {
   beginTurn(): void {
     this.#inTurn = true;
     this.#quietTicks = 0;
-    if (this.#restTicks === 0 || this.#countedMs === null) return;
+    if (this.#sleepTicks === 0 || this.#countedMs === null) return;
     const passed = Math.floor((this.#deps.clock.monotonicMs() - this.#countedMs) / this.#tickMs);
-    const ticks = Math.min(passed, this.#restTicks);
+    const ticks = Math.min(passed, this.#sleepTicks);
     for (let i = 0; i < ticks; i += 1) this.#deps.core.tick();
-    const stalled = passed > this.#restTicks + 1;
+    const stalled = passed > this.#sleepTicks + 1;
     this.#countedMs += (stalled ? passed : ticks) * this.#tickMs;
-    this.#restTicks -= ticks;
+    this.#sleepTicks -= ticks;
   }
 
   /** Delivers the ticks queued during this iteration to the Raft core. Returns how many were dropped. */
   deliver(): number {
     const ticks = Math.min(this.#waiting, TICKS_PER_TURN_MAX);
-    const forgiven = this.#waiting - ticks;
+    const dropped = this.#waiting - ticks;
     this.#waiting = 0;
     for (let i = 0; i < ticks; i += 1) this.#deps.core.tick();
-    return forgiven;
+    return dropped;
   }
 
   /**
@@ -89,11 +89,11 @@ export class Ticker implements Disposable {
    */
   endTurn(quiet: boolean): void {
     this.#inTurn = false;
-    const due = this.#restTicks === 0 ? quiet : this.#deps.core.restTicks() < this.#restTicks;
-    if (due) this.#rest();
+    const due = this.#sleepTicks === 0 ? quiet : this.#deps.core.idleTicks() < this.#sleepTicks;
+    if (due) this.#sleep();
   }
 
-  #onBeat(lateMs: number): void {
+  #onTimer(lateMs: number): void {
     const dueMs = this.#deps.clock.monotonicMs() - lateMs;
     // Zero if `beginTurn` has just counted these ticks.
     const ticks = this.#countedMs === null ? 1 : Math.round((dueMs - this.#countedMs) / this.#tickMs);
@@ -101,8 +101,8 @@ export class Ticker implements Disposable {
     // have been read.
     const late = Math.floor(lateMs / this.#tickMs);
     this.#countedMs = dueMs + late * this.#tickMs;
-    const counted = Math.max(0, Math.min(ticks, late > 0 ? this.#restTicks : this.#restTicks + 1));
-    this.#restTicks = 0;
+    const counted = Math.max(0, Math.min(ticks, late > 0 ? this.#sleepTicks : this.#sleepTicks + 1));
+    this.#sleepTicks = 0;
     if (this.#inTurn) {
       this.#waiting += counted;
       return;
@@ -112,24 +112,24 @@ export class Ticker implements Disposable {
     this.#quietTicks += counted;
     this.#alignHeartbeats();
     if (core.hasReady() || this.#quietTicks >= QUIET_TICKS_MAX) wake();
-    else this.#rest();
+    else this.#sleep();
   }
 
   /** Ticks a new leader ahead once, so that its heartbeats align with `HEARTBEAT_GRID_MS`. */
   #alignHeartbeats(): void {
     const { core, leads } = this.#deps;
     if (!leads() || this.#countedMs === null || this.#countedMs % HEARTBEAT_GRID_MS !== 0) return;
-    while (!core.hasReady() && core.restTicks() < REST_TICKS_MAX) core.tick();
+    while (!core.hasReady() && core.idleTicks() < SLEEP_TICKS_MAX) core.tick();
   }
 
   /** Sleeps until the next tick that has an effect, counted from the last tick. */
-  #rest(): void {
+  #sleep(): void {
     if (this.#countedMs === null) return;
-    this.#restTicks = Math.min(this.#deps.core.restTicks(), REST_TICKS_MAX);
-    const nextMs = this.#countedMs + (this.#restTicks + 1) * this.#tickMs;
+    this.#sleepTicks = Math.min(this.#deps.core.idleTicks(), SLEEP_TICKS_MAX);
+    const nextMs = this.#countedMs + (this.#sleepTicks + 1) * this.#tickMs;
     // Allow an early wake-up for heartbeats, and for a maximum-length sleep, which rarely ends with work to do.
-    const mayBeEarly = this.#restTicks === REST_TICKS_MAX || this.#deps.leads();
-    const slackTicks = mayBeEarly ? this.#restTicks : 0;
-    this.#beat?.rest(nextMs - this.#deps.clock.monotonicMs(), slackTicks * this.#tickMs);
+    const mayBeEarly = this.#sleepTicks === SLEEP_TICKS_MAX || this.#deps.leads();
+    const slackTicks = mayBeEarly ? this.#sleepTicks : 0;
+    this.#timer?.pause(nextMs - this.#deps.clock.monotonicMs(), slackTicks * this.#tickMs);
   }
 }

@@ -11,13 +11,13 @@ type MessageOf<K extends Kind> = Extract<Message, { type: K }>;
 type Body<K extends Kind> = Omit<MessageOf<K>, "from" | "to" | "type">;
 
 /** Array encoding of one message type. The output of `read` is validated like any other message. */
-interface Form<K extends Kind> {
+interface CompactCodec<K extends Kind> {
   readonly letter: string;
   write(message: MessageOf<K>): readonly Wire[];
   read(fields: readonly Wire[]): { readonly [F in keyof Body<K>]: unknown };
 }
 
-const FORMS: { readonly [K in Kind]?: Form<K> } = {
+const COMPACT_CODECS: { readonly [K in Kind]?: CompactCodec<K> } = {
   heartbeat: {
     letter: "h",
     write: ({ term, commit, round }) => [term, commit, round],
@@ -59,12 +59,12 @@ const FORMS: { readonly [K in Kind]?: Form<K> } = {
   },
 };
 
-const KIND_OF = new Map(Object.entries(FORMS).map(([kind, { letter }]) => [letter, kind as Kind]));
+const KIND_OF = new Map(Object.entries(COMPACT_CODECS).map(([kind, { letter }]) => [letter, kind as Kind]));
 
 export function encodeMessage(message: Message): Wire {
   // TypeScript cannot correlate the message type with its codec through a variable.
-  const form = FORMS[message.type] as Form<Kind> | undefined;
-  if (form !== undefined) return [form.letter, ...form.write(message)];
+  const codec = COMPACT_CODECS[message.type] as CompactCodec<Kind> | undefined;
+  if (codec !== undefined) return [codec.letter, ...codec.write(message)];
   const { from: _from, to: _to, ...rest } = message;
   return rest;
 }
@@ -79,8 +79,8 @@ export function decodeMessage(from: MemberId, to: MemberId, body: Wire): Message
 
 function readList([letter, ...fields]: readonly Wire[]): object | null {
   const kind = typeof letter === "string" ? KIND_OF.get(letter) : undefined;
-  const form = kind === undefined ? undefined : (FORMS[kind] as Form<Kind>);
-  return form === undefined ? null : { type: kind, ...form.read(fields) };
+  const codec = kind === undefined ? undefined : (COMPACT_CODECS[kind] as CompactCodec<Kind>);
+  return codec === undefined ? null : { type: kind, ...codec.read(fields) };
 }
 
 /** Decodes a log entry. Indexes are not transmitted because a message's entries are consecutive. */

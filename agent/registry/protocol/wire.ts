@@ -3,7 +3,7 @@ import { Type, type Static } from "typebox";
 import type { Wire } from "#agent/ports/transport.ts";
 import { Entry, Message, SnapshotMeta } from "#shared/consensus/messages.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { checkerOf } from "#shared/lib/checker.ts";
+import { lazyValidator } from "#shared/lib/checker.ts";
 import { FORWARDED_COMMANDS_MAX, PULL_WAIT_MS_MAX, SNAPSHOT_BYTES_MAX } from "#shared/lib/limits.ts";
 import { Envelope } from "#shared/registry/envelope.ts";
 
@@ -31,22 +31,24 @@ const Index = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
 const MaybeMember = Type.Union([Type.String({ maxLength: 128 }), Type.Null()]);
 
 /** A command forwarded to the leader, which adds the timestamp. */
-export const Forwarded = Type.Omit(Envelope, ["at"]);
-export type Forwarded = Static<typeof Forwarded>;
+export const ForwardedCommand = Type.Omit(Envelope, ["at"]);
+export type ForwardedCommand = Static<typeof ForwardedCommand>;
 
-const ProposeRequest = Type.Object({ items: Type.Array(Forwarded, { maxItems: FORWARDED_COMMANDS_MAX }) });
+const ProposeRequest = Type.Object({
+  items: Type.Array(ForwardedCommand, { maxItems: FORWARDED_COMMANDS_MAX }),
+});
 /** Response to forwarded commands, which are appended all or none. `term` is the term of their log entries. */
-const ProposeAnswer = Type.Union([
+const ProposeResponse = Type.Union([
   Type.Object({ ok: Type.Literal(true), term: Index }),
   Type.Object({ ok: Type.Literal(false), reason: Type.String({ maxLength: 64 }) }),
 ]);
-export type ProposeAnswer = Static<typeof ProposeAnswer>;
+export type ProposeResponse = Static<typeof ProposeResponse>;
 
 const PullRequest = Type.Object({
   from: Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER }),
   waitMs: Type.Integer({ minimum: 0, maximum: PULL_WAIT_MS_MAX }),
 });
-const PullAnswer = Type.Object({
+const PullResponse = Type.Object({
   /** Entries from the requested index. Empty if there are none, or if they were compacted (see `snapshot`). */
   entries: Type.Array(Entry, { maxItems: 8192 }),
   snapshot: Type.Boolean(),
@@ -56,14 +58,14 @@ const PullAnswer = Type.Object({
   /** Staleness of the responder's commit index; see `RegistryStatus`. */
   ageMs: Type.Union([Type.Number({ minimum: 0 }), Type.Null()]),
 });
-export type PullAnswer = Static<typeof PullAnswer>;
+export type PullResponse = Static<typeof PullResponse>;
 
 const ReadIndexRequest = Type.Object({ timeoutMs: Type.Number({ minimum: 0, maximum: 60_000 }) });
-const ReadIndexAnswer = Type.Object({ index: Index });
+const ReadIndexResponse = Type.Object({ index: Index });
 
 /** Request for a snapshot chunk. `index` 0 selects the newest snapshot. */
 const SnapshotRequest = Type.Object({ index: Index, offset: Index });
-const SnapshotPiece = Type.Object({
+const SnapshotChunk = Type.Object({
   meta: SnapshotMeta,
   /** Size and SHA-256 (hex) of the body; size of its zstd-compressed form. */
   bytes: Type.Integer({ minimum: 0, maximum: SNAPSHOT_BYTES_MAX }),
@@ -72,41 +74,41 @@ const SnapshotPiece = Type.Object({
   /** Base64 chunk of the compressed snapshot at the requested offset. */
   data: Type.String({ maxLength: 1024 * 1024 }),
 });
-export type SnapshotPiece = Static<typeof SnapshotPiece>;
+export type SnapshotChunk = Static<typeof SnapshotChunk>;
 
 /** What the state's hash was at an index; see shared/registry/fingerprint.ts. */
 const StatePoint = Type.Object({ index: Index, hash: Type.String({ minLength: 16, maxLength: 16 }) });
 export type StatePoint = Static<typeof StatePoint>;
-const StateQuestion = Type.Object({ points: Type.Array(StatePoint, { maxItems: 16 }) });
+const StateHashRequest = Type.Object({ points: Type.Array(StatePoint, { maxItems: 16 }) });
 /** The responder's state hash at the newest requested index that it has, or null if it has none of them. */
-const StateAnswer = Type.Object({ point: Type.Union([StatePoint, Type.Null()]) });
+const StateHashResponse = Type.Object({ point: Type.Union([StatePoint, Type.Null()]) });
 
 /** Leadership transfer request. A null `to` selects the best voter. */
 const LeadRequest = Type.Object({ to: MaybeMember });
 const VoteOutRequest = Type.Object({ peer: Type.String({ maxLength: 128 }) });
 /** The leader after the request was carried out, or null if the recipient was not the leader. */
-const VotingAnswer = Type.Union([Type.Object({ leader: Type.String({ maxLength: 128 }) }), Type.Null()]);
+const VotingResponse = Type.Union([Type.Object({ leader: Type.String({ maxLength: 128 }) }), Type.Null()]);
 
 /** Whether the agent has enough disk space to become leader. */
-const RoomAnswer = Type.Object({ room: Type.Boolean() });
+const DiskSpaceResponse = Type.Object({ room: Type.Boolean() });
 
 /** Compiled validators for the RPC schemas. */
 export const check = {
-  message: checkerOf(Message),
-  proposeRequest: checkerOf(ProposeRequest),
-  proposeAnswer: checkerOf(ProposeAnswer),
-  pullRequest: checkerOf(PullRequest),
-  pullAnswer: checkerOf(PullAnswer),
-  readIndexRequest: checkerOf(ReadIndexRequest),
-  readIndexAnswer: checkerOf(ReadIndexAnswer),
-  snapshotRequest: checkerOf(SnapshotRequest),
-  snapshotPiece: checkerOf(SnapshotPiece),
-  stateQuestion: checkerOf(StateQuestion),
-  stateAnswer: checkerOf(StateAnswer),
-  roomAnswer: checkerOf(RoomAnswer),
-  leadRequest: checkerOf(LeadRequest),
-  voteOutRequest: checkerOf(VoteOutRequest),
-  votingAnswer: checkerOf(VotingAnswer),
+  message: lazyValidator(Message),
+  proposeRequest: lazyValidator(ProposeRequest),
+  proposeResponse: lazyValidator(ProposeResponse),
+  pullRequest: lazyValidator(PullRequest),
+  pullResponse: lazyValidator(PullResponse),
+  readIndexRequest: lazyValidator(ReadIndexRequest),
+  readIndexResponse: lazyValidator(ReadIndexResponse),
+  snapshotRequest: lazyValidator(SnapshotRequest),
+  snapshotChunk: lazyValidator(SnapshotChunk),
+  stateQuestion: lazyValidator(StateHashRequest),
+  stateResponse: lazyValidator(StateHashResponse),
+  roomResponse: lazyValidator(DiskSpaceResponse),
+  leadRequest: lazyValidator(LeadRequest),
+  voteOutRequest: lazyValidator(VoteOutRequest),
+  votingResponse: lazyValidator(VotingResponse),
 };
 
 interface Checker<T> {
@@ -114,7 +116,7 @@ interface Checker<T> {
 }
 
 /** Returns a peer's message if it matches the schema, otherwise throws `bad_request`. */
-export function admit<T>(checker: Checker<T>, value: Wire, what: string): T {
+export function requireSchema<T>(checker: Checker<T>, value: Wire, what: string): T {
   if (checker.Check(value)) return value;
   throw new AppError("bad_request", { field: what, rule: "has an unknown shape" });
 }

@@ -2,7 +2,7 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { Transport, Wire } from "#agent/ports/transport.ts";
 import type { Leadership } from "#agent/registry/log/leadership.ts";
 import type { ConsensusLoop } from "#agent/registry/log/loop.ts";
-import { METHOD, admit, check } from "#agent/registry/protocol/wire.ts";
+import { METHOD, requireSchema, check } from "#agent/registry/protocol/wire.ts";
 import type { Consensus, ReadState } from "#shared/consensus/ready.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
@@ -11,7 +11,7 @@ import { INDEX_WAITERS_MAX } from "#shared/lib/limits.ts";
 /** Delay before retrying an unsuccessful read index request. */
 const RETRY_MS = 50;
 /** Timeout of one read index request to the leader, after which it is retried. */
-const ASK_MS = 2000;
+const REQUEST_TIMEOUT_MS = 2000;
 
 /** A caller that waits for a barrier. */
 interface Reader {
@@ -21,9 +21,9 @@ interface Reader {
   readonly release: () => void;
   /**
    * Whether the request came from another agent. Such requests are not forwarded, because the next leader must see
-   * their origin (`DutyView.askedMs`).
+   * their origin (`ControllerView.askedMs`).
    */
-  readonly isForeign: boolean;
+  readonly isRemote: boolean;
   done: boolean;
 }
 
@@ -46,9 +46,9 @@ export class ReadBarriers {
   /** Readers that no request covers yet. */
   #waiting: Reader[] = [];
   /** Pending readers, keyed by the context of their read index request to the local Raft core. */
-  readonly #asked = new Map<string, readonly Reader[]>();
+  readonly #inFlight = new Map<string, readonly Reader[]>();
   #contexts = 0;
-  readonly #inTurn = (core: Consensus): void => this.#ask(core);
+  readonly #task = (core: Consensus): void => this.#requestIndex(core);
   #retryAtMs = 0;
 
   constructor(deps: Deps) {
@@ -58,7 +58,7 @@ export class ReadBarriers {
   /** An index that covers everything committed anywhere before this call. Rejects with quorum_lost or overloaded. */
   index(
     options: { readonly timeoutMs: number; readonly signal?: AbortSignal },
-    { isForeign = false }: { readonly isForeign?: boolean } = {},
+    { isRemote = false }: { readonly isRemote?: boolean } = {},
   ): Promise<number> {
     const { signal } = options;
     if (signal?.aborted === true) return Promise.reject(signal.reason as Error);
@@ -75,7 +75,7 @@ export class ReadBarriers {
         resolve,
         reject,
         release: () => signal?.removeEventListener("abort", abort),
-        isForeign,
+        isRemote,
         done: false,
       };
       signal?.addEventListener("abort", abort, { once: true });
@@ -88,10 +88,10 @@ export class ReadBarriers {
   /** Handles read index results from the Raft core. A null index means that leadership was lost. */
   onReads(reads: readonly ReadState[]): void {
     for (const { context, index } of reads) {
-      const readers = this.#asked.get(context) ?? [];
-      this.#asked.delete(context);
-      if (index === null) this.#again(readers);
-      else this.#answer(readers, index);
+      const readers = this.#inFlight.get(context) ?? [];
+      this.#inFlight.delete(context);
+      if (index === null) this.#requeue(readers);
+      else this.#resolve(readers, index);
     }
   }
 
@@ -120,64 +120,64 @@ export class ReadBarriers {
 
   /** Serves another agent's read index request. Rejects with `quorum_lost` if this agent is not the leader. */
   async serve(body: Wire): Promise<Wire> {
-    const { timeoutMs } = admit(check.readIndexRequest, body, METHOD.readIndex);
+    const { timeoutMs } = requireSchema(check.readIndexRequest, body, METHOD.readIndex);
     const { leader } = this.#deps.leadership();
     if (leader !== this.#deps.transport.self) throw new AppError("quorum_lost", { leader, missing: [] });
-    return { index: await this.index({ timeoutMs }, { isForeign: true }) };
+    return { index: await this.index({ timeoutMs }, { isRemote: true }) };
   }
 
   #schedule(): void {
-    this.#deps.loop.once(this.#inTurn);
+    this.#deps.loop.once(this.#task);
   }
 
-  #ask(core: Consensus): void {
+  #requestIndex(core: Consensus): void {
     const { leader } = this.#deps.leadership();
     this.#retryAtMs = this.#deps.clock.monotonicMs() + RETRY_MS;
     if (leader === null) return;
     const leads = leader === this.#deps.transport.self;
-    if (!leads) this.#refuseForeign(leader);
+    if (!leads) this.#refuseRemote(leader);
     const readers = this.#waiting.filter(({ done }) => !done);
     this.#waiting = [];
     if (readers.length === 0) return;
     if (!leads) {
-      void this.#askLeader(leader, readers);
+      void this.#requestFromLeader(leader, readers);
       return;
     }
     this.#contexts += 1;
     const context = String(this.#contexts);
-    if (core.readIndex(context)) this.#asked.set(context, readers);
-    else this.#again(readers);
+    if (core.readIndex(context)) this.#inFlight.set(context, readers);
+    else this.#requeue(readers);
   }
 
-  #refuseForeign(leader: MemberId): void {
+  #refuseRemote(leader: MemberId): void {
     for (const reader of this.#waiting) {
-      if (!reader.isForeign || reader.done) continue;
+      if (!reader.isRemote || reader.done) continue;
       this.#end(reader);
       reader.reject(new AppError("quorum_lost", { leader, missing: [] }));
     }
   }
 
-  async #askLeader(leader: MemberId, readers: readonly Reader[]): Promise<void> {
+  async #requestFromLeader(leader: MemberId, readers: readonly Reader[]): Promise<void> {
     try {
-      const answer = await this.#deps.transport.request(
+      const response = await this.#deps.transport.request(
         leader,
         "control",
         METHOD.readIndex,
-        { timeoutMs: ASK_MS },
-        { timeoutMs: ASK_MS },
+        { timeoutMs: REQUEST_TIMEOUT_MS },
+        { timeoutMs: REQUEST_TIMEOUT_MS },
       );
-      this.#answer(readers, admit(check.readIndexAnswer, answer, METHOD.readIndex).index);
+      this.#resolve(readers, requireSchema(check.readIndexResponse, response, METHOD.readIndex).index);
     } catch {
       // A read index request is safe to retry after any error.
-      this.#again(readers);
+      this.#requeue(readers);
     }
   }
 
-  #again(readers: readonly Reader[]): void {
+  #requeue(readers: readonly Reader[]): void {
     for (const reader of readers) if (!reader.done) this.#waiting.push(reader);
   }
 
-  #answer(readers: readonly Reader[], index: number): void {
+  #resolve(readers: readonly Reader[], index: number): void {
     for (const reader of readers) {
       if (reader.done) continue;
       this.#end(reader);

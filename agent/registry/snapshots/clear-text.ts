@@ -9,11 +9,11 @@ const SEARCH_EVERY_MS = 1000;
  * Tracks plaintext database logins, written by agents that could not encrypt them, that remain in old log entries and
  * snapshots. Once the state has none left, a new snapshot replaces that data.
  */
-export class ClearText {
+export class PlaintextPurge {
   readonly #machine: Pick<StateMachine, "state">;
   readonly #clock: Clock;
   /** Log index up to which entries and snapshots have been removed from disk. */
-  #goneUntil: number;
+  #purgedUntil: number;
   #searchAtMs = 0;
 
   /** @param firstEntry Index of the oldest log entry on disk, or of the next entry if there is none. */
@@ -23,21 +23,21 @@ export class ClearText {
   ) {
     this.#machine = deps.machine;
     this.#clock = deps.clock;
-    this.#goneUntil = firstEntry - 1;
+    this.#purgedUntil = firstEntry - 1;
   }
 
   /** Returns the log index up to which stored data must now be purged, or null if no purge is due. */
-  due(): number | null {
+  dueIndex(): number | null {
     const { state } = this.#machine;
     const until = loginKeyOf(state)?.clearUntil ?? 0;
-    if (until <= this.#goneUntil) return null;
+    if (until <= this.#purgedUntil) return null;
     const nowMs = this.#clock.monotonicMs();
     if (nowMs < this.#searchAtMs) return null;
     this.#searchAtMs = nowMs + SEARCH_EVERY_MS;
     return holdsClearLogins(state) ? null : until;
   }
 
-  gone(until: number): void {
-    this.#goneUntil = until;
+  markPurged(until: number): void {
+    this.#purgedUntil = until;
   }
 }

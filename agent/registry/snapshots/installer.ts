@@ -1,5 +1,5 @@
 import type { Snapshotter } from "./snapshotter.ts";
-import { fetchSnapshot, type Fetched, type Packing } from "./transfer.ts";
+import { fetchSnapshot, type FetchedSnapshot, type SnapshotCompression } from "./transfer.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Stores } from "#agent/ports/store.ts";
@@ -10,7 +10,7 @@ import type { Freshness } from "#agent/registry/state/freshness.ts";
 import type { SnapshotMeta } from "#shared/consensus/messages.ts";
 import { assert } from "#shared/lib/assert.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { TooNew } from "#shared/registry/snapshot.ts";
+import { SnapshotTooNewError } from "#shared/registry/snapshot.ts";
 
 interface Deps {
   readonly transport: Pick<Transport, "request">;
@@ -21,7 +21,7 @@ interface Deps {
   readonly machine: StateMachine;
   readonly snapshotter: Snapshotter;
   readonly freshness: Freshness;
-  readonly packing?: Packing | undefined;
+  readonly packing?: SnapshotCompression | undefined;
 }
 
 /**
@@ -32,7 +32,7 @@ export class SnapshotInstaller {
   readonly #stopped = new AbortController();
   #fetching: Promise<void> | null = null;
   /** The fetched snapshot that the Raft core has accepted but not yet installed. */
-  #fetched: Fetched | null = null;
+  #fetched: FetchedSnapshot | null = null;
 
   constructor(deps: Deps) {
     this.#deps = deps;
@@ -42,7 +42,7 @@ export class SnapshotInstaller {
    * Fetches the snapshot that the leader offers after compacting entries missing here. Offers repeat, so failures are
    * only logged.
    */
-  offered(from: MemberId, meta: SnapshotMeta): void {
+  onOffer(from: MemberId, meta: SnapshotMeta): void {
     if (meta.index <= this.#deps.loop.status.commit) return;
     this.fetch(from).catch((error: unknown) => {
       if (this.#stopped.signal.aborted) return;
@@ -81,7 +81,7 @@ export class SnapshotInstaller {
     const fetched = await fetchSnapshot({ transport, clock }, from, this.#stopped.signal, packing).catch(
       (error: unknown) => {
         // The snapshot needs a newer agent version, so this agent cannot catch up.
-        if (error instanceof TooNew) this.#deps.machine.halt(error.message);
+        if (error instanceof SnapshotTooNewError) this.#deps.machine.halt(error.message);
         throw error;
       },
     );

@@ -1,4 +1,4 @@
-import { ClearText } from "./clear-text.ts";
+import { PlaintextPurge } from "./clear-text.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Stores } from "#agent/ports/store.ts";
@@ -24,7 +24,7 @@ interface Deps {
   readonly core: Pick<Consensus, "appliedConfig">;
   readonly loop: Pick<ConsensusLoop, "do" | "ended">;
   readonly machine: StateMachine;
-  readonly stores: Pick<Stores, "snapshots" | "log" | "clearRemains">;
+  readonly stores: Pick<Stores, "snapshots" | "log" | "purgeDeletedData">;
   readonly clock: Clock;
   readonly log: Log;
   /** Called when writing a snapshot fails, leaving the disk contents unknown. */
@@ -44,14 +44,14 @@ export class Snapshotter {
   #marks: { readonly index: number; readonly bytes: number }[] = [];
   #markBytes = 0;
   #saving: Promise<void> | null = null;
-  readonly #clearText: ClearText;
+  readonly #plaintextPurge: PlaintextPurge;
 
   constructor(
     deps: Deps,
     options: Options & { readonly lastSnapshotBytes: number; readonly firstEntry: number },
   ) {
     this.#deps = deps;
-    this.#clearText = new ClearText(deps, options);
+    this.#plaintextPurge = new PlaintextPurge(deps, options);
     this.#options = options;
     this.#lastBytes = options.lastSnapshotBytes;
   }
@@ -78,15 +78,15 @@ export class Snapshotter {
   onTurn(applied: number): void {
     const { machine, core, loop } = this.#deps;
     if (this.#saving !== null || machine.halted !== null || loop.ended || machine.index !== applied) return;
-    const clearUntil = this.#clearText.due();
-    if (!this.#due && clearUntil === null) return;
+    const clearUntil = this.#plaintextPurge.dueIndex();
+    if (!this.#isDue && clearUntil === null) return;
     const meta: SnapshotMeta = {
       index: machine.index,
       term: machine.state.term,
       config: core.appliedConfig(),
     };
     const encoded = stateToBytes(machine.state, this.#deps.clock);
-    this.#restart(this.#lastBytes);
+    this.#resetCounters(this.#lastBytes);
     this.#saving = this.#save(meta, encoded, clearUntil)
       .catch((error: unknown) => this.#deps.onFailure(error))
       .finally(() => {
@@ -101,13 +101,13 @@ export class Snapshotter {
 
   /** Resets the counters after a fetched snapshot has replaced the state. */
   installed(bytes: number): void {
-    this.#restart(bytes);
+    this.#resetCounters(bytes);
     this.#marks = [];
     this.#markBytes = 0;
   }
 
   /** Whether a snapshot is due. The larger the state, the more the log must grow first. */
-  get #due(): boolean {
+  get #isDue(): boolean {
     if (this.full && this.#entries > 0) {
       const sinceMs = this.#deps.clock.monotonicMs() - this.#lastMs;
       if (sinceMs >= MEASURE_MS || this.#bytes >= this.#lastBytes / 8) return true;
@@ -117,7 +117,7 @@ export class Snapshotter {
     return grown && this.#bytes >= this.#lastBytes / 4;
   }
 
-  #restart(bytes: number): void {
+  #resetCounters(bytes: number): void {
     this.#entries = 0;
     this.#bytes = 0;
     this.#lastBytes = bytes;
@@ -138,8 +138,8 @@ export class Snapshotter {
     loop.do((core) => core.compact(meta, upTo));
     if (upTo > 0) await stores.log.compact(upTo);
     if (clearUntil === null) return;
-    await stores.clearRemains();
-    this.#clearText.gone(clearUntil);
+    await stores.purgeDeletedData();
+    this.#plaintextPurge.markPurged(clearUntil);
     log.info({ upTo }, "purged all plaintext logins from the store");
   }
 

@@ -12,7 +12,7 @@ import { applyEntry, type Applied } from "#shared/registry/reduce.ts";
 import type { CommandResult, RegistryState } from "#shared/registry/state.ts";
 
 /** Called with the result of each command from this agent's own session. */
-export type OnAnswer = (seq: number, index: number, result: CommandResult) => void;
+export type OnResponse = (seq: number, index: number, result: CommandResult) => void;
 
 /** The registry's state machine: applies committed entries in order and emits changes and command results. */
 export class StateMachine {
@@ -21,20 +21,20 @@ export class StateMachine {
   readonly #waiters: IndexWaiters;
   readonly #self: MemberId;
   readonly #session: SessionNumber;
-  readonly #onAnswer: OnAnswer;
+  readonly #onResponse: OnResponse;
   readonly #onApplied: (entry: Entry) => void;
   #state: RegistryState = emptyState();
   #halted: string | null = null;
   #quarantine: string | null = null;
   /** State hash by log index, recorded every `HASH_INTERVAL_ENTRIES` entries, oldest first. */
-  readonly #points = new Map<number, string>();
+  readonly #hashes = new Map<number, string>();
 
   constructor(
     deps: {
       readonly log: Log;
       readonly listeners: ChangeListeners;
       readonly waiters: IndexWaiters;
-      readonly onAnswer: OnAnswer;
+      readonly onResponse: OnResponse;
       readonly onApplied: (entry: Entry) => void;
     },
     options: { readonly self: MemberId; readonly session: SessionNumber },
@@ -42,7 +42,7 @@ export class StateMachine {
     this.#log = deps.log;
     this.#listeners = deps.listeners;
     this.#waiters = deps.waiters;
-    this.#onAnswer = deps.onAnswer;
+    this.#onResponse = deps.onResponse;
     this.#onApplied = deps.onApplied;
     this.#self = options.self;
     this.#session = options.session;
@@ -74,12 +74,12 @@ export class StateMachine {
 
   /** Hash of the state as it was at this index; null when that is not known any more, or not yet. */
   hashAt(index: number): string | null {
-    return index === this.#state.index ? stateHash(this.#state) : (this.#points.get(index) ?? null);
+    return index === this.#state.index ? stateHash(this.#state) : (this.#hashes.get(index) ?? null);
   }
 
   /** Returns the most recent state hashes with their log indexes, newest first. */
-  points(count: number): StatePoint[] {
-    const known = [...this.#points].slice(-(count - 1)).map(([index, hash]) => ({ index, hash }));
+  recentHashes(count: number): StatePoint[] {
+    const known = [...this.#hashes].slice(-(count - 1)).map(([index, hash]) => ({ index, hash }));
     const now = { index: this.#state.index, hash: stateHash(this.#state) };
     return [...known.filter(({ index }) => index !== now.index), now].toReversed();
   }
@@ -101,7 +101,7 @@ export class StateMachine {
       this.halt(applied.halted);
       return;
     }
-    this.#notePoint();
+    this.#recordHash();
     if (applied.changes.length > 0) this.#listeners.changed(applied.changes);
     const { envelope, result } = applied;
     if (envelope?.origin === this.#self && envelope.session === this.#session.chosen && result !== null) {
@@ -110,7 +110,7 @@ export class StateMachine {
       const audited = this.#state.audit.get(nextAuditId);
       if (audited !== undefined && !isAuditEvent(audited.action))
         this.#log.info(journalFields(audited), "audit");
-      this.#onAnswer(envelope.seq, applied.effectIndex, result);
+      this.#onResponse(envelope.seq, applied.effectIndex, result);
     }
     this.#waiters.applied(entry.index);
     this.#onApplied(entry);
@@ -137,22 +137,22 @@ export class StateMachine {
   replace(state: RegistryState): void {
     this.#state = state;
     this.#quarantine = null;
-    this.#points.clear();
+    this.#hashes.clear();
     this.#listeners.reset(state.index);
     const own = state.sessions.get(this.#self);
     if (own !== undefined && own.session === this.#session.chosen) {
-      for (const [seq, { index, result }] of own.results) this.#onAnswer(seq, index, result);
+      for (const [seq, { index, result }] of own.results) this.#onResponse(seq, index, result);
     }
-    this.#waiters.jumped(state.index);
+    this.#waiters.skippedTo(state.index);
   }
 
-  #notePoint(): void {
+  #recordHash(): void {
     const { index } = this.#state;
-    if (index % POINT_EVERY !== 0) return;
-    this.#points.set(index, stateHash(this.#state));
-    if (this.#points.size <= POINTS_KEPT) return;
-    for (const oldest of this.#points.keys()) {
-      this.#points.delete(oldest);
+    if (index % HASH_INTERVAL_ENTRIES !== 0) return;
+    this.#hashes.set(index, stateHash(this.#state));
+    if (this.#hashes.size <= HASHES_RETAINED) return;
+    for (const oldest of this.#hashes.keys()) {
+      this.#hashes.delete(oldest);
       return;
     }
   }
@@ -162,5 +162,5 @@ export class StateMachine {
  * Entries between recorded state hashes. A fixed interval gives agents at slightly different indexes common points to
  * compare.
  */
-const POINT_EVERY = 64;
-const POINTS_KEPT = 64;
+const HASH_INTERVAL_ENTRIES = 64;
+const HASHES_RETAINED = 64;

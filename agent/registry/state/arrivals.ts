@@ -5,7 +5,7 @@ const STALL_MS = 1500;
  * Estimates the earliest monotonic time at which an incoming message may have been sent; normally now. After a process
  * stall, sockets hold old data, so messages are dated to the start of the stall until a timer fires on time.
  */
-export class Arrivals {
+export class SendTimeEstimator {
   #awakeMs: number;
   #stalledSinceMs: number | null = null;
 
@@ -14,18 +14,18 @@ export class Arrivals {
   }
 
   /** Records a timer tick. Called at least once a second. */
-  beat(nowMs: number, lateMs: number): void {
-    this.#notice(nowMs);
+  onTimer(nowMs: number, lateMs: number): void {
+    this.#detectStall(nowMs);
     if (lateMs < STALL_MS) this.#stalledSinceMs = null;
   }
 
   /** Returns the assumed send time of a message read now. */
   sentMs(nowMs: number): number {
-    this.#notice(nowMs);
+    this.#detectStall(nowMs);
     return this.#stalledSinceMs ?? nowMs;
   }
 
-  #notice(nowMs: number): void {
+  #detectStall(nowMs: number): void {
     if (nowMs - this.#awakeMs > STALL_MS) this.#stalledSinceMs ??= this.#awakeMs;
     this.#awakeMs = nowMs;
   }

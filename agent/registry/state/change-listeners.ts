@@ -18,16 +18,16 @@ export class ChangeListeners {
     return add(this.#onChange, listener);
   }
 
-  watch(topics: readonly Topic[], look: (changes: readonly Change[] | null) => void): Disposable {
+  watch(topics: readonly Topic[], listener: (changes: readonly Change[] | null) => void): Disposable {
     const watched = new Set(topics);
     const isWatched = ({ topic }: Change): boolean => watched.has(topic);
     const stack = new DisposableStack();
     stack.use(
       this.onChange((changes) => {
-        if (changes.some(isWatched)) look(changes.filter(isWatched));
+        if (changes.some(isWatched)) listener(changes.filter(isWatched));
       }),
     );
-    stack.use(this.onReset(() => look(null)));
+    stack.use(this.onReset(() => listener(null)));
     return stack;
   }
 
@@ -48,7 +48,7 @@ export class ChangeListeners {
     this.#notify(this.#onReset, index);
   }
 
-  voted(voters: readonly MemberId[]): void {
+  votersChanged(voters: readonly MemberId[]): void {
     this.#notify(this.#onVoters, voters);
   }
 

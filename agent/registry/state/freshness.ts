@@ -11,7 +11,7 @@ export class Freshness {
   #ahead: { readonly commit: number; readonly atMs: number } | null = null;
 
   /** At `atMs` (monotonic) the leader had committed up to `commit`; this agent has applied up to `applied`. */
-  heard(commit: number, atMs: number, applied: number): void {
+  recordLeaderCommit(commit: number, atMs: number, applied: number): void {
     this.appliedTo(applied);
     if (commit > applied) this.#ahead ??= { commit, atMs };
     else if (this.#ahead === null) this.#setFresh(atMs);

@@ -58,8 +58,8 @@ export class IndexWaiters {
   }
 
   /** Resolves all waiters up to this index after a snapshot has replaced the state. */
-  jumped(index: number): void {
-    for (const wanted of this.#byIndex.keys()) if (wanted <= index) this.#resolve(wanted, index);
+  skippedTo(index: number): void {
+    for (const target of this.#byIndex.keys()) if (target <= index) this.#resolve(target, index);
   }
 
   /** Earliest monotonic deadline, or Infinity if there are no waiters. */
@@ -92,8 +92,8 @@ export class IndexWaiters {
     }
   }
 
-  #resolve(wanted: number, applied: number): void {
-    const waiters = this.#byIndex.get(wanted);
+  #resolve(target: number, applied: number): void {
+    const waiters = this.#byIndex.get(target);
     if (waiters === undefined) return;
     for (const waiter of waiters) {
       this.#remove(waiter);

@@ -6,14 +6,14 @@ const PER_START = 2 ** 20;
 
 /** Session number that deduplicates this agent's commands: one per process run, higher than in all earlier runs. */
 export class SessionNumber {
-  readonly #counted: number;
-  readonly #drawn: number;
+  readonly #starts: number;
+  readonly #randomized: number;
   #chosen: number | null = null;
 
   /** `starts`: how many times this agent has started. `random`: in [0, 1). */
   constructor(starts: number, random: number) {
-    this.#counted = starts;
-    this.#drawn = Math.floor((starts + random) * PER_START);
+    this.#starts = starts;
+    this.#randomized = Math.floor((starts + random) * PER_START);
   }
 
   /** The session number in use, or null before the first command. */
@@ -28,7 +28,7 @@ export class SessionNumber {
    */
   next({ level, sessions }: Pick<RegistryState, "level" | "sessions">, self: MemberId): number {
     const known = sessions.get(self)?.session ?? 0;
-    this.#chosen ??= Math.max(level > 1 ? this.#drawn : this.#counted, known + 1);
+    this.#chosen ??= Math.max(level > 1 ? this.#randomized : this.#starts, known + 1);
     if (known > this.#chosen) this.#chosen = known + 1;
     return this.#chosen;
   }

@@ -1,11 +1,11 @@
 import type { AppError } from "#shared/errors/app-error.ts";
 import { PENDING_COMMANDS_MAX } from "#shared/lib/limits.ts";
-import { Shares } from "#shared/lib/shares.ts";
+import { FairShareLimiter } from "#shared/lib/shares.ts";
 import type { Command } from "#shared/registry/commands.ts";
 import type { Expectation } from "#shared/registry/envelope.ts";
 import type { Via } from "#shared/registry/records/audit.ts";
 import type { Login } from "#shared/registry/records/user.ts";
-import type { GivenResult } from "#shared/registry/state.ts";
+import type { StoredResult } from "#shared/registry/state.ts";
 
 /** A submitted command awaiting its result. */
 export interface Submission {
@@ -20,12 +20,12 @@ export interface Submission {
   readonly key: string | undefined;
   readonly expect: Expectation | undefined;
   readonly deadlineMs: number;
-  readonly resolve: (given: GivenResult) => void;
+  readonly resolve: (given: StoredResult) => void;
   readonly reject: (error: unknown) => void;
   /** Fires when the caller gives up. */
   readonly signal: AbortSignal | undefined;
   /** Whether the command may have reached a leader's log. */
-  exposed: boolean;
+  mayBeInLog: boolean;
   /** `accepted` means that the command is in the log of the leader of `term`, which retains it while it leads. */
   phase: "waiting" | "sending" | "accepted" | "done";
   term: number;
@@ -45,7 +45,7 @@ interface Slot {
 export class PendingCommands {
   readonly #bySeq = new Map<number, Slot>();
   /** Divides the pending command limit among users and the agent itself. */
-  readonly #places = new Shares(PENDING_COMMANDS_MAX);
+  readonly #quota = new FairShareLimiter(PENDING_COMMANDS_MAX);
 
   get size(): number {
     return this.#bySeq.size;
@@ -53,7 +53,7 @@ export class PendingCommands {
 
   /** Adds a command. Returns false if its user already has too many pending. */
   add(submission: Submission): boolean {
-    const release = this.#places.take(submission.by);
+    const release = this.#quota.take(submission.by);
     if (release === null) return false;
     this.#bySeq.set(submission.seq, { submission, release });
     return true;
@@ -69,7 +69,7 @@ export class PendingCommands {
     return oldest.done === true ? next : oldest.value;
   }
 
-  answer(seq: number, given: GivenResult): void {
+  resolve(seq: number, given: StoredResult): void {
     this.#take(seq)?.resolve(given);
   }
 

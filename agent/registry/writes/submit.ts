@@ -7,11 +7,11 @@ import type { ConsensusLoop } from "#agent/registry/log/loop.ts";
 import type { StateMachine } from "#agent/registry/state/apply.ts";
 import {
   METHOD,
-  admit,
+  requireSchema,
   check,
   toWire,
-  type Forwarded,
-  type ProposeAnswer,
+  type ForwardedCommand,
+  type ProposeResponse,
 } from "#agent/registry/protocol/wire.ts";
 import type { Consensus } from "#shared/consensus/ready.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
@@ -19,7 +19,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import { COMMAND_BYTES_MAX, FORWARDED_COMMANDS_MAX } from "#shared/lib/limits.ts";
 import type { Command } from "#shared/registry/commands.ts";
 import type { Envelope } from "#shared/registry/envelope.ts";
-import type { CommandResult, GivenResult } from "#shared/registry/state.ts";
+import type { CommandResult, StoredResult } from "#shared/registry/state.ts";
 
 /** How long a forwarded request may take before the leader counts as stuck and the commands are sent again. */
 const FORWARD_MS = 2000;
@@ -31,7 +31,7 @@ const BATCH_CHARS_MAX = 512 * 1024;
 const CONTROL_CHARS_MAX = 32 * 1024;
 
 interface Deps {
-  readonly loop: Pick<ConsensusLoop, "do" | "once" | "awaited">;
+  readonly loop: Pick<ConsensusLoop, "do" | "once" | "markAwaited">;
   readonly machine: Pick<StateMachine, "session">;
   readonly transport: Pick<Transport, "self" | "request">;
   readonly clock: Clock;
@@ -52,7 +52,7 @@ export class Submitter {
   readonly #deps: Deps;
   readonly #pending = new PendingCommands();
   #waiting: Submission[] = [];
-  readonly #inTurn = (core: Consensus): void => this.#flush(core);
+  readonly #flushTask = (core: Consensus): void => this.#flush(core);
   #retryAtMs = 0;
   #lastTerm = 0;
 
@@ -60,7 +60,7 @@ export class Submitter {
     this.#deps = deps;
   }
 
-  enqueue(command: Command, options: SubmitOptions, defaultMs: number): Promise<GivenResult> {
+  enqueue(command: Command, options: SubmitOptions, defaultMs: number): Promise<StoredResult> {
     const { signal } = options;
     if (signal?.aborted === true) return Promise.reject(signal.reason as Error);
     const chars = JSON.stringify(command).length;
@@ -83,7 +83,7 @@ export class Submitter {
         resolve,
         reject,
         signal,
-        exposed: false,
+        mayBeInLog: false,
         phase: "waiting",
         term: 0,
       };
@@ -97,11 +97,11 @@ export class Submitter {
   }
 
   /** Settles a command of this session after its entry has been applied locally. */
-  answered(seq: number, index: number, result: CommandResult): void {
+  onApplied(seq: number, index: number, result: CommandResult): void {
     if (!result.ok && result.refusal.kind === "idempotency_key_reused") {
       this.#pending.fail(seq, AppError.of(result.refusal));
     } else {
-      this.#pending.answer(seq, { index, result });
+      this.#pending.resolve(seq, { index, result });
     }
   }
 
@@ -119,8 +119,9 @@ export class Submitter {
     for (const submission of this.#pending.values()) {
       const { signal } = submission;
       if (signal?.aborted === true) this.#giveUp(submission, () => signal.reason as Error);
-      else if (submission.deadlineMs <= now) this.#giveUp(submission, () => this.#late());
-      else if (changed && submission.phase === "accepted" && submission.term < term) this.#again(submission);
+      else if (submission.deadlineMs <= now) this.#giveUp(submission, () => this.#timeoutError());
+      else if (changed && submission.phase === "accepted" && submission.term < term)
+        this.#requeue(submission);
     }
     if (this.#waiting.length > 0 && leader !== null && (changed || now >= this.#retryAtMs)) this.#schedule();
   }
@@ -132,7 +133,7 @@ export class Submitter {
 
   /** Proposes commands that another agent forwarded to this leader. */
   propose(from: MemberId, body: Wire): Promise<Wire> {
-    const { items } = admit(check.proposeRequest, body, METHOD.propose);
+    const { items } = requireSchema(check.proposeRequest, body, METHOD.propose);
     for (const item of items) {
       if (item.origin !== from) {
         throw new AppError("forbidden", { needs: "submit commands of another agent" });
@@ -146,18 +147,18 @@ export class Submitter {
           return;
         }
         const at = this.#deps.stamp();
-        const result = core.propose(items.map((item) => stamped(item, at)));
-        if (result.ok) this.#deps.loop.awaited(from, result.index + items.length - 1);
-        const answer: ProposeAnswer = result.ok
+        const result = core.propose(items.map((item) => serializeEntry(item, at)));
+        if (result.ok) this.#deps.loop.markAwaited(from, result.index + items.length - 1);
+        const response: ProposeResponse = result.ok
           ? { ok: true, term: result.term }
           : { ok: false, reason: result.reason };
-        resolve(answer);
+        resolve(response);
       });
     });
   }
 
   #schedule(): void {
-    this.#deps.loop.once(this.#inTurn);
+    this.#deps.loop.once(this.#flushTask);
   }
 
   #flush(core: Consensus): void {
@@ -181,7 +182,7 @@ export class Submitter {
       return;
     }
     const at = this.#deps.stamp();
-    const result = core.propose(batch.map((submission) => stamped(this.#envelope(submission), at)));
+    const result = core.propose(batch.map((submission) => serializeEntry(this.#envelope(submission), at)));
     if (result.ok) this.#accepted(batch, result.term);
     else this.#refused(batch, result.reason);
   }
@@ -189,7 +190,7 @@ export class Submitter {
   async #forward(leader: MemberId, batch: readonly Submission[]): Promise<void> {
     const items = batch.map((submission) => this.#envelope(submission));
     for (const submission of batch) submission.phase = "sending";
-    let answer: ProposeAnswer;
+    let response: ProposeResponse;
     try {
       const body = await this.#deps.transport.request(
         leader,
@@ -198,24 +199,24 @@ export class Submitter {
         toWire({ items }),
         { timeoutMs: FORWARD_MS },
       );
-      answer = admit(check.proposeAnswer, body, METHOD.propose);
+      response = requireSchema(check.proposeResponse, body, METHOD.propose);
     } catch (error) {
       if (isKind(error, "disk_full")) {
         this.#declined(batch, error);
         return;
       }
       const certain = ["peer_unreachable", "peer_refused", "not_in_cluster", "overloaded"] as const;
-      if (!certain.some((kind) => isKind(error, kind))) for (const each of batch) each.exposed = true;
-      for (const submission of batch) this.#again(submission);
+      if (!certain.some((kind) => isKind(error, kind))) for (const each of batch) each.mayBeInLog = true;
+      for (const submission of batch) this.#requeue(submission);
       return;
     }
-    if (answer.ok) this.#accepted(batch, answer.term);
-    else this.#refused(batch, answer.reason);
+    if (response.ok) this.#accepted(batch, response.term);
+    else this.#refused(batch, response.reason);
   }
 
   #accepted(batch: readonly Submission[], term: number): void {
     for (const submission of batch) {
-      submission.exposed = true;
+      submission.mayBeInLog = true;
       submission.term = term;
       if (submission.phase !== "done") submission.phase = "accepted";
     }
@@ -224,10 +225,10 @@ export class Submitter {
   /** Handles a rejected proposal, which appended none of the batch. */
   #refused(batch: readonly Submission[], reason: string): void {
     for (const submission of batch) {
-      if (reason === "overloaded" && !submission.exposed) {
+      if (reason === "overloaded" && !submission.mayBeInLog) {
         this.#pending.fail(submission.seq, new AppError("overloaded", { what: "the leader's log" }));
       } else {
-        this.#again(submission);
+        this.#requeue(submission);
       }
     }
   }
@@ -238,18 +239,18 @@ export class Submitter {
    */
   #declined(batch: readonly Submission[], reason: AppError): void {
     for (const submission of batch) {
-      if (submission.exposed) this.#again(submission);
+      if (submission.mayBeInLog) this.#requeue(submission);
       else this.#pending.fail(submission.seq, reason);
     }
   }
 
-  #again(submission: Submission): void {
+  #requeue(submission: Submission): void {
     if (submission.phase === "done") return;
     submission.phase = "waiting";
     this.#waiting.push(submission);
   }
 
-  #envelope({ seq, key, expect, by, login, via, command }: Submission): Forwarded {
+  #envelope({ seq, key, expect, by, login, via, command }: Submission): ForwardedCommand {
     return {
       v: expect === undefined ? 1 : 2,
       origin: this.#deps.transport.self,
@@ -268,10 +269,13 @@ export class Submitter {
   /** Fails a command with `outcome_unknown` if it may be in the log, otherwise with the error from `certain`. */
   #giveUp(submission: Submission, certain: () => Error): void {
     const { seq, key = null } = submission;
-    this.#pending.fail(seq, exposed(submission) ? new AppError("outcome_unknown", { key }) : certain());
+    this.#pending.fail(
+      seq,
+      isOutcomeUnknown(submission) ? new AppError("outcome_unknown", { key }) : certain(),
+    );
   }
 
-  #late(): AppError {
+  #timeoutError(): AppError {
     return new AppError("quorum_lost", {
       leader: this.#deps.leadership().leader,
       missing: this.#deps.missing(),
@@ -279,12 +283,12 @@ export class Submitter {
   }
 }
 
-function stamped(envelope: Forwarded, at: number): string {
+function serializeEntry(envelope: ForwardedCommand, at: number): string {
   return JSON.stringify({ ...envelope, at } satisfies Envelope);
 }
 
-function exposed(submission: Submission): boolean {
-  return submission.exposed || submission.phase === "sending";
+function isOutcomeUnknown(submission: Submission): boolean {
+  return submission.mayBeInLog || submission.phase === "sending";
 }
 
 function streamFor(batch: readonly Submission[]): StreamClass {

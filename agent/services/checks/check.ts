@@ -1,8 +1,8 @@
-import type { Turn } from "#agent/services/commands/commands.ts";
+import type { RunContext } from "#agent/services/commands/commands.ts";
 import type { Verdict } from "#shared/services/health.ts";
 
 /** Runs one health check. A rejection becomes the failure reason. Must finish promptly on abort. */
-export type Check = (turn: Turn) => Promise<Verdict>;
+export type Check = (turn: RunContext) => Promise<Verdict>;
 
 export function pass(output: string): Verdict {
   return { state: "pass", output };

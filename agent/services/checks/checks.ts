@@ -1,5 +1,5 @@
 import type { Clock } from "#agent/ports/clock.ts";
-import type { Commands } from "#agent/services/commands/commands.ts";
+import type { CommandRunner } from "#agent/services/commands/commands.ts";
 import type { CheckSetting, ServiceSetting } from "#shared/services/setting.ts";
 import type { Check } from "./check.ts";
 import { httpCheck } from "./http.ts";
@@ -11,7 +11,7 @@ import { tcpCheck } from "./tcp.ts";
 
 export interface CheckDeps {
   readonly clock: Clock;
-  readonly commands: Commands;
+  readonly commands: CommandRunner;
   readonly processes: ProcessTable;
 }
 

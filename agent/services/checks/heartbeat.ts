@@ -7,24 +7,26 @@ export class Heartbeat {
   readonly #clock: Clock;
   readonly #silentMs: number;
   /** Time of the last heartbeat. Agent startup counts as one, so that a restart fails no service. */
-  #heardMs: number;
-  #said: Verdict;
+  #receivedMs: number;
+  #lastVerdict: Verdict;
 
   constructor(clock: Clock, { silentMs, before }: { readonly silentMs: number; readonly before: Verdict }) {
     this.#clock = clock;
     this.#silentMs = silentMs;
-    this.#heardMs = clock.monotonicMs();
-    this.#said = before;
+    this.#receivedMs = clock.monotonicMs();
+    this.#lastVerdict = before;
   }
 
-  said(verdict: Verdict): void {
-    this.#heardMs = this.#clock.monotonicMs();
-    this.#said = verdict;
+  record(verdict: Verdict): void {
+    this.#receivedMs = this.#clock.monotonicMs();
+    this.#lastVerdict = verdict;
   }
 
-  look(): Promise<Verdict> {
-    const isSilent = this.#clock.monotonicMs() - this.#heardMs >= this.#silentMs;
-    const verdict = isSilent ? fail(`has not reported itself for ${this.#silentMs / 1000} s`) : this.#said;
+  check(): Promise<Verdict> {
+    const isExpired = this.#clock.monotonicMs() - this.#receivedMs >= this.#silentMs;
+    const verdict = isExpired
+      ? fail(`has not reported itself for ${this.#silentMs / 1000} s`)
+      : this.#lastVerdict;
     return Promise.resolve(verdict);
   }
 }

@@ -22,10 +22,12 @@ export function httpCheck({ url, insecure, method, headers: own, body, expected 
     // Discard the response body.
     response.on("error", () => undefined).destroy();
     const { statusCode = 0, statusMessage = "" } = response;
-    const said = `HTTP ${statusCode} ${statusMessage}`;
+    const statusLine = `HTTP ${statusCode} ${statusMessage}`;
     if (expected !== null)
-      return expected.includes(statusCode) ? pass(said) : fail(`${said}, expected ${expected.join(" or ")}`);
-    if (statusCode === TOO_MANY_REQUESTS) return { state: "warning", output: said };
-    return statusCode >= 200 && statusCode < 400 ? pass(said) : fail(said);
+      return expected.includes(statusCode)
+        ? pass(statusLine)
+        : fail(`${statusLine}, expected ${expected.join(" or ")}`);
+    if (statusCode === TOO_MANY_REQUESTS) return { state: "warning", output: statusLine };
+    return statusCode >= 200 && statusCode < 400 ? pass(statusLine) : fail(statusLine);
   };
 }

@@ -11,7 +11,7 @@ export interface ProcessState {
 }
 
 /** Checks within this window share one scan of the process table. */
-const SHARED_MS = 500;
+const CACHE_TTL_MS = 500;
 
 export class ProcessTable {
   readonly #clock: Clock;
@@ -23,13 +23,13 @@ export class ProcessTable {
 
   all(): Promise<readonly ProcessState[]> {
     const atMs = this.#clock.monotonicMs();
-    if (this.#last === null || atMs - this.#last.atMs > SHARED_MS)
+    if (this.#last === null || atMs - this.#last.atMs > CACHE_TTL_MS)
       this.#last = { atMs, processes: readAll() };
     return this.#last.processes;
   }
 
   /** Whether the system shows this agent the processes of other users. */
-  async isWhole(): Promise<boolean> {
+  async seesOtherUsers(): Promise<boolean> {
     return access("/proc/1").then(
       () => true,
       () => false,

@@ -7,27 +7,29 @@ import { argumentsOf, readProcess, type ProcessState, type ProcessTable } from "
 /** The kernel truncates process names to this length. */
 const NAME_BYTES_MAX = 15;
 /** Process states from proc(5): stopped, traced, zombie and dead. */
-const IDLE = new Set(["T", "t", "Z", "X"]);
+const NOT_RUNNING_STATES = new Set(["T", "t", "Z", "X"]);
 
 /** Passes if a matching process is running. `name` is a program name or the absolute path of a pid file. */
 export function processCheck(table: ProcessTable, name: string): Check {
   return async ({ begin }) => {
     begin();
-    const found = name.startsWith("/") ? await fromFile(name) : await named(await table.all(), name);
-    const running = found.filter(({ state }) => !IDLE.has(state));
+    const found = name.startsWith("/")
+      ? await findByPidFile(name)
+      : await findByName(await table.all(), name);
+    const running = found.filter(({ state }) => !NOT_RUNNING_STATES.has(state));
     if (running[0] !== undefined) return pass(`runs as process ${running[0].pid}`);
     if (found[0] !== undefined)
       return fail(`process ${found[0].pid} ${/t/i.test(found[0].state) ? "is stopped" : "has ended"}`);
-    const hidden = (await table.isWhole())
+    const hidden = (await table.seesOtherUsers())
       ? ""
       : ", or it is hidden from this agent, as those of other users are";
     return fail(`no such process runs${hidden}`);
   };
 }
 
-async function named(processes: readonly ProcessState[], name: string): Promise<ProcessState[]> {
-  const kept = Buffer.from(name).subarray(0, NAME_BYTES_MAX).toString();
-  const found = processes.filter((process) => process.name === kept);
+async function findByName(processes: readonly ProcessState[], name: string): Promise<ProcessState[]> {
+  const truncated = Buffer.from(name).subarray(0, NAME_BYTES_MAX).toString();
+  const found = processes.filter((process) => process.name === truncated);
   if (found.length > 0) return found;
   const started = await Promise.all(processes.map((process) => startedAs(process, name)));
   return processes.filter((_process, i) => started[i]);
@@ -40,7 +42,7 @@ async function startedAs({ pid, name: thread }: ProcessState, name: string): Pro
   return program === name || (isRenamed && script === name);
 }
 
-async function fromFile(path: string): Promise<ProcessState[]> {
+async function findByPidFile(path: string): Promise<ProcessState[]> {
   const pid = Number((await readFile(path, "utf8")).trim());
   if (!Number.isInteger(pid) || pid < 1) throw new Error(`${path} holds no process id`);
   return [(await readProcess(pid)) ?? []].flat();

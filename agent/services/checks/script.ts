@@ -1,4 +1,4 @@
-import type { Commands } from "#agent/services/commands/commands.ts";
+import type { CommandRunner } from "#agent/services/commands/commands.ts";
 import type { CommandLine } from "#shared/services/setting.ts";
 import { fail, type Check } from "./check.ts";
 
@@ -9,7 +9,7 @@ interface Script {
 }
 
 /** Runs a script with Nagios exit codes: 0 passes, 1 warns, anything else fails. */
-export function scriptCheck(commands: Pick<Commands, "run">, { command, ...limits }: Script): Check {
+export function scriptCheck(commands: Pick<CommandRunner, "run">, { command, ...limits }: Script): Check {
   return async (turn) => {
     const { code, signal: killedBy, output } = await commands.run(command, turn, limits);
     if (code === 0 || code === 1) return { state: code === 0 ? "pass" : "warning", output };

@@ -1,5 +1,5 @@
 import type { Clock } from "#agent/ports/clock.ts";
-import type { Commands } from "#agent/services/commands/commands.ts";
+import type { CommandRunner } from "#agent/services/commands/commands.ts";
 import type { ServiceState } from "#shared/services/health.ts";
 import { fail, type Check } from "./check.ts";
 
@@ -16,31 +16,31 @@ const RESTARTS_MS = 60_000;
 
 interface Deps {
   readonly clock: Clock;
-  readonly commands: Pick<Commands, "run">;
+  readonly commands: Pick<CommandRunner, "run">;
 }
 
 /** Passes if a systemd unit is active and not crash-looping. */
 export function systemdCheck({ clock, commands }: Deps, unit: string): Check {
   /** The unit's restart count at each check in the last minute. */
-  let looks: readonly { readonly atMs: number; readonly restarts: number }[] = [];
+  let samples: readonly { readonly atMs: number; readonly restarts: number }[] = [];
   return async (turn) => {
-    const asked = "--property=LoadState,ActiveState,SubState,NRestarts";
-    const { code, output } = await commands.run(["systemctl", "show", asked, "--", unit], turn);
+    const propertyArg = "--property=LoadState,ActiveState,SubState,NRestarts";
+    const { code, output } = await commands.run(["systemctl", "show", propertyArg, "--", unit], turn);
     if (code !== 0) return fail(output);
-    const told = new Map(output.split("\n").map((line) => line.split("=", 2) as [string, string]));
-    const [active = "", sub = ""] = [told.get("ActiveState"), told.get("SubState")];
-    if (told.get("LoadState") === "not-found") return fail(`there is no unit ${unit}`);
+    const properties = new Map(output.split("\n").map((line) => line.split("=", 2) as [string, string]));
+    const [active = "", sub = ""] = [properties.get("ActiveState"), properties.get("SubState")];
+    if (properties.get("LoadState") === "not-found") return fail(`there is no unit ${unit}`);
 
     const atMs = clock.monotonicMs();
-    const restarts = Number(told.get("NRestarts") ?? 0); // Sockets and targets have no restart count.
+    const restarts = Number(properties.get("NRestarts") ?? 0); // Sockets and targets have no restart count.
     // A manual start resets systemd's restart counter.
-    looks = looks.filter((look) => look.restarts <= restarts && atMs - look.atMs <= RESTARTS_MS);
-    looks = [...looks, { atMs, restarts }];
-    const recent = restarts - (looks[0]?.restarts ?? restarts);
-    const said = `${unit} is ${active} (${sub})`;
+    samples = samples.filter((sample) => sample.restarts <= restarts && atMs - sample.atMs <= RESTARTS_MS);
+    samples = [...samples, { atMs, restarts }];
+    const recent = restarts - (samples[0]?.restarts ?? restarts);
+    const summary = `${unit} is ${active} (${sub})`;
     const hasFailed = sub === "auto-restart" || (active === "activating" && restarts > 0);
     if (hasFailed || recent >= RESTARTS)
-      return fail(restarts === 0 ? said : `${said}, and was restarted ${restarts} times`);
-    return { state: STATES[active] ?? "fail", output: said };
+      return fail(restarts === 0 ? summary : `${summary}, and was restarted ${restarts} times`);
+    return { state: STATES[active] ?? "fail", output: summary };
   };
 }

@@ -1,13 +1,13 @@
 import { spawn, type ChildProcess } from "node:child_process";
 
-import { OUTPUT_BYTES_MAX, variablesFor } from "#agent/programs/surroundings.ts";
+import { OUTPUT_BYTES_MAX, childEnvironment } from "#agent/programs/surroundings.ts";
 import type { CommandLine } from "#shared/services/setting.ts";
-import { STRAY_MARK } from "./strays.ts";
+import { CHECK_MARKER_VARIABLE } from "./strays.ts";
 import { asUser, type SystemUser } from "#agent/supervision/users.ts";
 
 const { check: BYTES_MAX } = OUTPUT_BYTES_MAX;
 
-export interface CommandEnd {
+export interface CommandExit {
   /** Null if the process was killed by a signal. */
   readonly code: number | null;
   readonly signal: NodeJS.Signals | null;
@@ -22,7 +22,7 @@ export interface RunOptions {
   readonly user: SystemUser | null;
   /** Memory limit per process. */
   readonly memoryBytes: number;
-  /** Marker by which `Strays` finds leftover processes. If null, child processes may outlive the command. */
+  /** Marker by which `OrphanReaper` finds leftover processes. If null, child processes may outlive the command. */
   readonly mark: string | null;
   /** Additional environment variables. */
   readonly env?: Readonly<Record<string, string>>;
@@ -32,7 +32,7 @@ export interface RunOptions {
  * Runs a program to completion and kills its leftover processes. Rejects if it cannot start or, once it has exited,
  * with the abort reason.
  */
-export async function run([program, ...args]: CommandLine, options: RunOptions): Promise<CommandEnd> {
+export async function run([program, ...args]: CommandLine, options: RunOptions): Promise<CommandExit> {
   const { signal, user, memoryBytes, mark, env = {} } = options;
   signal.throwIfAborted();
   // The shell sets the memory limit and execs the program without interpreting its arguments.
@@ -42,13 +42,13 @@ export async function run([program, ...args]: CommandLine, options: RunOptions):
     cwd: "/",
     detached: true,
     stdio: ["ignore", "pipe", "pipe"],
-    env: variablesFor("hosted", { ...env, ...(mark === null ? {} : { [STRAY_MARK]: mark }) }),
+    env: childEnvironment("hosted", { ...env, ...(mark === null ? {} : { [CHECK_MARKER_VARIABLE]: mark }) }),
   });
   const read = outputOf(child);
   const stop = (): void => killGroup(child);
   signal.addEventListener("abort", stop, { once: true });
   try {
-    const [code, killedBy] = await ended(child);
+    const [code, killedBy] = await waitForExit(child);
     if (mark !== null) killGroup(child);
     signal.throwIfAborted();
     return { code, signal: killedBy, output: read() };
@@ -63,7 +63,7 @@ export async function run([program, ...args]: CommandLine, options: RunOptions):
 type End = readonly [code: number | null, signal: NodeJS.Signals | null];
 
 /** Resolves after the process exits and its output is read, which takes one more event loop iteration. */
-function ended(child: ChildProcess): Promise<End> {
+function waitForExit(child: ChildProcess): Promise<End> {
   return new Promise((resolve, reject) => {
     child.once("error", reject);
     child.once("exit", (...end) => {

@@ -4,18 +4,18 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 
 /** Environment variable that marks all processes of a check. */
-export const STRAY_MARK = "MUSTER_CHECK";
+export const CHECK_MARKER_VARIABLE = "MUSTER_CHECK";
 const SWEEP_EVERY_MS = 10_000;
 
 /**
  * Kills processes that outlive their check because they left its process group or the agent was killed. An inherited
  * environment variable identifies them.
  */
-export class Strays implements Disposable {
+export class OrphanReaper implements Disposable {
   readonly #deps: { readonly clock: Clock; readonly log: Log };
   readonly #owner: string;
   readonly #running = new Set<string>();
-  readonly #beat: Disposable;
+  readonly #timer: Disposable;
   #count = 0;
   /** Whether orphans may exist. Initially true, since the agent's previous run may have left some. */
   #isDue = true;
@@ -25,7 +25,7 @@ export class Strays implements Disposable {
   constructor(deps: { readonly clock: Clock; readonly log: Log }, owner: string) {
     this.#deps = deps;
     this.#owner = owner;
-    this.#beat = deps.clock.every(SWEEP_EVERY_MS, () => void this.#sweep());
+    this.#timer = deps.clock.every(SWEEP_EVERY_MS, () => void this.#sweep());
   }
 
   /** Returns a marker for one run. Processes that carry it count as orphans once it is disposed. */
@@ -47,7 +47,8 @@ export class Strays implements Disposable {
     this.#isDue = false;
     this.#sweeping = true;
     try {
-      for (const entry of await readdir("/proc")) if (/^\d+$/.test(entry)) await this.#look(Number(entry));
+      for (const entry of await readdir("/proc"))
+        if (/^\d+$/.test(entry)) await this.#killIfOrphaned(Number(entry));
     } catch (error) {
       this.#deps.log.warn({ err: error }, "failed to scan for orphaned check processes");
     } finally {
@@ -55,7 +56,7 @@ export class Strays implements Disposable {
     }
   }
 
-  async #look(pid: number): Promise<void> {
+  async #killIfOrphaned(pid: number): Promise<void> {
     const mark = await markOf(pid);
     if (mark === null || !mark.startsWith(`${this.#owner}/`) || this.#running.has(mark)) return;
     try {
@@ -67,15 +68,15 @@ export class Strays implements Disposable {
   }
 
   [Symbol.dispose](): void {
-    this.#beat[Symbol.dispose]();
+    this.#timer[Symbol.dispose]();
   }
 }
 
 async function markOf(pid: number): Promise<string | null> {
   try {
     const variables = (await readFile(`/proc/${pid}/environ`, "utf8")).split("\0");
-    const own = variables.find((variable) => variable.startsWith(`${STRAY_MARK}=`));
-    return own?.slice(STRAY_MARK.length + 1) ?? null;
+    const own = variables.find((variable) => variable.startsWith(`${CHECK_MARKER_VARIABLE}=`));
+    return own?.slice(CHECK_MARKER_VARIABLE.length + 1) ?? null;
   } catch {
     return null; // The process has exited or belongs to another user.
   }

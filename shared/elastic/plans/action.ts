@@ -1,8 +1,8 @@
-import { heardFrom, type Scene } from "#shared/instances/scene.ts";
-import type { StepWish } from "#shared/jobs/wish.ts";
+import { liveReportOf, type ClusterView } from "#shared/instances/scene.ts";
+import type { StepSpec } from "#shared/jobs/wish.ts";
 import type { Prng } from "#shared/lib/prng.ts";
 import type { Command } from "#shared/registry/commands.ts";
-import { placeOf } from "#shared/registry/queries/instances.ts";
+import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import type { ElasticCluster, ElasticClusterStatus } from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 
@@ -10,8 +10,8 @@ import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 // leader sees the instances in their desired state.
 
 /** The inputs for planning an action. */
-export interface Ask {
-  readonly scene: Scene;
+export interface PlanContext {
+  readonly clusterView: ClusterView;
   /** The action's ID. */
   readonly action: string;
   readonly random: Prng;
@@ -21,42 +21,42 @@ export interface Ask {
 export const NODE_TIMEOUT_S = 3600;
 
 /** Returns steps that fail the action with this reason. */
-export function failing(reason: string): readonly StepWish[] {
+export function failureSteps(reason: string): readonly StepSpec[] {
   return [{ do: "fail", error: { kind: "elastic_refused", facts: { reason } } }];
 }
 
-export function commands(...all: readonly Command[]): StepWish {
+export function commands(...all: readonly Command[]): StepSpec {
   return { do: "commands", commands: all };
 }
 
 /** Deletes nodes. With `isForced`, nodes on unresponsive hosts are removed immediately. */
-export function dropCommands(
-  { scene, action }: Ask,
+export function deleteNodeCommands(
+  { clusterView, action }: PlanContext,
   nodes: readonly ElasticNode[],
   isForced: boolean,
 ): readonly Command[] {
   const isLost = ({ instance }: ElasticNode): boolean => {
-    const known = scene.registry.instances.get(instance);
-    const peer = known === undefined ? null : placeOf(known);
-    return peer !== null && heardFrom(scene, peer) === null;
+    const known = clusterView.registry.instances.get(instance);
+    const peer = known === undefined ? null : assignedHostOf(known);
+    return peer !== null && liveReportOf(clusterView, peer) === null;
   };
-  return [...Map.groupBy(nodes, (node) => isForced && isLost(node))].map(([force, some]) => ({
+  return [...Map.groupBy(nodes, (node) => isForced && isLost(node))].map(([force, group]) => ({
     type: "elasticnode.delete",
-    nodes: some.map(({ id }) => id),
+    nodes: group.map(({ id }) => id),
     action,
     force,
   }));
 }
 
 /** The action name and status that a cluster shows while an action runs. */
-export interface Begin {
+export interface ActionStart {
   readonly name: string;
   readonly status: ElasticClusterStatus;
   readonly reason: string;
   readonly force?: true;
 }
 
-export function pauseOf(seconds: number): readonly StepWish[] {
+export function pauseSteps(seconds: number): readonly StepSpec[] {
   return seconds > 0 ? [{ do: "pause", ms: seconds * 1000 }] : [];
 }
 
@@ -65,13 +65,13 @@ export function pauseOf(seconds: number): readonly StepWish[] {
  * supplies the steps preceding each batch after the first.
  */
 export function clusterSteps(
-  { action }: Ask,
+  { action }: PlanContext,
   { id, timeoutS }: Pick<ElasticCluster, "id" | "timeoutS">,
-  begin: Begin,
+  begin: ActionStart,
   batches: readonly (readonly Command[])[],
-  before: (place: number) => readonly StepWish[] = () => [],
-): readonly StepWish[] {
-  const done: StepWish = {
+  before: (index: number) => readonly StepSpec[] = () => [],
+): readonly StepSpec[] {
+  const done: StepSpec = {
     do: "until",
     conditions: [{ topic: "elasticClusters", id, is: { field: "working", in: [0], or_gone: true } }],
     timeout_ms: Math.max(1, timeoutS * 1000),
@@ -86,7 +86,7 @@ export function clusterSteps(
 }
 
 /** Returns steps that apply commands to a single node and wait for them to take effect. */
-export function nodeSteps(id: string, timeoutS: number, ...all: readonly Command[]): readonly StepWish[] {
+export function nodeSteps(id: string, timeoutS: number, ...all: readonly Command[]): readonly StepSpec[] {
   return [
     commands(...all),
     {

@@ -1,21 +1,21 @@
-import type { StepWish } from "#shared/jobs/wish.ts";
-import { actingPolicies } from "#shared/elastic/acting.ts";
+import type { StepSpec } from "#shared/jobs/wish.ts";
+import { effectivePolicies } from "#shared/elastic/acting.ts";
 import type { Command } from "#shared/registry/commands.ts";
 import { nodesOfCluster } from "#shared/registry/queries/elastic.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
-import { commands, type Ask } from "./action.ts";
+import { commands, type PlanContext } from "./action.ts";
 
 /** Time that load-balanced nodes get to finish in-flight requests before they are stopped. */
 export const DRAIN_S = 2;
 
 /** Inserts a load balancer drain before each step that stops nodes, unless it stops all of the cluster's nodes. */
-export function drainedFirst(
-  { scene, action }: Ask,
+export function withDraining(
+  { clusterView, action }: PlanContext,
   cluster: ElasticCluster,
-  steps: readonly StepWish[],
-): readonly StepWish[] {
-  if (actingPolicies(scene.registry, cluster).balancing === null) return steps;
-  const count = nodesOfCluster(scene.registry, cluster.id).length;
+  steps: readonly StepSpec[],
+): readonly StepSpec[] {
+  if (effectivePolicies(clusterView.registry, cluster).balancing === null) return steps;
+  const count = nodesOfCluster(clusterView.registry, cluster.id).length;
   return steps.flatMap((step) => {
     if (step.do !== "commands") return [step];
     const nodes = step.commands.flatMap(stoppedBy);

@@ -1,42 +1,44 @@
-import { heardFrom } from "#shared/instances/scene.ts";
-import type { StepWish } from "#shared/jobs/wish.ts";
+import { liveReportOf } from "#shared/instances/scene.ts";
+import type { StepSpec } from "#shared/jobs/wish.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
-import type { Hook } from "#shared/elastic/acting.ts";
-import { commands, type Ask } from "./action.ts";
+import type { DeletionHook } from "#shared/elastic/acting.ts";
+import { commands, type PlanContext } from "./action.ts";
 
 /** Name of the host task that notifies a webhook of nodes about to be removed. */
-export const TELL = "elastic.tell";
+export const DELETION_HOOK_TASK = "elastic.tell";
 /** Bounds on how long webhook delivery is retried. */
-const TELL_S = { min: 10, max: 60 };
+const WEBHOOK_TIMEOUT_S = { min: 10, max: 60 };
 
-export interface TellParams {
+export interface DeletionHookParams {
   readonly cluster: string;
   readonly action: string;
 }
 
 /** Returns steps that hold nodes before removal until a client releases them or the hook times out. */
-export function farewell(
-  { scene, action, random }: Ask,
+export function deletionHookSteps(
+  { clusterView, action, random }: PlanContext,
   { id }: Pick<ElasticCluster, "id">,
   {
     nodes,
     destroys,
     hook,
-  }: { readonly nodes: readonly string[]; readonly destroys: boolean; readonly hook: Hook },
-): readonly StepWish[] {
+  }: { readonly nodes: readonly string[]; readonly destroys: boolean; readonly hook: DeletionHook },
+): readonly StepSpec[] {
   const { url, timeoutS } = hook;
-  const callers = [...scene.registry.members.keys()].filter((peer) => heardFrom(scene, peer) !== null);
-  const params: TellParams = { cluster: id, action };
-  const tell: StepWish = {
+  const callers = [...clusterView.registry.members.keys()].filter(
+    (peer) => liveReportOf(clusterView, peer) !== null,
+  );
+  const params: DeletionHookParams = { cluster: id, action };
+  const notifyStep: StepSpec = {
     do: "hosts",
-    work: TELL,
-    timeout_ms: Math.min(Math.max(timeoutS, TELL_S.min), TELL_S.max) * 1000,
+    work: DELETION_HOOK_TASK,
+    timeout_ms: Math.min(Math.max(timeoutS, WEBHOOK_TIMEOUT_S.min), WEBHOOK_TIMEOUT_S.max) * 1000,
     lenient: true,
     tasks: callers.length === 0 ? [] : [{ peer: random.pick(callers), params: { ...params } }],
   };
   return [
     commands({ type: "elasticcluster.hold", id, action, nodes: [...nodes], destroys }),
-    ...(url === null || tell.tasks.length === 0 ? [] : [tell]),
+    ...(url === null || notifyStep.tasks.length === 0 ? [] : [notifyStep]),
     {
       do: "until",
       conditions: [{ topic: "elasticClusters", id, is: { field: "waiting", in: [0], or_gone: true } }],

@@ -1,17 +1,17 @@
-import type { Scene } from "#shared/instances/scene.ts";
+import type { ClusterView } from "#shared/instances/scene.ts";
 import type { Command } from "#shared/registry/commands.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode, NodeTemplate } from "#shared/registry/records/elastic-node.ts";
 import type { Profile } from "#shared/registry/records/profile.ts";
-import type { Place } from "#shared/registry/reducers/elastic-work.ts";
-import type { Acting } from "#shared/elastic/acting.ts";
-import { nodesBeside } from "#shared/elastic/beside.ts";
-import { placed, type PlacedNodes } from "#shared/elastic/places.ts";
-import type { Spot } from "#shared/elastic/regions.ts";
+import type { NodePlacement } from "#shared/registry/reducers/elastic-work.ts";
+import type { EffectivePolicies } from "#shared/elastic/acting.ts";
+import { colocationNodes } from "#shared/elastic/beside.ts";
+import { placeNodes, type PlacedNodes } from "#shared/elastic/places.ts";
+import type { RegionAndZone } from "#shared/elastic/regions.ts";
 import { templateOf, zoneOfProfile } from "#shared/elastic/template.ts";
 
 /** Template for nodes that no host can run. It is never started. */
-const NOTHING: NodeTemplate = {
+const PLACEHOLDER_TEMPLATE: NodeTemplate = {
   kind: "fake",
   system: "none",
   memory: { min: 0, max: 0 },
@@ -26,44 +26,62 @@ interface Growth {
   readonly nodes: readonly PlacedNodes[];
 }
 
-interface Among {
+interface PlacementContext {
   /** The cluster's remaining nodes. */
   readonly nodes: readonly ElasticNode[];
-  readonly policies: Pick<Acting, "regions" | "zones" | "affinity">;
+  readonly policies: Pick<EffectivePolicies, "regions" | "zones" | "affinity">;
   /** The nodes' previous region and zone. Omitted for new nodes. */
-  readonly spot?: Spot;
+  readonly spot?: RegionAndZone;
 }
 
 /** Placement context for nodes that are not, or not yet, in a cluster. */
-export const ALONE: Among = { nodes: [], policies: { regions: null, zones: null, affinity: null } };
+export const STANDALONE_PLACEMENT: PlacementContext = {
+  nodes: [],
+  policies: { regions: null, zones: null, affinity: null },
+};
 
 /** Plans instances of a profile for `count` nodes. Returns an error message if the policies cannot be satisfied. */
-export function growthOf(
-  scene: Scene,
+export function planNewInstances(
+  clusterView: ClusterView,
   profile: Profile,
   count: number,
-  { nodes, policies, spot }: Among,
+  { nodes, policies, spot }: PlacementContext,
 ): Growth | string {
-  const beside = nodesBeside(scene.registry, profile);
-  if (typeof beside === "string") return nowhere(count, beside);
-  const template = templateOf(scene, profile);
-  if (typeof template === "string") return nowhere(count, template);
-  const wanted = { region: spot?.region ?? null, zone: spot?.zone ?? zoneOfProfile(profile) };
-  const found = count === 0 ? [] : placed(scene, template, count, { nodes, policies, spot: wanted, beside });
+  const colocateWith = colocationNodes(clusterView.registry, profile);
+  if (typeof colocateWith === "string") return unplaceable(count, colocateWith);
+  const template = templateOf(clusterView, profile);
+  if (typeof template === "string") return unplaceable(count, template);
+  const desired = { region: spot?.region ?? null, zone: spot?.zone ?? zoneOfProfile(profile) };
+  const found =
+    count === 0
+      ? []
+      : placeNodes(clusterView, template, count, { nodes, policies, spot: desired, colocateWith });
   return typeof found === "string" ? found : { template, nodes: found };
 }
 
 /** Plans replacement instances for nodes of one region and zone: there if capacity allows, otherwise anywhere. */
-export function regrowthOf(scene: Scene, profile: Profile, nodes: readonly ElasticNode[]): Growth | string {
+export function planReplacementInstances(
+  clusterView: ClusterView,
+  profile: Profile,
+  nodes: readonly ElasticNode[],
+): Growth | string {
   const [spot] = nodes;
-  const near = growthOf(scene, profile, nodes.length, spot === undefined ? ALONE : { ...ALONE, spot });
-  const hasRoom = typeof near !== "string" && near.nodes.every(({ place }) => place.host !== null);
-  return hasRoom ? near : growthOf(scene, profile, nodes.length, ALONE);
+  const near = planNewInstances(
+    clusterView,
+    profile,
+    nodes.length,
+    spot === undefined ? STANDALONE_PLACEMENT : { ...STANDALONE_PLACEMENT, spot },
+  );
+  const hasCapacity = typeof near !== "string" && near.nodes.every(({ place }) => place.host !== null);
+  return hasCapacity ? near : planNewInstances(clusterView, profile, nodes.length, STANDALONE_PLACEMENT);
 }
 
-function nowhere(count: number, failure: string): Growth {
-  const place: Place = { host: null, failure };
-  return { template: NOTHING, nodes: count === 0 ? [] : [{ count, region: null, zone: null, place }] };
+function unplaceable(count: number, failure: string): Growth {
+  const place: NodePlacement = { host: null, failure };
+  return {
+    template: PLACEHOLDER_TEMPLATE,
+    nodes: count === 0 ? [] : [{ count, region: null, zone: null, place }],
+  };
 }
 
 /**
@@ -81,7 +99,10 @@ export function growCommand(
 }
 
 /** Assigns these node IDs to the planned placements, in order. */
-export function placesOf({ nodes }: Growth, ids: readonly string[]): { ids: string[]; place: Place }[] {
+export function assignPlacements(
+  { nodes }: Growth,
+  ids: readonly string[],
+): { ids: string[]; place: NodePlacement }[] {
   let from = 0;
   return nodes.map(({ count, place }) => {
     const some = ids.slice(from, from + count);

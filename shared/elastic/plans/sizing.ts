@@ -1,45 +1,65 @@
-import type { StepWish } from "#shared/jobs/wish.ts";
+import type { StepSpec } from "#shared/jobs/wish.ts";
 import type { Command } from "#shared/registry/commands.ts";
 import { nodesOfCluster } from "#shared/registry/queries/elastic.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
-import { actingPolicies, type Acting, type Hook, type Scaling } from "#shared/elastic/acting.ts";
-import { faultIn, resized, type SizeWish } from "#shared/elastic/sizes.ts";
-import { victimsOf } from "#shared/elastic/victims.ts";
-import { clusterSteps, dropCommands, failing, pauseOf, type Ask, type Begin } from "./action.ts";
-import { farewell } from "./farewell.ts";
+import {
+  effectivePolicies,
+  type EffectivePolicies,
+  type DeletionHook,
+  type ScalingPolicy,
+} from "#shared/elastic/acting.ts";
+import { checkSizeLimits, computeResize, type ResizeRequest } from "#shared/elastic/sizes.ts";
+import { selectNodesToRemove } from "#shared/elastic/victims.ts";
+import {
+  clusterSteps,
+  deleteNodeCommands,
+  failureSteps,
+  pauseSteps,
+  type PlanContext,
+  type ActionStart,
+} from "./action.ts";
+import { deletionHookSteps } from "./farewell.ts";
 import { DRAIN_S } from "./draining.ts";
-import { growCommand, growthOf } from "./growth.ts";
+import { growCommand, planNewInstances } from "./growth.ts";
 
 type Sizes = Pick<ElasticCluster, "minSize" | "maxSize" | "desired">;
 
 /** Plans the `CLUSTER_RESIZE` action. */
-export function resizePlan(ask: Ask, cluster: ElasticCluster, wish: SizeWish): readonly StepWish[] {
-  const nodes = nodesOfCluster(ask.scene.registry, cluster.id);
-  const sizes = resized(cluster, nodes.length, wish);
-  const begin: Begin = { name: "CLUSTER_RESIZE", status: "resizing", reason: "Cluster resize started." };
-  if (typeof sizes === "string") return failing(sizes);
-  return sizing(ask, cluster, nodes, { sizes, begin, also: [] });
+export function resizePlan(
+  context: PlanContext,
+  cluster: ElasticCluster,
+  request: ResizeRequest,
+): readonly StepSpec[] {
+  const nodes = nodesOfCluster(context.clusterView.registry, cluster.id);
+  const sizes = computeResize(cluster, nodes.length, request);
+  const begin: ActionStart = {
+    name: "CLUSTER_RESIZE",
+    status: "resizing",
+    reason: "Cluster resize started.",
+  };
+  if (typeof sizes === "string") return failureSteps(sizes);
+  return resizeSteps(context, cluster, nodes, { sizes, begin, also: [] });
 }
 
 /** Plans `CLUSTER_SCALE_OUT` or `CLUSTER_SCALE_IN`. A null `count` uses the scaling policy's step, or one node. */
 export function scalePlan(
-  ask: Ask,
+  context: PlanContext,
   cluster: ElasticCluster,
-  { event, count }: { readonly event: Scaling["event"]; readonly count: number | null },
-): readonly StepWish[] {
-  const nodes = nodesOfCluster(ask.scene.registry, cluster.id);
-  const { scaling } = actingPolicies(ask.scene.registry, cluster);
+  { event, count }: { readonly event: ScalingPolicy["event"]; readonly count: number | null },
+): readonly StepSpec[] {
+  const nodes = nodesOfCluster(context.clusterView.registry, cluster.id);
+  const { scaling } = effectivePolicies(context.clusterView.registry, cluster);
   const grows = event === "CLUSTER_SCALE_OUT";
   const policy = scaling.find((one) => one.event === event) ?? null;
   const step = stepOf(policy, nodes.length, count);
-  const asked = nodes.length + (grows ? step : -step);
+  const requested = nodes.length + (grows ? step : -step);
   const invalid = `Count (${step}) invalid for action ${event}.`;
-  const refusal = step <= 0 ? invalid : policyFault(ask, cluster, policy, asked);
-  const target = Math.max(0, asked);
+  const refusal = step <= 0 ? invalid : checkScalingLimits(context, cluster, policy, requested);
+  const target = Math.max(0, requested);
   const { minSize, maxSize } = cluster;
-  const fitted = Math.max(minSize, maxSize < 0 ? target : Math.min(target, maxSize));
-  const desired = policy?.bestEffort === true ? fitted : target;
+  const clamped = Math.max(minSize, maxSize < 0 ? target : Math.min(target, maxSize));
+  const desired = policy?.bestEffort === true ? clamped : target;
   const reason = grows ? "Cluster scale out started." : "Cluster scale in started.";
   const acted = scaling.map((one): Command => ({
     type: "elasticcluster.set_policy",
@@ -47,8 +67,8 @@ export function scalePlan(
     policy: one.policy,
     acted: true,
   }));
-  if (refusal !== null) return failing(refusal);
-  return sizing(ask, cluster, nodes, {
+  if (refusal !== null) return failureSteps(refusal);
+  return resizeSteps(context, cluster, nodes, {
     sizes: { minSize, maxSize, desired },
     begin: { name: event, status: "resizing", reason },
     also: acted,
@@ -59,20 +79,20 @@ export function scalePlan(
  * Returns why a scaling policy without `best_effort` rejects this size, or null. Without a policy, scale-in stops at
  * zero nodes.
  */
-function policyFault(
-  { scene }: Ask,
+function checkScalingLimits(
+  { clusterView }: PlanContext,
   cluster: ElasticCluster,
-  policy: Scaling | null,
+  policy: ScalingPolicy | null,
   desired: number,
 ): string | null {
   if (policy === null || policy.bestEffort) return null;
-  const fault = faultIn(cluster, { desired, minSize: null, maxSize: null, strict: true });
-  const name = scene.registry.policies.get(policy.policy)?.name ?? policy.policy;
-  return fault === null ? null : policyFailure(`Failed policy '${name}': ${fault}`);
+  const violation = checkSizeLimits(cluster, { desired, minSize: null, maxSize: null, strict: true });
+  const name = clusterView.registry.policies.get(policy.policy)?.name ?? policy.policy;
+  return violation === null ? null : policyFailure(`Failed policy '${name}': ${violation}`);
 }
 
 /** Returns how many nodes to scale by. The request's count overrides the policy. */
-function stepOf(policy: Scaling | null, current: number, count: number | null): number {
+function stepOf(policy: ScalingPolicy | null, current: number, count: number | null): number {
   if (count !== null) return count;
   if (policy === null) return 1;
   const { type, number, minStep } = policy.adjustment;
@@ -82,24 +102,28 @@ function stepOf(policy: Scaling | null, current: number, count: number | null): 
 }
 
 /** Returns the scaling policy whose cooldown blocks this event, or null. */
-export function coolingPolicy(
-  { scaling }: Pick<Acting, "scaling">,
+export function policyInCooldown(
+  { scaling }: Pick<EffectivePolicies, "scaling">,
   event: string,
   nowMs: number,
-): Scaling | null {
-  const isCooling = ({ event: own, lastOp, cooldownS }: Scaling): boolean =>
+): ScalingPolicy | null {
+  const isCooling = ({ event: own, lastOp, cooldownS }: ScalingPolicy): boolean =>
     own === event && lastOp !== null && nowMs - lastOp < cooldownS * 1000;
   return scaling.find(isCooling) ?? null;
 }
 
 /** Returns the steps that bring a cluster to its new desired size. */
-function sizing(
-  ask: Ask,
+function resizeSteps(
+  context: PlanContext,
   cluster: ElasticCluster,
   nodes: readonly ElasticNode[],
-  { sizes, begin, also }: { readonly sizes: Sizes; readonly begin: Begin; readonly also: readonly Command[] },
-): readonly StepWish[] {
-  const { registry } = ask.scene;
+  {
+    sizes,
+    begin,
+    also,
+  }: { readonly sizes: Sizes; readonly begin: ActionStart; readonly also: readonly Command[] },
+): readonly StepSpec[] {
+  const { registry } = context.clusterView;
   const { id, profile } = cluster;
   const { desired, minSize, maxSize } = sizes;
   const set: Command = {
@@ -109,23 +133,28 @@ function sizing(
     max_size: maxSize,
     ...(desired < 0 ? {} : { desired_capacity: desired }),
   };
-  const policies = actingPolicies(registry, cluster);
-  const more = desired - nodes.length;
-  if (more >= 0) {
-    const made = registry.profiles.get(profile);
-    if (made === undefined) return failing(`The profile ${profile} could not be found.`);
+  const policies = effectivePolicies(registry, cluster);
+  const delta = desired - nodes.length;
+  if (delta >= 0) {
+    const clusterProfile = registry.profiles.get(profile);
+    if (clusterProfile === undefined) return failureSteps(`The profile ${profile} could not be found.`);
     // Skip placement for a size that the cluster's limits will reject.
     const isPossible = maxSize < 0 || desired <= maxSize;
-    const growth = growthOf(ask.scene, made, isPossible ? more : 0, { nodes, policies });
-    if (typeof growth === "string") return failing(policyFailure(growth));
-    return clusterSteps(ask, cluster, begin, [[set, ...also, ...growCommand(cluster, growth)]]);
+    const growth = planNewInstances(context.clusterView, clusterProfile, isPossible ? delta : 0, {
+      nodes,
+      policies,
+    });
+    if (typeof growth === "string") return failureSteps(policyFailure(growth));
+    return clusterSteps(context, cluster, begin, [[set, ...also, ...growCommand(cluster, growth)]]);
   }
   const { deletion } = policies;
   const criteria = deletion?.criteria ?? "RANDOM";
-  const victims = victimsOf(registry, nodes, -more, { criteria, policies, random: ask.random }).map(
-    (node) => node.id,
-  );
-  return removal(ask, cluster, begin, {
+  const victims = selectNodesToRemove(registry, nodes, -delta, {
+    criteria,
+    policies,
+    random: context.random,
+  }).map((node) => node.id);
+  return removalSteps(context, cluster, begin, {
     victims,
     destroys: deletion?.destroys ?? true,
     graceS: deletion?.graceS ?? 0,
@@ -135,10 +164,10 @@ function sizing(
 }
 
 /** Returns steps that remove nodes from a cluster, after the grace period and any deletion hook. */
-export function removal(
-  ask: Ask,
+export function removalSteps(
+  context: PlanContext,
   cluster: ElasticCluster,
-  begin: Begin,
+  begin: ActionStart,
   {
     victims,
     destroys,
@@ -150,32 +179,34 @@ export function removal(
     readonly victims: readonly string[];
     readonly destroys: boolean;
     readonly graceS: number;
-    readonly hook: Hook | null;
+    readonly hook: DeletionHook | null;
     readonly also: readonly Command[];
     readonly isForced?: boolean;
   },
-): readonly StepWish[] {
+): readonly StepSpec[] {
   const { id } = cluster;
   const ids = [...victims];
-  const nodes = ids.flatMap((node) => ask.scene.registry.elasticNodes.get(node) ?? []);
-  const gone = destroys
-    ? dropCommands(ask, nodes, isForced)
+  const nodes = ids.flatMap((node) => context.clusterView.registry.elasticNodes.get(node) ?? []);
+  const removals = destroys
+    ? deleteNodeCommands(context, nodes, isForced)
     : [{ type: "elasticcluster.leave", id, nodes: ids } as const];
-  const batch = ids.length === 0 ? [] : gone;
+  const batch = ids.length === 0 ? [] : removals;
   const isBalanced =
-    destroys && ids.length > 0 && actingPolicies(ask.scene.registry, cluster).balancing !== null;
-  const drained = isBalanced ? [{ type: "elasticnode.drain", nodes: ids, action: ask.action } as const] : [];
+    destroys && ids.length > 0 && effectivePolicies(context.clusterView.registry, cluster).balancing !== null;
+  const drained = isBalanced
+    ? [{ type: "elasticnode.drain", nodes: ids, action: context.action } as const]
+    : [];
   const waitS = isBalanced ? Math.max(graceS, DRAIN_S) : graceS;
   const first = [...also, ...drained];
   if (hook !== null && ids.length > 0 && !isForced) {
-    const steps = clusterSteps(ask, cluster, begin, [first, []], () => pauseOf(waitS));
+    const steps = clusterSteps(context, cluster, begin, [first, []], () => pauseSteps(waitS));
     // The deletion hook's steps replace the empty second batch.
-    const place = steps.findLastIndex((step) => step.do === "commands" && step.commands.length === 0);
-    return steps.toSpliced(place, 1, ...farewell(ask, cluster, { nodes: ids, destroys, hook }));
+    const index = steps.findLastIndex((step) => step.do === "commands" && step.commands.length === 0);
+    return steps.toSpliced(index, 1, ...deletionHookSteps(context, cluster, { nodes: ids, destroys, hook }));
   }
   return waitS > 0 && ids.length > 0
-    ? clusterSteps(ask, cluster, begin, [first, batch], () => pauseOf(waitS))
-    : clusterSteps(ask, cluster, begin, [[...also, ...batch]]);
+    ? clusterSteps(context, cluster, begin, [first, batch], () => pauseSteps(waitS))
+    : clusterSteps(context, cluster, begin, [[...also, ...batch]]);
 }
 
 export function policyFailure(reason: string): string {

@@ -2,7 +2,8 @@ import type { Fields } from "#shared/elastic/fields.ts";
 
 const PROTOCOLS = ["HTTP", "HTTPS", "TCP"] as const;
 
-const upAs = (what: string) => ({ type: "Boolean", description: `Whether ${what}.`, default: true }) as const;
+const adminStateField = (what: string) =>
+  ({ type: "Boolean", description: `Whether ${what}.`, default: true }) as const;
 const protocol = {
   type: "String",
   description: "That of clients and nodes alike; only HTTP is looked into.",
@@ -24,7 +25,7 @@ const POOL: Fields = {
     default: "ROUND_ROBIN",
     allowed: ["LEAST_CONNECTIONS", "ROUND_ROBIN", "SOURCE_IP"],
   },
-  admin_state_up: upAs("there is a balancer"),
+  admin_state_up: adminStateField("there is a balancer"),
   session_persistence: {
     type: "Map",
     description: "How a client comes back to the same node.",
@@ -53,7 +54,7 @@ const VIP: Fields = {
   },
   protocol,
   protocol_port: { type: "Integer", description: "Where balancers listen.", default: 80 },
-  admin_state_up: upAs("there is a balancer"),
+  admin_state_up: adminStateField("there is a balancer"),
   timeout_client_data: {
     type: "Integer",
     description: "Longest silence of a client that is to say something. Milliseconds.",
@@ -76,7 +77,7 @@ const MONITOR: Fields = {
   delay: { type: "Integer", description: "Between two questions. Seconds.", default: 10 },
   timeout: { type: "Integer", description: "Longest wait for an answer. Seconds.", default: 5 },
   max_retries: { type: "Integer", description: "Failures in a row that take a node out.", default: 3 },
-  admin_state_up: upAs("nodes are asked"),
+  admin_state_up: adminStateField("nodes are asked"),
   http_method: {
     type: "String",
     description: "Of the question.",
@@ -114,11 +115,11 @@ export const LOADBALANCE = [
 ];
 
 /** Agents at an older rules level run no balancer for a policy that has one of these properties. */
-const LATER = ["timeout_client_data", "timeout_member_data"];
+const NEWER_PROPERTIES = ["timeout_client_data", "timeout_member_data"];
 
 /** Returns a spec property that requires a newer rules level, with that level, or null. */
 export function laterPropertyIn(spec: Readonly<Record<string, unknown>>) {
   const { vip = {} } = (spec["properties"] ?? {}) as { readonly vip?: object | null };
-  const name = LATER.find((one) => one in (vip ?? {}));
+  const name = NEWER_PROPERTIES.find((one) => one in (vip ?? {}));
   return name === undefined ? null : { name, since: 3 };
 }

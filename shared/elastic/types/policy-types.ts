@@ -11,8 +11,13 @@ export interface SpecType {
   readonly fields: Fields;
 }
 
-export const CRITERIA = ["OLDEST_FIRST", "OLDEST_PROFILE_FIRST", "YOUNGEST_FIRST", "RANDOM"] as const;
-export const RECOVERIES = ["REBOOT", "REBUILD", "RECREATE"] as const;
+export const DELETION_CRITERIA = [
+  "OLDEST_FIRST",
+  "OLDEST_PROFILE_FIRST",
+  "YOUNGEST_FIRST",
+  "RANDOM",
+] as const;
+export const RECOVERY_ACTIONS = ["REBOOT", "REBUILD", "RECREATE"] as const;
 const EVENTS = ["CLUSTER_SCALE_IN", "CLUSTER_SCALE_OUT"] as const;
 const GROUP_POLICIES = ["affinity", "anti-affinity", "soft-affinity", "soft-anti-affinity"] as const;
 
@@ -54,7 +59,7 @@ const DELETION: Fields = {
     type: "String",
     description: "Which nodes go first. Those in error always do.",
     default: "RANDOM",
-    allowed: CRITERIA,
+    allowed: DELETION_CRITERIA,
   },
   destroy_after_deletion: {
     type: "Boolean",
@@ -196,7 +201,7 @@ const RECOVERY: Fields = {
             type: "String",
             description: "Started again, made anew in its place, or replaced by another instance.",
             required: true,
-            allowed: RECOVERIES,
+            allowed: RECOVERY_ACTIONS,
           },
           params: { type: "Map", description: "Only shown." },
         },

@@ -37,7 +37,7 @@ const CONTAINER_OPERATIONS = {
   stop: { does: "stop", description: "Stops it.", parameters: TIMEOUT },
 } as const;
 
-const only = (type: "String" | "Boolean" | "Map" | "List") =>
+const storedOnly = (type: "String" | "Boolean" | "Map" | "List") =>
   ({ type, description: "Kept and shown." }) as const;
 
 const SERVER: Fields = {
@@ -50,39 +50,39 @@ const SERVER: Fields = {
   image: { type: "String", description: "What runs: a system that hosts offer.", updatable: true },
   metadata: { type: "Map", description: "Short texts that the instance is told.", updatable: true },
   user_data: { type: "String", description: "A short text that the instance is told." },
-  name: { ...only("String"), updatable: true },
-  networks: { ...only("List"), updatable: true },
+  name: { ...storedOnly("String"), updatable: true },
+  networks: { ...storedOnly("List"), updatable: true },
   admin_pass: { type: "String", description: "Not kept: instances have no password." },
-  auto_disk_config: { ...only("Boolean"), default: true },
+  auto_disk_config: { ...storedOnly("Boolean"), default: true },
   availability_zone: { type: "String", description: "A node group; its nodes are placed in it." },
-  block_device_mapping_v2: only("List"),
-  config_drive: only("Boolean"),
-  context: only("Map"),
-  key_name: only("String"),
-  personality: only("List"),
-  scheduler_hints: only("Map"),
-  security_groups: only("List"),
+  block_device_mapping_v2: storedOnly("List"),
+  config_drive: storedOnly("Boolean"),
+  context: storedOnly("Map"),
+  key_name: storedOnly("String"),
+  personality: storedOnly("List"),
+  scheduler_hints: storedOnly("Map"),
+  security_groups: storedOnly("List"),
 };
 
 const CONTAINER: Fields = {
   image: { type: "String", description: "What runs: a system that hosts offer.", required: true },
   command: { type: "String", description: "A short text that the instance is told." },
-  name: { ...only("String"), updatable: true },
+  name: { ...storedOnly("String"), updatable: true },
   host_node: { type: "String", description: "A node; it runs on the same host." },
   host_cluster: { type: "String", description: "A cluster; it runs on one of the hosts of its nodes." },
   port: { type: "Integer", description: "Kept and shown: there is no Docker to be reached.", default: 2375 },
-  context: only("Map"),
+  context: storedOnly("Map"),
 };
 
 const STACK: Fields = {
-  template: { ...only("Map"), updatable: true },
-  template_url: { ...only("String"), updatable: true },
-  parameters: { ...only("Map"), updatable: true },
-  files: { ...only("Map"), updatable: true },
-  environment: { ...only("Map"), updatable: true },
+  template: { ...storedOnly("Map"), updatable: true },
+  template_url: { ...storedOnly("String"), updatable: true },
+  parameters: { ...storedOnly("Map"), updatable: true },
+  files: { ...storedOnly("Map"), updatable: true },
+  environment: { ...storedOnly("Map"), updatable: true },
   timeout: { type: "Integer", description: "Kept and shown. Minutes.", updatable: true },
-  disable_rollback: { ...only("Boolean"), default: true },
-  context: only("Map"),
+  disable_rollback: { ...storedOnly("Boolean"), default: true },
+  context: storedOnly("Map"),
 };
 
 const INSTANCE: Fields = {

@@ -3,7 +3,7 @@ import { COLLECTIONS, recordsOf } from "#shared/registry/tables.ts";
 import { versionOf } from "#shared/registry/versions.ts";
 
 /** Changed records beyond this many are only counted. */
-const NAMED_MAX = 50;
+const LISTED_RECORDS_MAX = 50;
 
 /** Summary of the registry changes after a given log index. */
 export interface RecentChanges {
@@ -24,7 +24,7 @@ export function changesSince(state: Readonly<RegistryState>, index: number): Rec
   }
   return {
     entries: Math.max(0, state.index - index),
-    records: records.slice(0, NAMED_MAX),
-    more: Math.max(0, records.length - NAMED_MAX),
+    records: records.slice(0, LISTED_RECORDS_MAX),
+    more: Math.max(0, records.length - LISTED_RECORDS_MAX),
   };
 }

@@ -1,12 +1,12 @@
 import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 import type { Configuration } from "#shared/registry/records/config-version.ts";
 
-interface Fault {
+interface ValidationError {
   readonly where: string;
   readonly reason: string;
 }
 
-interface Known {
+interface ValidationContext {
   /** The bucket count with which existing data was sharded. */
   readonly buckets: number | undefined;
   /** Engine kind of each declared database, by UUID. */
@@ -17,12 +17,15 @@ interface Known {
  * Returns the first error in a configuration, or null. Errors that only an engine can detect, such as in its own
  * options, are reported per node instead.
  */
-export function configurationFault(config: Configuration, known: Known): Fault | null {
-  return faultOfNodes(config) ?? faultOfSets(config, known) ?? faultOfSharding(config, known);
+export function validateConfiguration(
+  config: Configuration,
+  context: ValidationContext,
+): ValidationError | null {
+  return validateNodes(config) ?? validateSets(config, context) ?? validateSharding(config, context);
 }
 
 /** Checks the addresses of set members and routers; other nodes need no address yet. */
-function faultOfNodes({ nodes, replicaSets, routers }: Configuration): Fault | null {
+function validateNodes({ nodes, replicaSets, routers }: Configuration): ValidationError | null {
   const byUuid = new Map(nodes.map((node) => [node.uuid, node]));
   const used = [...replicaSets.flatMap((set) => set.nodes), ...routers].map(({ uuid }) => uuid);
   const holders = new Map<string, string>();
@@ -38,7 +41,10 @@ function faultOfNodes({ nodes, replicaSets, routers }: Configuration): Fault | n
 }
 
 /** A replica set must use a single engine. Tarantool sets need a UUID, which is stored with the data. */
-function faultOfSets({ replicaSets }: Configuration, { engines }: Known): Fault | null {
+function validateSets(
+  { replicaSets }: Configuration,
+  { engines }: ValidationContext,
+): ValidationError | null {
   for (const { uuid, nodes } of replicaSets) {
     const where = `the replica set ${uuid}`;
     const kinds = new Map(
@@ -51,7 +57,7 @@ function faultOfSets({ replicaSets }: Configuration, { engines }: Known): Fault 
     if (one !== undefined && other !== undefined) {
       return { where, reason: `${one[1]} is a ${one[0]} and ${other[1]} a ${other[0]}` };
     }
-    if ([...kinds.keys()].some((kind) => ENGINES[kind].knowsItsSet) && !UUID.test(uuid)) {
+    if ([...kinds.keys()].some((kind) => ENGINES[kind].storesSetUuid) && !UUID.test(uuid)) {
       return { where, reason: "Tarantool wants a UUID for its name; create the set without one to get one" };
     }
   }
@@ -61,7 +67,10 @@ function faultOfSets({ replicaSets }: Configuration, { engines }: Known): Fault 
 const UUID = /^[\da-f]{8}(?:-[\da-f]{4}){3}-[\da-f]{12}$/i;
 
 /** The bucket count cannot change once storages hold data. */
-function faultOfSharding({ shardings }: Configuration, { buckets }: Known): Fault | null {
+function validateSharding(
+  { shardings }: Configuration,
+  { buckets }: ValidationContext,
+): ValidationError | null {
   const other = shardings.find(({ bucketCount }) => bucketCount !== buckets);
   if (buckets === undefined || other === undefined || other.replaces === buckets) return null;
   return {

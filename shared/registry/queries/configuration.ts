@@ -56,12 +56,12 @@ export function effectiveConfiguration(state: Readonly<RegistryState>): Configur
 }
 
 /** Merges two lists and sorts by key. For equal keys, `others` wins. */
-export function merged<T>(
-  known: readonly T[],
+export function mergeByKey<T>(
+  existing: readonly T[],
   others: readonly T[],
   keyOf: (record: T) => number | string,
 ): T[] {
-  const all = new Map([...known, ...others].map((record) => [keyOf(record), record]));
+  const all = new Map([...existing, ...others].map((record) => [keyOf(record), record]));
   return [...all]
     .toSorted(([a], [b]) => (typeof a === "number" ? a - Number(b) : byText(a, String(b))))
     .map(([, record]) => record);
@@ -74,27 +74,27 @@ export function appliedSetOf(state: Readonly<RegistryState>, node: string): Repl
 }
 
 /** Parses a decimal version number from a URL; null if invalid. */
-export function versionNumber(text: string): number | null {
+export function parseVersionNumber(text: string): number | null {
   return /^[1-9]\d{0,14}$/.test(text) ? Number(text) : null;
 }
 
 /** Returns a configuration version by number; null if it was evicted or never existed. */
-export function versionCalled(
+export function findConfigVersion(
   { configVersions }: Pick<RegistryState, "configVersions">,
   text: string,
 ): ConfigVersion | null {
-  return configVersions.get(versionNumber(text) ?? 0) ?? null;
+  return configVersions.get(parseVersionNumber(text) ?? 0) ?? null;
 }
 
 /** The key field of each list in a configuration. */
-export const LISTS = {
+export const CONFIG_LIST_KEYS = {
   zones: "id",
   nodes: "uuid",
   replicaSets: "uuid",
   routers: "uuid",
   shardings: "name",
 } as const satisfies Partial<Record<keyof Configuration, string>>;
-export type ListName = keyof typeof LISTS;
+export type ListName = keyof typeof CONFIG_LIST_KEYS;
 
 export interface ConfigChange {
   readonly what: ListName | "weights";
@@ -107,7 +107,9 @@ export interface ConfigChange {
 
 /** Returns the diff between two configurations, ordered by list and key. */
 export function changesBetween(from: Configuration, to: Configuration): ConfigChange[] {
-  const lists = (Object.keys(LISTS) as ListName[]).flatMap((what) => changesOfList(what, from, to));
+  const lists = (Object.keys(CONFIG_LIST_KEYS) as ListName[]).flatMap((what) =>
+    changesOfList(what, from, to),
+  );
   const fields = differingFields(from.weights, to.weights);
   const weights: ConfigChange = { what: "weights", id: "", op: "change", fields };
   return fields.length === 0 ? lists : [...lists, weights];
@@ -117,15 +119,17 @@ type Fields = Readonly<Record<string, unknown>>;
 
 function changesOfList(what: ListName, from: Configuration, to: Configuration): ConfigChange[] {
   const byKey = (config: Configuration): Map<string, Fields> =>
-    new Map((config[what] as readonly Fields[]).map((record) => [String(record[LISTS[what]]), record]));
+    new Map(
+      (config[what] as readonly Fields[]).map((record) => [String(record[CONFIG_LIST_KEYS[what]]), record]),
+    );
   const [before, after] = [byKey(from), byKey(to)];
   const changes: ConfigChange[] = [];
   for (const [id, record] of after) {
-    const known = before.get(id);
-    if (known === undefined) changes.push({ what, id, op: "add", fields: [] });
-    else if (known !== record) {
+    const existing = before.get(id);
+    if (existing === undefined) changes.push({ what, id, op: "add", fields: [] });
+    else if (existing !== record) {
       // Ignore a replica set's uid, which is assigned automatically.
-      const fields = differingFields(known, record).filter((name) => name !== "uid");
+      const fields = differingFields(existing, record).filter((name) => name !== "uid");
       if (fields.length > 0) changes.push({ what, id, op: "change", fields });
     }
   }

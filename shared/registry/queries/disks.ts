@@ -4,8 +4,10 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 type Disks = Pick<Instance, "diskTemplate" | "disks">;
 
 /** Returns why the disk template or format is invalid for the instance's kind; null if valid. */
-export function diskFault(wish: Pick<Instance, "kind" | "diskTemplate" | "diskFormat">): string | null {
-  const { kind, diskTemplate, diskFormat } = wish;
+export function validateDiskOptions(
+  spec: Pick<Instance, "kind" | "diskTemplate" | "diskFormat">,
+): string | null {
+  const { kind, diskTemplate, diskFormat } = spec;
   const { inVolumes, hasFormats } = DISK_TEMPLATES[diskTemplate];
   if (diskFormat !== undefined && !hasFormats) return `${diskFormat} is for file and sharedfile`;
   if (INSTANCE_KINDS[kind].isMachine || (!inVolumes && diskFormat === undefined)) return null;
@@ -13,14 +15,14 @@ export function diskFault(wish: Pick<Instance, "kind" | "diskTemplate" | "diskFo
 }
 
 /** Rounds the sizes of LVM disks up to whole extents, because a guest sees the entire volume. */
-export function fitted<T extends Disks>(instance: T): T {
+export function withRoundedDiskSizes<T extends Disks>(instance: T): T {
   if (!DISK_TEMPLATES[instance.diskTemplate].inVolumes) return instance;
-  const whole = (size: number): number => Math.max(1, Math.ceil(size / EXTENT_MIB)) * EXTENT_MIB;
-  return { ...instance, disks: instance.disks.map((disk) => ({ ...disk, size: whole(disk.size) })) };
+  const roundUp = (size: number): number => Math.max(1, Math.ceil(size / EXTENT_MIB)) * EXTENT_MIB;
+  return { ...instance, disks: instance.disks.map((disk) => ({ ...disk, size: roundUp(disk.size) })) };
 }
 
 /** Returns the space that an instance uses in its host's volume group, in MiB. */
-export function inVolumesOf(instance: Disks): number {
+export function volumeGroupUsageOf(instance: Disks): number {
   if (!DISK_TEMPLATES[instance.diskTemplate].inVolumes) return 0;
-  return fitted(instance).disks.reduce((sum, { size }) => sum + size, 0);
+  return withRoundedDiskSizes(instance).disks.reduce((sum, { size }) => sum + size, 0);
 }

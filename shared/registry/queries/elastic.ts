@@ -17,20 +17,21 @@ export function nodesOfCluster(
 }
 
 /** Derives an idle elastic cluster's status from its number of active nodes (Senlin clusters API). */
-export function standingOf(
+export function idleClusterStatus(
   { minSize, maxSize, desired, actionName }: ElasticCluster,
   active: number,
 ): Pick<ElasticCluster, "status" | "reason"> {
-  const said = (rule: string): string => `${actionName}: number of active nodes is ${rule}.`;
-  if (active < minSize) return { status: "error", reason: said(`below min_size (${minSize})`) };
-  if (active < desired) return { status: "warning", reason: said(`below desired_capacity (${desired})`) };
+  const formatReason = (rule: string): string => `${actionName}: number of active nodes is ${rule}.`;
+  if (active < minSize) return { status: "error", reason: formatReason(`below min_size (${minSize})`) };
+  if (active < desired)
+    return { status: "warning", reason: formatReason(`below desired_capacity (${desired})`) };
   if (maxSize < 0 || active <= maxSize)
-    return { status: "active", reason: said(`equal or above desired_capacity (${desired})`) };
-  return { status: "warning", reason: said(`above max_size (${maxSize})`) };
+    return { status: "active", reason: formatReason(`equal or above desired_capacity (${desired})`) };
+  return { status: "warning", reason: formatReason(`above max_size (${maxSize})`) };
 }
 
 /** Returns a unique version 8 UUID (RFC 9562) for a record that a reducer creates; identical on every agent. */
-export function drawnId(kind: string, of: string, index: number): string {
+export function deterministicId(kind: string, of: string, index: number): string {
   // Hash the most variable input first so that ID prefixes, which users type as short IDs, differ.
   const hex = fnv1a64(`${index} ${of} ${kind}`) + fnv1a64(`${kind} ${of} ${index}`);
   const variant = "89ab"[Number.parseInt(hex.charAt(16), 16) % 4];
@@ -60,8 +61,8 @@ export function nodeName({ config }: Pick<ElasticCluster, "config">, index: numb
     const width = Math.min(digits === "" ? 0 : Number(digits), PART_CHARS_MAX);
     if (kind === "I") return String(index).padStart(width, "0");
     const text = Array.from({ length: width || 8 }, (_, i) => {
-      const among = i === 0 ? LETTERS : `${LETTERS}0123456789`;
-      return among.charAt(prng.below(among.length));
+      const alphabet = i === 0 ? LETTERS : `${LETTERS}0123456789`;
+      return alphabet.charAt(prng.below(alphabet.length));
     }).join("");
     return kind === "R" ? text : text.toLowerCase();
   });

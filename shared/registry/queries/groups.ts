@@ -9,11 +9,11 @@ const DEFAULT_NAME = "default";
 type State = Pick<RegistryState, "cluster" | "groups">;
 
 /** Looks up a group by UUID, including the default group, which has no record until it is modified. */
-export function groupAt(state: State, uuid: string): NodeGroup | undefined {
-  const known = state.groups.get(uuid);
-  if (known !== undefined) return known;
-  const rest = defaultGroup(state);
-  return rest?.uuid === uuid ? rest : undefined;
+export function groupByUuid(state: State, uuid: string): NodeGroup | undefined {
+  const stored = state.groups.get(uuid);
+  if (stored !== undefined) return stored;
+  const fallback = defaultGroup(state);
+  return fallback?.uuid === uuid ? fallback : undefined;
 }
 
 export function groupOf(state: State, { group }: Pick<Member, "group">): NodeGroup | undefined {
@@ -24,17 +24,19 @@ export function groupOf(state: State, { group }: Pick<Member, "group">): NodeGro
 export function allGroups(
   state: Pick<RegistryState, "cluster" | "groups" | "members">,
 ): readonly NodeGroup[] {
-  const rest = defaultGroup(state);
-  const isNeeded = rest !== undefined && !state.groups.has(rest.uuid) && hasUngrouped(state);
-  return [...state.groups.values(), ...(isNeeded ? [rest] : [])].toSorted((a, b) => byText(a.name, b.name));
+  const fallback = defaultGroup(state);
+  const isNeeded = fallback !== undefined && !state.groups.has(fallback.uuid) && hasUngrouped(state);
+  return [...state.groups.values(), ...(isNeeded ? [fallback] : [])].toSorted((a, b) =>
+    byText(a.name, b.name),
+  );
 }
 
 /** Returns the group of ungrouped hosts; undefined without a cluster. */
 function defaultGroup({ cluster, groups }: State): NodeGroup | undefined {
   if (cluster === null) return undefined;
   const uuid = defaultUuid(cluster.id);
-  const known = groups.get(uuid) ?? groups.values().find(({ name }) => name === DEFAULT_NAME);
-  if (known !== undefined) return known;
+  const stored = groups.get(uuid) ?? groups.values().find(({ name }) => name === DEFAULT_NAME);
+  if (stored !== undefined) return stored;
   const { createdAt } = cluster;
   return {
     uuid,

@@ -3,10 +3,10 @@ import type { NodeGroup } from "#shared/registry/records/group.ts";
 import {
   HOST_PARAMETERS_DEFAULT,
   INSTANCE_POLICY_DEFAULT,
-  policyFault,
+  validateInstancePolicy,
   type HostParameters,
   type InstancePolicy,
-  type OwnInstancePolicy,
+  type InstancePolicyOverrides,
 } from "#shared/registry/records/instance-policy.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -34,16 +34,17 @@ export function hostParametersOf(
 }
 
 /** Returns why no instance could satisfy the given policies in the cluster or some group; null if valid. */
-export function brokenPolicy(
+export function validateInstancePolicies(
   { groups }: State,
-  { cluster, group }: { readonly cluster: OwnInstancePolicy; readonly group?: OwnInstancePolicy },
+  { cluster, group }: { readonly cluster: InstancePolicyOverrides; readonly group?: InstancePolicyOverrides },
 ): string | null {
-  const around = { ...INSTANCE_POLICY_DEFAULT, ...cluster };
-  if (group !== undefined) return policyFault({ ...around, ...group });
-  const fault = policyFault(around);
-  if (fault !== null) return fault;
+  const inherited = { ...INSTANCE_POLICY_DEFAULT, ...cluster };
+  if (group !== undefined) return validateInstancePolicy({ ...inherited, ...group });
+  const error = validateInstancePolicy(inherited);
+  if (error !== null) return error;
   for (const { name, instancePolicy } of groups.values()) {
-    const inGroup = instancePolicy === undefined ? null : policyFault({ ...around, ...instancePolicy });
+    const inGroup =
+      instancePolicy === undefined ? null : validateInstancePolicy({ ...inherited, ...instancePolicy });
     if (inGroup !== null) return `in the group ${name}, ${inGroup}`;
   }
   return null;

@@ -1,7 +1,7 @@
 import type { MemberId } from "#shared/lib/ids.ts";
 import { byText } from "#shared/lib/order.ts";
 import { DISK_TEMPLATES } from "#shared/model/instances.ts";
-import { inVolumesOf } from "#shared/registry/queries/disks.ts";
+import { volumeGroupUsageOf } from "#shared/registry/queries/disks.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
@@ -13,35 +13,35 @@ export function instancesByName({ instances }: State): Instance[] {
 
 /** Finds an instance by name, ignoring case. */
 export function instanceNamed({ instances }: State, name: string): Instance | undefined {
-  const wanted = name.toLowerCase();
+  const lowerName = name.toLowerCase();
   for (const one of instances.values())
-    if (one.name.length === wanted.length && one.name.toLowerCase() === wanted) return one;
+    if (one.name.length === lowerName.length && one.name.toLowerCase() === lowerName) return one;
   return undefined;
 }
 
 /** Finds an instance by name, UUID or unambiguous short name (`web` for `web.example.com`). */
-export function instanceCalled(state: State, text: string): Instance | undefined {
+export function resolveInstance(state: State, text: string): Instance | undefined {
   const exact = instanceNamed(state, text) ?? state.instances.get(text.toLowerCase());
   if (exact !== undefined) return exact;
-  const begin = `${text.toLowerCase()}.`;
+  const prefix = `${text.toLowerCase()}.`;
   const [first, ...others] = [...state.instances.values()].filter(({ name }) =>
-    name.toLowerCase().startsWith(begin),
+    name.toLowerCase().startsWith(prefix),
   );
   return others.length === 0 ? first : undefined;
 }
 
 /** Returns the host that an instance is accounted to: its current, next or last one. Null if never placed. */
-export function placeOf({ host, next, former }: Instance): MemberId | null {
+export function assignedHostOf({ host, next, former }: Instance): MemberId | null {
   return host ?? next ?? former;
 }
 
 /** Returns the instance's current or last host, which is the last to have written its disks. */
-export function holderOf({ host, former }: Instance): MemberId | null {
+export function diskOwnerOf({ host, former }: Instance): MemberId | null {
   return host ?? former;
 }
 
 /** Whether an instance's disks use its host's local storage. */
-export function hasOwnDisks({ diskTemplate }: Pick<Instance, "diskTemplate">): boolean {
+export function hasLocalDisks({ diskTemplate }: Pick<Instance, "diskTemplate">): boolean {
   const { hasDisks, isShared } = DISK_TEMPLATES[diskTemplate];
   return hasDisks && !isShared;
 }
@@ -49,21 +49,21 @@ export function hasOwnDisks({ diskTemplate }: Pick<Instance, "diskTemplate">): b
 /**
  * Returns why moving a mirrored instance to `peer` would lose data, phrased to follow the host's name; null if safe.
  */
-export function whyWithoutDisks(instance: Instance, peer: MemberId): string | null {
+export function missingReplicaReason(instance: Instance, peer: MemberId): string | null {
   const { diskTemplate, made, replica } = instance;
-  if (!DISK_TEMPLATES[diskTemplate].isMirrored || !made || peer === holderOf(instance)) return null;
+  if (!DISK_TEMPLATES[diskTemplate].isMirrored || !made || peer === diskOwnerOf(instance)) return null;
   if (replica?.host !== peer) return "has no replica of its disks";
   return replica.state === "behind" ? "has a replica that is behind" : null;
 }
 
 /** Whether losing the instance's host would lose disk data. */
-export function isIrreplaceable(instance: Instance): boolean {
-  return hasOwnDisks(instance) && (instance.replica?.state ?? "behind") === "behind";
+export function hasUnreplicatedData(instance: Instance): boolean {
+  return hasLocalDisks(instance) && (instance.replica?.state ?? "behind") === "behind";
 }
 
 /** Whether an instance's disks exist on only one host. No other host can take it over, so it needs no lease. */
 export function isPinned(instance: Pick<Instance, "diskTemplate">): boolean {
-  return hasOwnDisks(instance) && !DISK_TEMPLATES[instance.diskTemplate].isMirrored;
+  return hasLocalDisks(instance) && !DISK_TEMPLATES[instance.diskTemplate].isMirrored;
 }
 
 /** Total resources used by a host's instances. Sizes are in MiB. */
@@ -92,7 +92,7 @@ export const NO_LOAD: HostLoad = {
 /** Returns each host's load, including incoming migrations. Offline instances use only disk space. */
 export function hostLoads(state: State): ReadonlyMap<MemberId, HostLoad> {
   const all = instancesByName(state);
-  const placed = Map.groupBy(all, placeOf);
+  const placed = Map.groupBy(all, assignedHostOf);
   for (const one of all)
     if (one.migration !== undefined)
       placed.set(one.migration.to, [...(placed.get(one.migration.to) ?? []), one]);
@@ -102,9 +102,9 @@ export function hostLoads(state: State): ReadonlyMap<MemberId, HostLoad> {
 }
 
 export function loadOf(instances: readonly Instance[], replicas: readonly Instance[]): HostLoad {
-  const stored = [...new Set([...instances.filter(hasOwnDisks), ...replicas])];
+  const stored = [...new Set([...instances.filter(hasLocalDisks), ...replicas])];
   const inFiles = stored.filter(({ diskTemplate }) => !DISK_TEMPLATES[diskTemplate].inVolumes);
-  const live = instances.filter(({ wanted }) => wanted !== "offline");
+  const live = instances.filter(({ wanted: desired }) => desired !== "offline");
   const sum = (of: readonly Instance[], take: (one: Instance) => number): number =>
     of.reduce((total, one) => total + take(one), 0);
   return {
@@ -112,7 +112,7 @@ export function loadOf(instances: readonly Instance[], replicas: readonly Instan
     replicas,
     memory: sum(live, ({ memory }) => memory.max),
     disk: sum(inFiles, ({ disks }) => disks.reduce((total, { size }) => total + size, 0)),
-    volumes: sum(stored, inVolumesOf),
+    volumes: sum(stored, volumeGroupUsageOf),
     vcpus: sum(live, ({ vcpus }) => vcpus),
     spindles: sum(live, ({ spindles }) => spindles),
   };

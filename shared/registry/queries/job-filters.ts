@@ -1,14 +1,14 @@
 import { byText } from "#shared/lib/order.ts";
-import { FilterFault, matcherOf } from "#shared/lib/record-filter.ts";
+import { FilterError, matcherOf } from "#shared/lib/record-filter.ts";
 import type { JobFilter, JobPredicate } from "#shared/registry/records/job-filter.ts";
 import type { Job } from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 type State = Pick<RegistryState, "jobFilters" | "jobs">;
-type Meets = (job: Job) => boolean;
+type JobMatcher = (job: Job) => boolean;
 
 /** Maximum cached match results per job filter. */
-const REMEMBERED_MAX = 1024;
+const CACHED_MATCHES_MAX = 1024;
 
 /** Returns the job filters in evaluation order. */
 export function filtersInOrder({ jobFilters }: Pick<State, "jobFilters">): readonly JobFilter[] {
@@ -19,47 +19,51 @@ export function filtersInOrder({ jobFilters }: Pick<State, "jobFilters">): reado
 }
 
 /** Returns the filter that applies to a job, or null. */
-export function ruleFor(state: State, job: Job): JobFilter | null {
+export function matchingJobFilter(state: State, job: Job): JobFilter | null {
   return (
-    filtersInOrder(state).find((rule) => rule.action !== "continue" && isUnder(state, rule, job)) ?? null
+    filtersInOrder(state).find((rule) => rule.action !== "continue" && matchesFilter(state, rule, job)) ??
+    null
   );
 }
 
 /** Returns an error message for invalid predicates, or null. */
-export function predicateFault(predicates: readonly JobPredicate[]): string | null {
+export function validateJobPredicates(predicates: readonly JobPredicate[]): string | null {
   try {
-    for (const one of predicates) meetsOf(one, 0);
+    for (const one of predicates) compilePredicate(one, 0);
     return null;
   } catch (error) {
-    if (error instanceof FilterFault) return error.message;
+    if (error instanceof FilterError) return error.message;
     throw error;
   }
 }
 
 /** Match results per filter. They never go stale, because a job's operations and reasons are immutable. */
-const FOUND = new WeakMap<
+const MATCH_CACHE = new WeakMap<
   JobFilter,
-  { readonly meets: readonly Meets[]; readonly known: Map<number, boolean> }
+  { readonly matchers: readonly JobMatcher[]; readonly results: Map<number, boolean> }
 >();
 
-function isUnder({ jobs }: State, rule: JobFilter, job: Job): boolean {
-  let found = FOUND.get(rule);
+function matchesFilter({ jobs }: State, rule: JobFilter, job: Job): boolean {
+  let found = MATCH_CACHE.get(rule);
   if (found === undefined) {
-    found = { meets: rule.predicates.map((one) => meetsOf(one, rule.watermark)), known: new Map() };
-    FOUND.set(rule, found);
+    found = {
+      matchers: rule.predicates.map((one) => compilePredicate(one, rule.watermark)),
+      results: new Map(),
+    };
+    MATCH_CACHE.set(rule, found);
   }
-  const { meets, known } = found;
-  const before = known.get(job.id);
+  const { matchers, results } = found;
+  const before = results.get(job.id);
   if (before !== undefined) return before;
-  if (known.size >= REMEMBERED_MAX) known.clear();
-  const is = meets.every((one) => one(job));
+  if (results.size >= CACHED_MATCHES_MAX) results.clear();
+  const isMatch = matchers.every((one) => one(job));
   // Do not cache an unsubmitted job: its ID may go to a different job.
-  if (jobs.has(job.id)) known.set(job.id, is);
-  return is;
+  if (jobs.has(job.id)) results.set(job.id, isMatch);
+  return isMatch;
 }
 
-/** Throws `FilterFault` if the predicate is invalid. */
-function meetsOf({ of, is }: JobPredicate, watermark: number): Meets {
+/** Throws `FilterError` if the predicate is invalid. */
+function compilePredicate({ of, is }: JobPredicate, watermark: number): JobMatcher {
   if (of === "jobid") {
     const matches = matcherOf(withWatermark(is, watermark), new Set(["id"]));
     return ({ id }) => matches(() => id);

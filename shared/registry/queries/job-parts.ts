@@ -1,7 +1,7 @@
 import type { EpochMs } from "#shared/lib/time.ts";
 import { byText } from "#shared/lib/order.ts";
 import { JOB_PART_REASON_CHARS_MAX, JOB_PARTS_MAX } from "#shared/registry/limits.ts";
-import { placeOf } from "#shared/registry/queries/instances.ts";
+import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { JobStep, JobTime } from "#shared/registry/records/job.ts";
@@ -10,24 +10,24 @@ import type { RegistryState } from "#shared/registry/state.ts";
 type State = Readonly<Pick<RegistryState, "elasticClusters" | "elasticNodes" | "instances" | "members">>;
 
 /** A node that a job step waited for, and when the wait ended. */
-interface Part extends Pick<JobTime, "do" | "on" | "host" | "former" | "error"> {
+interface NodeWait extends Pick<JobTime, "do" | "on" | "host" | "former" | "error"> {
   readonly overAt: EpochMs;
 }
 
 /** Returns the failed and the slowest elastic nodes that a step waited for after `since`. Omits deleted nodes. */
-export function partsOf(
+export function nodeWaitsOf(
   state: State,
   step: JobStep,
   { since, at }: { readonly since: number; readonly at: EpochMs },
-): readonly Part[] {
+): readonly NodeWait[] {
   if (step.do !== "until") return [];
   return step.conditions
     .flatMap(({ topic, id }) => nodesAt(state, topic, id))
-    .map((node): Part & { readonly id: string } => {
+    .map((node): NodeWait & { readonly id: string } => {
       const { id, name, work, status, reason, updatedAt, initAt } = node;
-      const isWell = work === null && status !== "error";
+      const isHealthy = work === null && status !== "error";
       const instance = state.instances.get(node.instance);
-      const peer = instance === undefined ? null : placeOf(instance);
+      const peer = instance === undefined ? null : assignedHostOf(instance);
       const { former = null, createdAt = 0 } = instance ?? {};
       const hasMoved = former !== null && former !== peer && createdAt >= since;
       return {
@@ -36,7 +36,7 @@ export function partsOf(
         on: name,
         ...(peer === null ? {} : { host: nameOf(state, peer) }),
         ...(hasMoved ? { former: nameOf(state, former) } : {}),
-        ...(isWell ? {} : { error: { kind: "elastic_refused", facts: { reason: shortened(reason) } } }),
+        ...(isHealthy ? {} : { error: { kind: "elastic_refused", facts: { reason: truncate(reason) } } }),
         overAt: work === null ? (updatedAt ?? initAt) : at,
       };
     })
@@ -64,6 +64,6 @@ function nodesAt(
   return [...elasticNodes.values()].filter((one) => one.cluster === id && one.action === action);
 }
 
-function shortened(reason: string): string {
+function truncate(reason: string): string {
   return reason.slice(0, JOB_PART_REASON_CHARS_MAX).toWellFormed();
 }

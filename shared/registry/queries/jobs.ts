@@ -1,7 +1,7 @@
 import type { MemberId } from "#shared/lib/ids.ts";
 import { jobIndex } from "#shared/registry/job-index.ts";
 import { JOBS_RUNNING_MAX } from "#shared/registry/limits.ts";
-import { ruleFor } from "#shared/registry/queries/job-filters.ts";
+import { matchingJobFilter } from "#shared/registry/queries/job-filters.ts";
 import {
   hasEnded,
   type Condition,
@@ -10,18 +10,18 @@ import {
   type JobTime,
 } from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { COLLECTIONS, isNumbered, recordsOf, type AnyRecord } from "#shared/registry/tables.ts";
+import { COLLECTIONS, hasNumericKeys, recordsOf, type AnyRecord } from "#shared/registry/tables.ts";
 
 type State = Readonly<RegistryState>;
 /** Why a job has not started yet. */
-type Cause = Pick<JobTime, "do" | "on" | "behind">;
+type WaitCause = Pick<JobTime, "do" | "on" | "behind">;
 
 /** The scheduler's decision for an unfinished job. */
 type Verdict =
   /** The job is running, and its wait has succeeded or can never succeed. */
   | { readonly kind: "goes_on" }
   /** The job cannot start yet; `kind` becomes its status. */
-  | { readonly kind: "queued" | "waiting"; readonly cause: Cause }
+  | { readonly kind: "queued" | "waiting"; readonly cause: WaitCause }
   | { readonly kind: "begins" }
   /** A dependency of the job was canceled, or a filter rejects the job. */
   | { readonly kind: "canceled"; readonly reason: string }
@@ -31,27 +31,27 @@ type Verdict =
 /** Returns unfinished jobs: running ones first, then the rest in start order. */
 export function liveJobs({ jobs }: Pick<State, "jobs">): readonly Job[] {
   const live = [...jobIndex(jobs).live].flatMap((id) => jobs.get(id) ?? []);
-  return live.length > 1 ? live.sort(byTurn) : live;
+  return live.length > 1 ? live.sort(bySchedulingOrder) : live;
 }
 
-function byTurn(a: Job, b: Job): number {
-  return Number(isAtWork(b)) - Number(isAtWork(a)) || a.priority - b.priority || a.id - b.id;
+function bySchedulingOrder(a: Job, b: Job): number {
+  return Number(isJobRunning(b)) - Number(isJobRunning(a)) || a.priority - b.priority || a.id - b.id;
 }
 
 /** Whether a new job would finish within the log entry that submits it. */
-export function endsAtOnce(state: State, job: Job): boolean {
-  const live = [...liveJobs(state), job].sort(byTurn);
-  return isQuick(job) && judged(state, live).get(job.id)?.kind === "begins";
+export function finishesOnSubmit(state: State, job: Job): boolean {
+  const live = [...liveJobs(state), job].sort(bySchedulingOrder);
+  return isSynchronous(job) && scheduleJobs(state, live).get(job.id)?.kind === "begins";
 }
 
 /** Whether a job has started and not yet finished. */
-export function isAtWork({ status }: Pick<Job, "status">): boolean {
+export function isJobRunning({ status }: Pick<Job, "status">): boolean {
   return status === "running" || status === "canceling";
 }
 
 /** The step for whose hosts or conditions the job waits; null when it waits for none. */
 export function awaitedStep(job: Job): JobStep | null {
-  if (!isAtWork(job) || !job.waits) return null;
+  if (!isJobRunning(job) || !job.waits) return null;
   return job.ops.find((op) => !hasEnded(op))?.steps[0] ?? null;
 }
 
@@ -73,19 +73,21 @@ interface Claim {
  *
  * @param live In the order of `liveJobs`.
  */
-function judged(state: State, live: readonly Job[]): ReadonlyMap<number, Verdict> {
+function scheduleJobs(state: State, live: readonly Job[]): ReadonlyMap<number, Verdict> {
   const verdicts = new Map<number, Verdict>();
   const locks = new Map<string, Claim>();
   const filters = new Filters(state);
   let slots = JOBS_RUNNING_MAX;
   for (const job of live) {
-    const begun = isAtWork(job);
-    const verdict = begun ? null : (filters.verdictOf(job) ?? verdictOf(state, job, locks, slots));
+    const started = isJobRunning(job);
+    const verdict = started ? null : (filters.verdictOf(job) ?? verdictOf(state, job, locks, slots));
     if (verdict !== null) verdicts.set(job.id, verdict);
-    if (begun) slots -= 1;
-    if (begun || verdict?.kind === "begins") filters.begun(job);
+    if (started) slots -= 1;
+    if (started || verdict?.kind === "begins") filters.recordStart(job);
     const claims =
-      begun || verdict?.kind === "begins" || (verdict?.kind === "waiting" && awaitedJob(state, job) === null);
+      started ||
+      verdict?.kind === "begins" ||
+      (verdict?.kind === "waiting" && awaitedJob(state, job) === null);
     if (!claims) continue;
     for (const { object, shared = false } of job.locks) {
       const held = locks.get(object);
@@ -99,22 +101,22 @@ function judged(state: State, live: readonly Job[]): ReadonlyMap<number, Verdict
 class Filters {
   readonly #state: State;
   /** Number of running jobs per filter. */
-  readonly #atWork = new Map<string, number>();
+  readonly #running = new Map<string, number>();
 
   constructor(state: State) {
     this.#state = state;
   }
 
-  begun(job: Job): void {
-    const rule = ruleFor(this.#state, job);
-    if (rule !== null) this.#atWork.set(rule.uuid, (this.#atWork.get(rule.uuid) ?? 0) + 1);
+  recordStart(job: Job): void {
+    const rule = matchingJobFilter(this.#state, job);
+    if (rule !== null) this.#running.set(rule.uuid, (this.#running.get(rule.uuid) ?? 0) + 1);
   }
 
   /** Returns null if no filter blocks the job. */
   verdictOf(job: Job): Verdict | null {
-    const rule = ruleFor(this.#state, job);
+    const rule = matchingJobFilter(this.#state, job);
     if (rule?.action === "reject") return { kind: "canceled", reason: `the filter ${rule.uuid} rejects it` };
-    const isFull = rule?.action === "limit" && (this.#atWork.get(rule.uuid) ?? 0) >= rule.most;
+    const isFull = rule?.action === "limit" && (this.#running.get(rule.uuid) ?? 0) >= rule.most;
     if (rule?.action !== "pause" && !isFull) return null;
     return { kind: "queued", cause: { do: "filter", on: rule.uuid } };
   }
@@ -125,7 +127,8 @@ function verdictOf(state: State, job: Job, locks: ReadonlyMap<string, Claim>, sl
     const other = state.jobs.get(id);
     if (other === undefined) return { kind: "fails", reason: `job ${id}, on which it depends, is not known` };
     const { status } = other;
-    if (!hasEnded(other) || statuses.length === 0 || statuses.some((wanted) => wanted === status)) continue;
+    if (!hasEnded(other) || statuses.length === 0 || statuses.some((expected) => expected === status))
+      continue;
     if (status === "canceled")
       return { kind: "canceled", reason: `job ${id}, on which it depends, was canceled` };
     return { kind: "fails", reason: `job ${id}, on which it depends, ended with ${status}` };
@@ -137,7 +140,7 @@ function verdictOf(state: State, job: Job, locks: ReadonlyMap<string, Claim>, sl
     if (held !== undefined && !(shared && held.shared))
       return { kind: "waiting", cause: { do: "lock", on: object, behind: held.job } };
   }
-  return slots > 0 || isQuick(job) ? { kind: "begins" } : { kind: "queued", cause: { do: "place" } };
+  return slots > 0 || isSynchronous(job) ? { kind: "begins" } : { kind: "queued", cause: { do: "place" } };
 }
 
 /** Returns a job's first unfinished dependency. */
@@ -150,36 +153,40 @@ function awaitedJob({ jobs }: State, { depends }: Job): number | null {
 }
 
 /** Whether a job finishes within the log entry that starts it. */
-function isQuick({ ops, dryRun }: Job): boolean {
+function isSynchronous({ ops, dryRun }: Job): boolean {
   const waits: readonly string[] = ["hosts", "until", "pause", "plan"];
   return dryRun || ops.every(({ steps }) => steps.every((step) => !waits.includes(step.do)));
 }
 
-export interface Move {
+export interface JobTransition {
   readonly job: Job;
   readonly verdict: Verdict;
 }
 
 /** Returns the first possible job state transition; null if all jobs are waiting. */
-export function nextMove(state: State): Move | null {
+export function nextJobTransition(state: State): JobTransition | null {
   const live = liveJobs(state);
   if (live.length === 0) return null;
-  const verdicts = judged(state, live);
+  const verdicts = scheduleJobs(state, live);
   for (const job of live) {
     const verdict = verdicts.get(job.id) ?? { kind: "goes_on" };
-    if (verdict.kind === "goes_on" ? canMove(state, job) : isNews(job, verdict)) return { job, verdict };
+    if (verdict.kind === "goes_on" ? canAdvance(state, job) : changesJobRecord(job, verdict))
+      return { job, verdict };
   }
   return null;
 }
 
 /** Whether the verdict changes an unstarted job's status or, if it has a timeline, its wait cause. */
-function isNews({ status, times }: Job, verdict: Exclude<Verdict, { readonly kind: "goes_on" }>): boolean {
+function changesJobRecord(
+  { status, times }: Job,
+  verdict: Exclude<Verdict, { readonly kind: "goes_on" }>,
+): boolean {
   if (verdict.kind !== status) return true;
   return times !== undefined && "cause" in verdict && times.at(-1)?.do !== verdict.cause.do;
 }
 
 /** Whether a running job's wait is over, because it succeeded or can never succeed. */
-function canMove(state: State, job: Job): boolean {
+function canAdvance(state: State, job: Job): boolean {
   const step = awaitedStep(job);
   if (step?.do === "hosts")
     return step.tasks.every(({ peer, outcome }) => outcome !== null || !isAwaited(state, job, peer));
@@ -187,12 +194,12 @@ function canMove(state: State, job: Job): boolean {
   if (step?.do === "pause" || step?.do === "plan") return false;
   if (step?.do !== "until") return true;
   return (
-    step.conditions.every((condition) => hasHeld(state, condition)) ||
-    whyNever(state, step.conditions) !== null
+    step.conditions.every((condition) => isConditionMet(state, condition)) ||
+    unsatisfiableReason(state, step.conditions) !== null
   );
 }
 
-export function hasHeld(state: State, { topic, id, is }: Condition): boolean {
+export function isConditionMet(state: State, { topic, id, is }: Condition): boolean {
   const record = recordAt(state, topic, id);
   if ("gone" in is) return record === undefined;
   if (record === undefined) return is.or_gone === true;
@@ -200,7 +207,7 @@ export function hasHeld(state: State, { topic, id, is }: Condition): boolean {
 }
 
 /** Returns why one of the conditions can never be met; null if all still can. */
-export function whyNever(state: State, conditions: readonly Condition[]): string | null {
+export function unsatisfiableReason(state: State, conditions: readonly Condition[]): string | null {
   for (const { topic, id, is } of conditions) {
     if ("gone" in is) continue;
     const value = recordAt(state, topic, id)?.[is.field];
@@ -212,5 +219,5 @@ export function whyNever(state: State, conditions: readonly Condition[]): string
 
 function recordAt(state: State, topic: string, id: string): AnyRecord | undefined {
   const name = COLLECTIONS.find((one) => one.name === topic)?.name;
-  return name === undefined ? undefined : recordsOf(state, name).get(isNumbered(name) ? Number(id) : id);
+  return name === undefined ? undefined : recordsOf(state, name).get(hasNumericKeys(name) ? Number(id) : id);
 }

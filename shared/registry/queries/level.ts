@@ -9,7 +9,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
  * Returns the members whose version does not support a rules level, oldest first. Ignores members failed for
  * `LEVEL_WAIT_MS`: on return they report that they need an upgrade, and lose no data.
  */
-export function heldBackBy(state: Readonly<RegistryState>, level: number, at: EpochMs): Member[] {
+export function membersBlockingLevel(state: Readonly<RegistryState>, level: number, at: EpochMs): Member[] {
   return membersByUid(state).filter(
     ({ software_version, failedAt }) =>
       levelOfVersion(software_version) < level && (failedAt === null || at - failedAt < LEVEL_WAIT_MS),

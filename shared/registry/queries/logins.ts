@@ -1,4 +1,4 @@
-import { LOGIN_FIELDS, type OpenNode, type RegisteredNode } from "#shared/registry/records/node.ts";
+import { LOGIN_FIELDS, type DecryptedNode, type RegisteredNode } from "#shared/registry/records/node.ts";
 import type { LoginKey } from "#shared/registry/records/login-key.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
@@ -12,10 +12,7 @@ export function loginKeyOf({ loginKeys }: Pick<RegistryState, "loginKeys">): Log
 }
 
 /** Whether a removed host may still have this login key. */
-export function isKnownOutside(
-  { tombstones }: Pick<RegistryState, "tombstones">,
-  { asOf }: LoginKey,
-): boolean {
+export function isKeyExposed({ tombstones }: Pick<RegistryState, "tombstones">, { asOf }: LoginKey): boolean {
   for (const removedAt of tombstones.values()) if (removedAt > asOf) return true;
   return false;
 }
@@ -30,10 +27,10 @@ export function holdsClearLogins({ nodes, configVersions }: Readonly<RegistrySta
 }
 
 /** Decrypts a node's logins, or throws. */
-export type OpenLogins = (node: RegisteredNode) => OpenNode;
+export type DecryptLogins = (node: RegisteredNode) => DecryptedNode;
 
 /** Reads logins in a registry that never had an encryption key. */
-export const inClearText: OpenLogins = (node) => {
+export const inClearText: DecryptLogins = (node) => {
   const { user, replUser, ...rest } = node;
   if (typeof user === "object" || typeof replUser === "object") throw new Error("these logins are encrypted");
   return {
@@ -43,16 +40,17 @@ export const inClearText: OpenLogins = (node) => {
   };
 };
 
-const SEAL_BYTES = 28;
+const NONCE_AND_TAG_BYTES = 28;
 
 /** Returns the characters that login encryption adds to a node record. Size limits apply to the cleartext. */
-export function sealedExcess(node: RegisteredNode): number {
+export function encryptionOverhead(node: RegisteredNode): number {
   let excess = 0;
   for (const field of LOGIN_FIELDS) {
     const login = node[field];
     if (typeof login !== "object") continue;
-    const { sealed } = login;
-    const bytes = Math.floor(((sealed.length - sealed.lastIndexOf(".") - 1) * 3) / 4) - SEAL_BYTES;
+    const { sealed: encrypted } = login;
+    const bytes =
+      Math.floor(((encrypted.length - encrypted.lastIndexOf(".") - 1) * 3) / 4) - NONCE_AND_TAG_BYTES;
     excess += JSON.stringify(login).length - bytes;
   }
   return excess;

@@ -5,7 +5,7 @@ import { usersByUid } from "#shared/registry/queries/users.ts";
 import type { Job } from "#shared/registry/records/job.ts";
 import { hasEnded } from "#shared/registry/records/job.ts";
 import type { Member } from "#shared/registry/records/member.ts";
-import type { Origin } from "#shared/registry/records/origin.ts";
+import type { Provenance } from "#shared/registry/records/origin.ts";
 import type { Receiver } from "#shared/registry/records/receiver.ts";
 import type { JoinToken } from "#shared/registry/records/token.ts";
 import type { User } from "#shared/registry/records/user.ts";
@@ -15,7 +15,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 export const ORIGINS_SINCE = 3;
 
 /** Objects created by a user that grant access or keep running without that user. */
-export interface Made {
+export interface CreatedObjects {
   readonly users: readonly User[];
   /** Existing accounts to which the user gave a password or the admin role. */
   readonly changed: readonly User[];
@@ -28,14 +28,18 @@ export interface Made {
 }
 
 /** Returns the provenance chain to record for a user or host that `by` adds now. */
-export function originOf({ users }: Readonly<RegistryState>, by: string, at: EpochMs): Origin {
+export function originOf({ users }: Readonly<RegistryState>, by: string, at: EpochMs): Provenance {
   return [{ by, at }, ...(users.get(by)?.from ?? [])].slice(0, ORIGINS_MAX);
 }
 
 /** Returns the objects created from `since` on by a user, or by users whom they granted access in that period. */
-export function madeBy(state: Readonly<RegistryState>, name: string, since: EpochMs): Made {
-  const isTheirs = (by: string, at: EpochMs): boolean => leadsTo(originOf(state, by, at), name, since);
-  const isFrom = ({ from = [] }: Pick<User, "from">): boolean => leadsTo(from, name, since);
+export function objectsCreatedBy(
+  state: Readonly<RegistryState>,
+  name: string,
+  since: EpochMs,
+): CreatedObjects {
+  const isTheirs = (by: string, at: EpochMs): boolean => tracesBackTo(originOf(state, by, at), name, since);
+  const isFrom = ({ from = [] }: Pick<User, "from">): boolean => tracesBackTo(from, name, since);
   const users = usersByUid(state).filter((user) => user.name !== name && isFrom(user));
   return {
     users: users.filter(({ createdAt }) => createdAt >= since),
@@ -50,7 +54,7 @@ export function madeBy(state: Readonly<RegistryState>, name: string, since: Epoc
 }
 
 /** Whether a provenance chain reaches `name`. It stops at users added before `since`, who count as independent. */
-function leadsTo(from: Origin, name: string, since: EpochMs): boolean {
+function tracesBackTo(from: Provenance, name: string, since: EpochMs): boolean {
   const end = from.findIndex(({ by, at }) => by === name || at < since);
   const found = from[end];
   return found?.by === name && found.at >= since;

@@ -1,5 +1,5 @@
 import { canonicalJson } from "#shared/lib/order.ts";
-import { merged } from "#shared/registry/queries/configuration.ts";
+import { mergeByKey } from "#shared/registry/queries/configuration.ts";
 import type { Configuration } from "#shared/registry/records/config-version.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 
@@ -24,7 +24,7 @@ export function managedPart(config: Configuration, included: readonly string[]) 
  * Returns `target` with the managed replica sets taken from `current`. A set missing from `current` is restored only if
  * all its nodes are still registered; otherwise the hosts have removed its members.
  */
-export function sparingManaged(
+export function preserveManagedSets(
   target: Configuration,
   current: Configuration,
   included: readonly string[],
@@ -33,19 +33,19 @@ export function sparingManaged(
   const registered = new Set(current.nodes.map(uuidOf));
   const intact = target.replicaSets.filter((set) => set.nodes.every(({ uuid }) => registered.has(uuid)));
   const former = managedPart(target, [...included, ...intact.map(uuidOf)]);
-  const kept = managedPart(current, included);
-  const nodes = merged(
+  const preserved = managedPart(current, included);
+  const nodes = mergeByKey(
     target.nodes.filter((node) => !former.nodes.includes(node)),
-    kept.nodes,
+    preserved.nodes,
     uuidOf,
   );
   return {
     ...target,
-    zones: merged(kept.zones, target.zones, ({ id }) => id),
+    zones: mergeByKey(preserved.zones, target.zones, ({ id }) => id),
     nodes,
-    replicaSets: merged(
+    replicaSets: mergeByKey(
       target.replicaSets.filter((set) => !former.replicaSets.includes(set)),
-      kept.replicaSets,
+      preserved.replicaSets,
       uuidOf,
     ),
     routers: target.routers.filter((router) => nodes.some(({ uuid }) => uuid === router.uuid)),
@@ -53,23 +53,23 @@ export function sparingManaged(
 }
 
 /** Returns the managed replica sets that `target` would change or remove if they were not exempt. */
-export function sparedSets(
+export function preservedSets(
   target: Configuration,
   current: Configuration,
   included: readonly string[],
 ): readonly ReplicaSet[] {
-  const formIn = ({ replicaSets, nodes }: Configuration, set: ReplicaSet): string =>
+  const serializeSet = ({ replicaSets, nodes }: Configuration, set: ReplicaSet): string =>
     canonicalJson([
       replicaSets.filter(({ uuid }) => uuid === set.uuid),
       nodes.filter((node) => set.nodes.some(({ uuid }) => uuid === node.uuid)),
     ]);
   return managedPart(current, included).replicaSets.filter(
-    (set) => formIn(target, set) !== formIn(current, set),
+    (set) => serializeSet(target, set) !== serializeSet(current, set),
   );
 }
 
 /** Returns a name, port or node that a merged configuration uses twice, or null. */
-export function conflictIn({ zones, replicaSets }: Configuration): string | null {
+export function findConfigConflict({ zones, replicaSets }: Configuration): string | null {
   const claims = [
     ...zones.map(({ name }) => `the zone name ${name}`),
     ...replicaSets.flatMap(({ name, port, readPort, nodes }) => [

@@ -1,5 +1,5 @@
 import type { MemberId } from "#shared/lib/ids.ts";
-import { isCalledLike } from "#shared/lib/same-name.ts";
+import { hasEquivalentName } from "#shared/lib/same-name.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
@@ -11,11 +11,11 @@ export function membersByUid(state: Readonly<RegistryState>): Member[] {
 /** Returns the oldest matching member. Avoids sorting, because every member runs this on every join. */
 export function oldestMember(
   state: Readonly<RegistryState>,
-  is: (member: Member) => boolean,
+  predicate: (member: Member) => boolean,
 ): Member | undefined {
   let oldest: Member | undefined;
   for (const member of state.members.values())
-    if (member.uid < (oldest?.uid ?? Infinity) && is(member)) oldest = member;
+    if (member.uid < (oldest?.uid ?? Infinity) && predicate(member)) oldest = member;
   return oldest;
 }
 
@@ -25,11 +25,11 @@ export function nameOf({ members }: Pick<RegistryState, "members">, peer: Member
 }
 
 /** Returns the oldest other member with an equivalent name. */
-export function namesake(
+export function findNameConflict(
   state: Readonly<RegistryState>,
   { peer, name }: Pick<Member, "peer" | "name">,
 ): Member | undefined {
-  const isSame = isCalledLike(name);
+  const isSame = hasEquivalentName(name);
   return oldestMember(state, (other) => other.peer !== peer && isSame(other));
 }
 
@@ -37,6 +37,6 @@ export function namesake(
  * Whether a member keeps its uid and registrations if it fails: it has been active, or replaced a member that was. An
  * aborted first join leaves nothing behind.
  */
-export function hasPlace({ status, tookOverAt }: Member): boolean {
+export function ownsMemberSlot({ status, tookOverAt }: Member): boolean {
   return status === "active" || tookOverAt !== undefined;
 }

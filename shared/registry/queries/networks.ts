@@ -1,4 +1,4 @@
-import { addressNumber, addressText, placeIn, subnetOf, type Subnet } from "#shared/lib/ipv4.ts";
+import { addressNumber, addressText, offsetInSubnet, subnetOf, type Subnet } from "#shared/lib/ipv4.ts";
 import { byText } from "#shared/lib/order.ts";
 import { instancesByName } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -6,7 +6,7 @@ import type { Network } from "#shared/registry/records/network.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 type State = Pick<RegistryState, "networks">;
-type Users = Pick<RegistryState, "instances">;
+type InstanceState = Pick<RegistryState, "instances">;
 
 /** Ganeti's limits on network size; each response includes a map of all addresses. */
 const ADDRESSES_MIN = 4;
@@ -22,20 +22,22 @@ export function subnetIn({ subnet }: Pick<Network, "subnet">): Subnet {
 }
 
 /** Returns the addresses that are never assigned to instances, ascending. */
-export function reservedIn(network: Pick<Network, "subnet" | "gateway" | "reserved">): readonly string[] {
+export function reservedAddresses(
+  network: Pick<Network, "subnet" | "gateway" | "reserved">,
+): readonly string[] {
   const { first, size } = subnetIn(network);
   const all = [first, first + size - 1, ...[...network.reserved, network.gateway ?? ""].map(addressNumber)];
-  return inOrder(all.filter((one) => one !== null));
+  return sortedAddresses(all.filter((one) => one !== null));
 }
 
 /** Returns the instances with a NIC in the network, sorted by name. */
-export function instancesIn(state: Users, network: string): readonly Instance[] {
+export function instancesIn(state: InstanceState, network: string): readonly Instance[] {
   return instancesByName(state).filter(({ nics }) => nics.some((nic) => nic.network === network));
 }
 
 /** Maps each used address of a network to its instance. */
-export function usersOf(
-  { instances }: Users,
+export function addressOwners(
+  { instances }: InstanceState,
   { uuid }: Pick<Network, "uuid">,
 ): ReadonlyMap<string, Instance> {
   const users = new Map<string, Instance>();
@@ -45,34 +47,34 @@ export function usersOf(
 }
 
 /** Returns the first free address, or null. `taken` lists addresses about to be assigned. */
-export function freeAddress(state: Users, network: Network, taken: readonly string[]): string | null {
+export function freeAddress(state: InstanceState, network: Network, taken: readonly string[]): string | null {
   const { first, size } = subnetIn(network);
-  const used = new Set([...reservedIn(network), ...usersOf(state, network).keys(), ...taken]);
-  for (let place = 0; place < size; place += 1) {
-    const address = addressText(first + place);
+  const used = new Set([...reservedAddresses(network), ...addressOwners(state, network).keys(), ...taken]);
+  for (let offset = 0; offset < size; offset += 1) {
+    const address = addressText(first + offset);
     if (!used.has(address)) return address;
   }
   return null;
 }
 
 /** Returns why an instance's NICs cannot have their IP addresses; null if they can. */
-export function addressFault(
-  state: Users & State,
+export function validateNicAddresses(
+  state: InstanceState & State,
   { uuid, nics }: Pick<Instance, "uuid" | "nics">,
 ): string | null {
   for (const { network: id, ip } of nics) {
     const network = id === null ? undefined : state.networks.get(id);
     if (network === undefined || ip === null) continue;
-    if (placeIn(subnetIn(network), ip) === null) return `${network.subnet} does not contain ${ip}`;
-    const user = usersOf(state, network).get(ip);
+    if (offsetInSubnet(subnetIn(network), ip) === null) return `${network.subnet} does not contain ${ip}`;
+    const user = addressOwners(state, network).get(ip);
     if (user !== undefined && user.uuid !== uuid) return `${user.name} has the address ${ip}`;
-    if (reservedIn(network).includes(ip)) return `the address ${ip} is reserved`;
+    if (reservedAddresses(network).includes(ip)) return `the address ${ip} is reserved`;
   }
   return null;
 }
 
 /** Returns an error message for an invalid network, or null. */
-export function networkFault(
+export function validateNetwork(
   network: Pick<Network, "subnet" | "gateway" | "reserved" | "macPrefix">,
 ): string | null {
   const { subnet, gateway, reserved, macPrefix } = network;
@@ -81,7 +83,7 @@ export function networkFault(
   if (found.size < ADDRESSES_MIN) return `${subnet} is too small; it must be a /30 at least`;
   if (found.size > ADDRESSES_MAX) return `${subnet} is too big; it may be a /16 at most`;
   const outside = [...(gateway === null ? [] : [gateway]), ...reserved].find(
-    (address) => placeIn(found, address) === null,
+    (address) => offsetInSubnet(found, address) === null,
   );
   if (outside !== undefined) return `${subnet} does not contain ${outside}`;
   if (macPrefix !== null && !/^(?:[\da-f]{2}:){2}[\da-f]{2}$/.test(macPrefix))
@@ -90,6 +92,6 @@ export function networkFault(
 }
 
 /** Sorts, deduplicates and formats IPv4 addresses. */
-export function inOrder(addresses: readonly number[]): string[] {
+export function sortedAddresses(addresses: readonly number[]): string[] {
   return [...new Set(addresses)].toSorted((a, b) => a - b).map(addressText);
 }

@@ -45,17 +45,17 @@ export function detectedNode(
   state: Readonly<RegistryState>,
   uuid: string,
 ): (DetectedNode & { readonly peer: MemberId }) | undefined {
-  const known = hostsOfMasters(state).get(uuid);
+  const primaryHost = hostsOfPrimaries(state).get(uuid);
   const found = membersByUid(state).flatMap((member) =>
     nodesOfHost(member)
       .filter((node) => node.uuid === uuid)
       .map((node) => ({ ...node, peer: member.peer })),
   );
-  return found.find(({ peer }) => peer === known) ?? found[0];
+  return found.find(({ peer }) => peer === primaryHost) ?? found[0];
 }
 
 /** Maps each replica set's current or last primary to its host, if that host still declares it. */
-export function hostsOfMasters({
+export function hostsOfPrimaries({
   masters,
   members,
 }: Pick<RegistryState, "masters" | "members">): ReadonlyMap<string, MemberId> {
@@ -90,14 +90,14 @@ export function instanceName(hostname: string): string {
 }
 
 /** Finds a node by `HOSTNAME:INSTANCE_NAME`, preferring a current member's node over a departed host's. */
-export function nodeCalled(
+export function findNodeByName(
   { nodes, members }: Pick<RegistryState, "nodes" | "members">,
   text: string,
 ): RegisteredNode | undefined {
-  const called = [...nodes.values()]
+  const matching = [...nodes.values()]
     .filter(({ hostname, name }) => text === `${hostname}:${name}`)
     .toSorted((a, b) => byText(a.uuid, b.uuid));
-  if (called.length < 2) return called[0];
+  if (matching.length < 2) return matching[0];
   const present = new Set([...members.values()].flatMap(nodesOfHost).map(({ uuid }) => uuid));
-  return called.find(({ uuid }) => present.has(uuid)) ?? called[0];
+  return matching.find(({ uuid }) => present.has(uuid)) ?? matching[0];
 }

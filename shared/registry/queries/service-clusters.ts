@@ -2,7 +2,7 @@ import type { ServiceCluster } from "#shared/registry/records/service-cluster.ts
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /** Defaults of a service cluster, as in the Cinder clusters API. */
-export const UNTOUCHED = {
+export const SERVICE_CLUSTER_DEFAULTS = {
   disabled: false,
   disabledReason: null,
   replicationStatus: "not-capable",
@@ -11,12 +11,18 @@ export const UNTOUCHED = {
 } as const;
 
 /** Whether an operator has changed any of a service cluster's defaults. */
-export function isMarked({ disabled, replicationStatus, frozen, activeBackendId }: ServiceCluster): boolean {
-  const isReplicated = replicationStatus !== UNTOUCHED.replicationStatus || activeBackendId !== null;
+export function hasOperatorSettings({
+  disabled,
+  replicationStatus,
+  frozen,
+  activeBackendId,
+}: ServiceCluster): boolean {
+  const isReplicated =
+    replicationStatus !== SERVICE_CLUSTER_DEFAULTS.replicationStatus || activeBackendId !== null;
   return disabled || frozen || isReplicated;
 }
 
-export function serviceClusterCalled(
+export function findServiceCluster(
   { serviceClusters }: Pick<RegistryState, "serviceClusters">,
   name: string,
   binary: string,

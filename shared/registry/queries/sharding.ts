@@ -1,5 +1,5 @@
 import type { Configuration } from "#shared/registry/records/config-version.ts";
-import type { OpenNode } from "#shared/registry/records/node.ts";
+import type { DecryptedNode } from "#shared/registry/records/node.ts";
 import type { Weights } from "#shared/registry/records/zone.ts";
 
 interface Replica {
@@ -33,21 +33,21 @@ export function shardingConfig(
     nodes,
     replicaSets,
     shardings,
-  }: Omit<Configuration, "nodes"> & { readonly nodes: readonly OpenNode[] },
+  }: Omit<Configuration, "nodes"> & { readonly nodes: readonly DecryptedNode[] },
   { role, uuid }: { readonly role: "storage" | "router" | null; readonly uuid: string | null },
 ): ShardingConfig | object {
   const [sharding] = shardings;
   if (sharding === undefined) return {};
   const byUuid = new Map(nodes.map((node) => [node.uuid, node]));
   const isStorage = role === "storage";
-  const replicaOf = (id: string, master: string): [string, Replica][] => {
+  const replicaOf = (id: string, primary: string): [string, Replica][] => {
     const node = byUuid.get(id);
     if (node === undefined) return [];
     const { user, uri, name, zoneId } = node;
     const replica: Replica = {
       uri: user === undefined || user === "" ? uri : `${user}@${uri}`,
       name,
-      ...(id === master ? { master: true } : {}),
+      ...(id === primary ? { master: true } : {}),
       ...(isStorage ? {} : { zone: String(zoneId) }),
     };
     return [[id, replica]];

@@ -1,12 +1,12 @@
-import { looksLike } from "#shared/lib/same-name.ts";
+import { areEquivalentNames } from "#shared/lib/same-name.ts";
 import type { User } from "#shared/registry/records/user.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /** Finds a user by exact name, or else by a unique equivalent name such as `Admin@Example.com`. */
-export function userCalled(users: ReadonlyMap<string, User>, name: string): User | null {
+export function findUserByName(users: ReadonlyMap<string, User>, name: string): User | null {
   const exact = users.get(name);
   if (exact !== undefined) return exact;
-  const alike = [...users.values()].filter((user) => looksLike(user.name, name));
+  const alike = [...users.values()].filter((user) => areEquivalentNames(user.name, name));
   return alike.length === 1 ? (alike[0] ?? null) : null;
 }
 

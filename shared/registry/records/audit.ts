@@ -1,6 +1,6 @@
 import { Type, type Static } from "typebox";
 
-import { At, Count } from "#shared/registry/records/fields.ts";
+import { Timestamp, Count } from "#shared/registry/records/fields.ts";
 
 /** The first rules level with an audit log. */
 export const AUDIT_SINCE = 3;
@@ -27,7 +27,7 @@ export type Via = Readonly<Static<typeof Via>>;
 export const AuditEntry = Type.Object({
   /** Sequence number. */
   id: Count,
-  at: At,
+  at: Timestamp,
   by: Type.String(),
   /** Name of the host whose agent took the request. */
   host: Type.String(),

@@ -1,8 +1,8 @@
 import { Type, type Static } from "typebox";
 
 import { CERTIFICATE_CHARS_MAX } from "#shared/registry/limits.ts";
-import { Address, At, Count, Id } from "#shared/registry/records/fields.ts";
-import { OwnHostParameters, OwnInstancePolicy } from "#shared/registry/records/instance-policy.ts";
+import { Address, Timestamp, Count, Id } from "#shared/registry/records/fields.ts";
+import { HostParameterOverrides, InstancePolicyOverrides } from "#shared/registry/records/instance-policy.ts";
 
 /** Redis Enterprise's cluster policy; only stored and reported. `rack_aware` is stored on the cluster itself. */
 export const ClusterPolicy = Type.Object({
@@ -57,14 +57,14 @@ export const ClusterInfo = Type.Object({
   id: Id,
   name: Type.String(),
   rackAware: Type.Boolean(),
-  createdAt: At,
+  createdAt: Timestamp,
   settings: ClusterSettings,
   /** Starts at 1 and increases with each recovery. Agents of an earlier incarnation are no longer members. */
   incarnation: Count,
   /** When the cluster was last recovered; null if never. */
-  recoveredAt: Type.Union([At, Type.Null()]),
+  recoveredAt: Type.Union([Timestamp, Type.Null()]),
   /** When this record was changed last; absent before level 3. */
-  changedAt: Type.Optional(At),
+  changedAt: Type.Optional(Timestamp),
   policy: ClusterPolicy,
   /** Empty if there is no license. */
   license: Type.String(),
@@ -76,8 +76,8 @@ export const ClusterInfo = Type.Object({
   /** Sorted, unique tags; absent if there are none. */
   tags: Type.Optional(Type.Array(Type.String())),
   /** Overrides of the default instance policy and host parameters. */
-  instancePolicy: Type.Optional(OwnInstancePolicy),
-  hostParameters: Type.Optional(OwnHostParameters),
+  instancePolicy: Type.Optional(InstancePolicyOverrides),
+  hostParameters: Type.Optional(HostParameterOverrides),
   authority: Type.Optional(Authority),
 });
 export type ClusterInfo = Readonly<Static<typeof ClusterInfo>>;

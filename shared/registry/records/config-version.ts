@@ -1,6 +1,6 @@
 import { Type, type Static } from "typebox";
 
-import { At, Count } from "#shared/registry/records/fields.ts";
+import { Timestamp, Count } from "#shared/registry/records/fields.ts";
 import { RegisteredNode } from "#shared/registry/records/node.ts";
 import { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { Router } from "#shared/registry/records/router.ts";
@@ -20,7 +20,7 @@ const Configuration = {
 /** A snapshot of the configuration as applied. Later changes take effect with the next version. */
 export const ConfigVersion = Type.Object({
   version: Count,
-  createdAt: At,
+  createdAt: Timestamp,
   /** For a rollback, the version that was restored. */
   restores: Type.Optional(Count),
   /** The bucket count with which data has been sharded as of this version. Storages cannot change it. */

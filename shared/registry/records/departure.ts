@@ -3,7 +3,7 @@ import { Type, type Static } from "typebox";
 import { Id } from "#shared/registry/records/fields.ts";
 
 /** An elastic node whose removal waits for confirmation or a timeout (Senlin: lifecycle hook). */
-export const Departure = Type.Object({
+export const PendingNodeRemoval = Type.Object({
   /** The ID sent in the hook's notification and used to confirm the removal. */
   id: Id,
   node: Id,
@@ -17,4 +17,4 @@ export const Departure = Type.Object({
   /** True until the removal is confirmed. */
   waits: Type.Boolean(),
 });
-export type Departure = Readonly<Static<typeof Departure>>;
+export type PendingNodeRemoval = Readonly<Static<typeof PendingNodeRemoval>>;

@@ -1,11 +1,11 @@
 import { Type, type Static } from "typebox";
 
-import { Address, At, Count, Id } from "#shared/registry/records/fields.ts";
-import { Free } from "#shared/registry/records/profile.ts";
+import { Address, Timestamp, Count, Id } from "#shared/registry/records/fields.ts";
+import { FreeForm } from "#shared/registry/records/profile.ts";
 
 const OrNull = <S extends Type.TSchema>(schema: S) => Type.Union([schema, Type.Null()]);
 
-const AT_WORK = [
+const IN_PROGRESS = [
   "creating",
   "updating",
   "resizing",
@@ -16,7 +16,7 @@ const AT_WORK = [
 ] as const;
 
 /** Status of an elastic cluster (Senlin clusters API). The `IN_PROGRESS` values apply while an action runs. */
-export const ElasticClusterStatus = Type.Enum([...AT_WORK, "init", "active", "warning", "error"]);
+export const ElasticClusterStatus = Type.Enum([...IN_PROGRESS, "init", "active", "warning", "error"]);
 export type ElasticClusterStatus = Static<typeof ElasticClusterStatus>;
 
 /** A policy that is attached to a cluster. */
@@ -25,7 +25,7 @@ export const Binding = Type.Object({
   policy: Id,
   enabled: Type.Boolean(),
   /** When the policy last took part in resizing the cluster. */
-  lastOp: OrNull(At),
+  lastOp: OrNull(Timestamp),
   /** The load balancer's address, for a load balancing policy. */
   address: Type.Optional(Address),
 });
@@ -42,8 +42,8 @@ export const ElasticCluster = Type.Object({
   desired: Count,
   /** Timeout for the cluster's actions. */
   timeoutS: Count,
-  metadata: Free,
-  config: Free,
+  metadata: FreeForm,
+  config: FreeForm,
   /** Index of the next node; never reused. */
   nextIndex: Count,
   policies: Type.Array(Binding),
@@ -60,9 +60,9 @@ export const ElasticCluster = Type.Object({
   /** Number of nodes whose removal by the current action awaits a deletion hook (see `Departure`). */
   waiting: Count,
   by: Id,
-  initAt: At,
+  initAt: Timestamp,
   /** When the cluster first became active. */
-  createdAt: OrNull(At),
-  updatedAt: OrNull(At),
+  createdAt: OrNull(Timestamp),
+  updatedAt: OrNull(Timestamp),
 });
 export type ElasticCluster = Readonly<Static<typeof ElasticCluster>>;

@@ -1,15 +1,15 @@
 import { Type, type Static } from "typebox";
 
 import { INSTANCE_DISKS_MAX, INSTANCE_MIB_MAX } from "#shared/registry/limits.ts";
-import { At, Count, Id } from "#shared/registry/records/fields.ts";
-import { INSTANCE_FIELDS, KnownKind } from "#shared/registry/records/instance.ts";
-import { Free } from "#shared/registry/records/profile.ts";
+import { Timestamp, Count, Id } from "#shared/registry/records/fields.ts";
+import { INSTANCE_FIELDS, GatedInstanceKind } from "#shared/registry/records/instance.ts";
+import { FreeForm } from "#shared/registry/records/profile.ts";
 
 const OrNull = <S extends Type.TSchema>(schema: S) => Type.Union([schema, Type.Null()]);
 
 /** Template for the instances of elastic nodes; see `Instance` for the fields. */
 export const NodeTemplate = Type.Object({
-  kind: KnownKind,
+  kind: GatedInstanceKind,
   system: INSTANCE_FIELDS.system,
   memory: INSTANCE_FIELDS.memory,
   vcpus: INSTANCE_FIELDS.vcpus,
@@ -26,10 +26,10 @@ export type NodeTemplate = Readonly<Static<typeof NodeTemplate>>;
 export const NodeWork = Type.Enum(["create", "delete", "update", "recover", "operate"]);
 export type NodeWork = Static<typeof NodeWork>;
 
-const AT_WORK = ["creating", "deleting", "updating", "recovering", "operating"] as const;
+const IN_PROGRESS = ["creating", "deleting", "updating", "recovering", "operating"] as const;
 
 /** Status of an elastic node (Senlin clusters API). The `IN_PROGRESS` values apply during an operation. */
-export const ElasticNodeStatus = Type.Enum([...AT_WORK, "active", "warning", "error"]);
+export const ElasticNodeStatus = Type.Enum([...IN_PROGRESS, "active", "warning", "error"]);
 export type ElasticNodeStatus = Static<typeof ElasticNodeStatus>;
 
 /** A node backed by an instance, either in an elastic cluster or standalone. */
@@ -61,11 +61,11 @@ export const ElasticNode = Type.Object({
   operation: OrNull(Type.String()),
   /** The action that requested the node's current or last work. */
   action: Id,
-  metadata: Free,
+  metadata: FreeForm,
   tainted: Type.Boolean(),
   by: Id,
-  initAt: At,
-  createdAt: OrNull(At),
-  updatedAt: OrNull(At),
+  initAt: Timestamp,
+  createdAt: OrNull(Timestamp),
+  updatedAt: OrNull(Timestamp),
 });
 export type ElasticNode = Readonly<Static<typeof ElasticNode>>;

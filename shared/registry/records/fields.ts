@@ -17,5 +17,5 @@ export const UserName = Type.String({ minLength: 1, maxLength: USER_NAME_CHARS_M
 
 /** A non-negative integer, such as an index, ID or counter. */
 export const Count = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
-export const At = Type.Unsafe<EpochMs>(Count);
+export const Timestamp = Type.Unsafe<EpochMs>(Count);
 export const Id = Type.String({ minLength: 1 });

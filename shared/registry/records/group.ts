@@ -1,7 +1,7 @@
 import { Type, type Static } from "typebox";
 
-import { At, Id } from "#shared/registry/records/fields.ts";
-import { OwnHostParameters, OwnInstancePolicy } from "#shared/registry/records/instance-policy.ts";
+import { Timestamp, Id } from "#shared/registry/records/fields.ts";
+import { HostParameterOverrides, InstancePolicyOverrides } from "#shared/registry/records/instance-policy.ts";
 
 /** Whether new instances may be placed in a group: freely, as a last resort, or never (Ganeti remote API). */
 export const AllocPolicy = Type.Enum(["preferred", "last_resort", "unallocable"]);
@@ -15,9 +15,9 @@ export const NodeGroup = Type.Object({
   /** Sorted, unique tags. */
   tags: Type.Array(Type.String()),
   /** Overrides of the cluster's instance policy and host parameters. */
-  instancePolicy: Type.Optional(OwnInstancePolicy),
-  hostParameters: Type.Optional(OwnHostParameters),
-  createdAt: At,
-  changedAt: At,
+  instancePolicy: Type.Optional(InstancePolicyOverrides),
+  hostParameters: Type.Optional(HostParameterOverrides),
+  createdAt: Timestamp,
+  changedAt: Timestamp,
 });
 export type NodeGroup = Readonly<Static<typeof NodeGroup>>;

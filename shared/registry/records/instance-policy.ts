@@ -28,8 +28,8 @@ export const InstancePolicy = Type.Object({
 });
 export type InstancePolicy = Readonly<Static<typeof InstancePolicy>>;
 
-export const OwnInstancePolicy = Type.Partial(InstancePolicy);
-export type OwnInstancePolicy = Readonly<Static<typeof OwnInstancePolicy>>;
+export const InstancePolicyOverrides = Type.Partial(InstancePolicy);
+export type InstancePolicyOverrides = Readonly<Static<typeof InstancePolicyOverrides>>;
 
 const SMALL: InstanceSize = {
   "memory-size": 128,
@@ -72,8 +72,8 @@ export const HostParameters = Type.Object({
 });
 export type HostParameters = Readonly<Static<typeof HostParameters>>;
 
-export const OwnHostParameters = Type.Partial(HostParameters);
-export type OwnHostParameters = Readonly<Static<typeof OwnHostParameters>>;
+export const HostParameterOverrides = Type.Partial(HostParameters);
+export type HostParameterOverrides = Readonly<Static<typeof HostParameterOverrides>>;
 
 export const HOST_PARAMETERS_DEFAULT: HostParameters = {
   spindle_count: 1,
@@ -82,13 +82,13 @@ export const HOST_PARAMETERS_DEFAULT: HostParameters = {
 };
 
 /** Drops undefined and empty objects, so that empty overrides are not stored. */
-export function present<T extends Readonly<Record<string, object | undefined>>>(fields: T): Partial<T> {
+export function omitEmpty<T extends Readonly<Record<string, object | undefined>>>(fields: T): Partial<T> {
   const entries = Object.entries(fields).filter(([, value]) => Object.keys(value ?? {}).length > 0);
   return Object.fromEntries(entries) as Partial<T>;
 }
 
 /** Returns an error message for an inconsistent instance policy, or null. */
-export function policyFault({ minmax, std }: InstancePolicy): string | null {
+export function validateInstancePolicy({ minmax, std }: InstancePolicy): string | null {
   for (const { min, max } of minmax) {
     const wrong = sizesOf(min).find(([name, least]) => least > max[name]);
     if (wrong !== undefined) {
@@ -96,9 +96,9 @@ export function policyFault({ minmax, std }: InstancePolicy): string | null {
       return `the minimum of ${name} (${least}) is above its maximum (${max[name]})`;
     }
   }
-  const holds = ({ min, max }: InstancePolicy["minmax"][number]): boolean =>
+  const containsStd = ({ min, max }: InstancePolicy["minmax"][number]): boolean =>
     sizesOf(std).every(([name, value]) => min[name] <= value && value <= max[name]);
-  return minmax.some(holds) ? null : "std is within none of minmax";
+  return minmax.some(containsStd) ? null : "std is within none of minmax";
 }
 
 function sizesOf(size: InstanceSize): [keyof InstanceSize, number][] {

@@ -10,7 +10,7 @@ import {
   INSTANCE_PARAMS_MAX,
   INSTANCE_TEXT_CHARS_MAX,
 } from "#shared/registry/limits.ts";
-import { At, Count, Id, Uuid } from "#shared/registry/records/fields.ts";
+import { Timestamp, Count, Id, Uuid } from "#shared/registry/records/fields.ts";
 import { longerSince, valuesSince } from "#shared/registry/reducers/later-values.ts";
 
 // All sizes in MiB, as in Ganeti's remote API.
@@ -35,13 +35,13 @@ export const InstanceNic = Type.Object({
 });
 export type InstanceNic = Readonly<Static<typeof InstanceNic>>;
 
-/** Schema of a string map. Viewers can read all values except those that `shownParamsOf` hides. */
-const textsOf = (text: Type.TString) =>
+/** Schema of a string map. Viewers can read all values except those that `visibleParamsOf` hides. */
+const stringMapOf = (text: Type.TString) =>
   Type.Record(Type.String({ pattern: `^.{1,${INSTANCE_TEXT_CHARS_MAX}}$` }), text, {
     maxProperties: INSTANCE_PARAMS_MAX,
     additionalProperties: false,
   });
-export const InstanceTexts = textsOf(Type.String({ maxLength: INSTANCE_PARAM_CHARS_MAX }));
+export const InstanceTexts = stringMapOf(Type.String({ maxLength: INSTANCE_PARAM_CHARS_MAX }));
 const LongText = Type.String({ maxLength: INSTANCE_LONG_PARAM_CHARS_MAX });
 
 /** Fields shared by the instance record and its create and update commands. */
@@ -56,14 +56,14 @@ export const INSTANCE_FIELDS = {
   disks: Type.Array(InstanceDisk, { maxItems: INSTANCE_DISKS_MAX }),
   nics: Type.Array(InstanceNic, { maxItems: INSTANCE_NICS_MAX }),
   /** Parameters passed to the instance's system at creation and at start. */
-  params: textsOf(longerSince(3, INSTANCE_PARAM_CHARS_MAX, LongText)),
+  params: stringMapOf(longerSince(3, INSTANCE_PARAM_CHARS_MAX, LongText)),
   /** Annotations set by the owner or by other cluster components. */
   metadata: InstanceTexts,
 };
 
 /** Instance kinds accepted in commands, gated by rules level. */
-export const KnownKind = valuesSince({ vm: 3, container: 3 }, Type.Enum([...InstanceKind.enum]));
-export const KnownTemplate = valuesSince({ drbd: 3, plain: 3 }, Type.Enum([...DiskTemplate.enum]));
+export const GatedInstanceKind = valuesSince({ vm: 3, container: 3 }, Type.Enum([...InstanceKind.enum]));
+export const GatedDiskTemplate = valuesSince({ drbd: 3, plain: 3 }, Type.Enum([...DiskTemplate.enum]));
 
 const Host = OrNull(Id);
 
@@ -140,7 +140,7 @@ export const Instance = Type.Object({
   /** Index of the live migration that moved the instance to `host`; the guest received by it may run. */
   cameBy: Type.Optional(Count),
   replica: Type.Optional(Replica),
-  createdAt: At,
-  changedAt: At,
+  createdAt: Timestamp,
+  changedAt: Timestamp,
 });
 export type Instance = Readonly<Static<typeof Instance>>;

@@ -7,7 +7,7 @@ import {
   JOBS_RUNNING_MAX,
   MEMBERS_MAX,
 } from "#shared/registry/limits.ts";
-import { At, Count, Id, Peer } from "#shared/registry/records/fields.ts";
+import { Timestamp, Count, Id, Peer } from "#shared/registry/records/fields.ts";
 import { valuesSince } from "#shared/registry/reducers/later-values.ts";
 
 /** A stored error; its `facts` are not validated. */
@@ -15,15 +15,15 @@ const RefusalRecord = Type.Unsafe<Refusal>(
   Type.Object({ kind: Id, facts: Type.Record(Type.String(), Type.Unknown()) }),
 );
 
-const ENDS = ["success", "error", "canceled"] as const;
+const FINAL_STATUSES = ["success", "error", "canceled"] as const;
 
 /**
  * `queued`: `JOBS_RUNNING_MAX` other jobs are running. `waiting`: blocked by dependencies or locks. `canceling`: hosts
  * are still running its tasks. `success`, `error` and `canceled` are final (Ganeti remote API).
  */
-export const JobStatus = Type.Enum(["queued", "waiting", "running", "canceling", ...ENDS]);
+export const JobStatus = Type.Enum(["queued", "waiting", "running", "canceling", ...FINAL_STATUSES]);
 export type JobStatus = Static<typeof JobStatus>;
-export const JobEnd = Type.Enum([...ENDS]);
+export const JobEnd = Type.Enum([...FINAL_STATUSES]);
 export type JobEnd = Static<typeof JobEnd>;
 
 const Scalar = Type.Union([Type.String({ maxLength: 256 }), Type.Number(), Type.Boolean(), Type.Null()]);
@@ -83,7 +83,7 @@ export const PlanStep = Type.Object({
 });
 
 /** A step that sets the operation's result, overriding those of its other steps. */
-export const AnswerStep = Type.Object({ do: Type.Literal("answer"), result: Type.Unknown() });
+export const ResultStep = Type.Object({ do: Type.Literal("answer"), result: Type.Unknown() });
 
 /** A step that fails the operation with an error detected before submission. */
 export const FailStep = Type.Object({ do: Type.Literal("fail"), error: RefusalRecord });
@@ -92,7 +92,7 @@ const Task = { peer: Peer, params: Type.Record(Type.String(), Type.Unknown()) };
 const Hosts = {
   do: Type.Literal("hosts"),
   ...Rollback,
-  /** Name of the agent's handler for the tasks; see `HostWork`. */
+  /** Name of the agent's handler for the tasks; see `TaskHandler`. */
   work: Type.String({ minLength: 1, maxLength: 64 }),
   timeout_ms: TimeoutMs,
   /** Best effort on any host: another host takes over from a failed one, and the job continues whatever the outcome. */
@@ -111,7 +111,7 @@ export const TaskOutcome = Type.Union([
 ]);
 export type TaskOutcome = Readonly<Static<typeof TaskOutcome>>;
 
-const HostsUnderWay = Type.Object({
+const RunningHostsStep = Type.Object({
   ...Hosts,
   tasks: Type.Array(Type.Object({ ...Task, outcome: Type.Union([TaskOutcome, Type.Null()]) })),
 });
@@ -120,14 +120,14 @@ const HostsUnderWay = Type.Object({
 const JobStep = Type.Union([
   CommandsStep,
   UntilStep,
-  HostsUnderWay,
+  RunningHostsStep,
   PauseStep,
   PlanStep,
-  AnswerStep,
+  ResultStep,
   FailStep,
 ]);
 export type JobStep = Readonly<Static<typeof JobStep>>;
-export type HostsStep = Readonly<Static<typeof HostsUnderWay>>;
+export type HostsStep = Readonly<Static<typeof RunningHostsStep>>;
 
 /** A job's lock, exclusive unless `shared`. `object` is a key by convention, such as `instances/UUID`. */
 export const Lock = Type.Object({
@@ -142,7 +142,7 @@ export const Dependency = Type.Object({ job: Count, statuses: Type.Array(JobEnd,
 export const Reason = Type.Object({
   source: Type.String({ maxLength: 256 }),
   text: Type.String({ maxLength: 1024 }),
-  at: At,
+  at: Timestamp,
 });
 
 export const JobOp = Type.Object({
@@ -161,7 +161,7 @@ export const JobOp = Type.Object({
 export type JobOp = Readonly<Static<typeof JobOp>>;
 
 /** Kind of job phase: a wait before the start (dependencies, lock, run slot or filter), or a kind of step. */
-const Cause = Type.Enum([
+const PhaseKind = Type.Enum([
   "jobs",
   "lock",
   "place",
@@ -176,7 +176,7 @@ const Cause = Type.Enum([
 
 /** One phase of a job's timeline, in milliseconds. Thousands are stored, so zero and false values are omitted. */
 export const JobTime = Type.Object({
-  do: Cause,
+  do: PhaseKind,
   /** Start of the phase, relative to when the job was received. */
   from: Type.Optional(Count),
   ms: Type.Optional(Count),
@@ -234,7 +234,7 @@ export const Job = Type.Object({
     Type.Object({
       serial: Count,
       op: Count,
-      at: At,
+      at: Timestamp,
       text: Type.String({ maxLength: JOB_LOG_CHARS_MAX }),
     }),
   ),
@@ -244,9 +244,9 @@ export const Job = Type.Object({
   turn: Count,
   /** Whether the first remaining step is currently waiting. */
   waits: Type.Boolean(),
-  receivedAt: At,
-  startedAt: Type.Union([At, Type.Null()]),
-  endedAt: Type.Union([At, Type.Null()]),
+  receivedAt: Timestamp,
+  startedAt: Type.Union([Timestamp, Type.Null()]),
+  endedAt: Type.Union([Timestamp, Type.Null()]),
   /** The job's timeline. Absent for jobs submitted before rules level 3. */
   times: Type.Optional(Type.Array(JobTime)),
   /** Approximate serialized size of this record, in characters. */

@@ -1,6 +1,6 @@
 import { Type, type Static } from "typebox";
 
-import { At, Id } from "#shared/registry/records/fields.ts";
+import { Timestamp, Id } from "#shared/registry/records/fields.ts";
 import { TokenKeys } from "#shared/registry/records/token.ts";
 import { Login } from "#shared/registry/records/user.ts";
 
@@ -11,9 +11,9 @@ export const LoginToken = Type.Object({
   user: Id,
   /** The user login that the token was issued for; the token is valid only as long as that login. */
   login: Login,
-  createdAt: At,
+  createdAt: Timestamp,
   /** Expiry, in log time. */
-  expiresAt: At,
+  expiresAt: Timestamp,
   /** ID of the token that this one was derived from and ends with. Absent if issued for a password. */
   parent: Type.Optional(Id),
   /** Purpose of a script token. Absent for tokens of OpenStack clients. */

@@ -9,7 +9,7 @@ const Node = Type.Union([Id, Type.Null()]);
  * Records which node of a replica set may accept writes, following the applied configuration and failovers. A new
  * primary may start only after the previous one has confirmed that it stopped writing, or its lease has expired.
  */
-export const Master = Type.Object({
+export const Primary = Type.Object({
   replicaset: Id,
   /** Log index of the last primary change. Distinguishes primaries even if the set is deleted and recreated. */
   term: Count,
@@ -74,4 +74,4 @@ export const Master = Type.Object({
   /** Maximum primary lease during planned agent downtime; absent means the default. */
   leaseMs: Type.Optional(Count),
 });
-export type Master = Readonly<Static<typeof Master>>;
+export type Primary = Readonly<Static<typeof Primary>>;

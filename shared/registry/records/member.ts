@@ -2,9 +2,9 @@ import { Type, type Static } from "typebox";
 
 import { EngineKind } from "#shared/model/engine-kinds.ts";
 import { MEMBER_ADDRESSES_MAX } from "#shared/registry/limits.ts";
-import { Address, At, Count, Peer, Uuid } from "#shared/registry/records/fields.ts";
-import { Origin } from "#shared/registry/records/origin.ts";
-import { OwnHostParameters } from "#shared/registry/records/instance-policy.ts";
+import { Address, Timestamp, Count, Peer, Uuid } from "#shared/registry/records/fields.ts";
+import { Provenance } from "#shared/registry/records/origin.ts";
+import { HostParameterOverrides } from "#shared/registry/records/instance-policy.ts";
 
 /** The details that a host reports when it joins; the cluster adds the uid. */
 export const NewMember = Type.Object({
@@ -59,19 +59,19 @@ export const Member = Type.Object({
   uid: Count,
   /** `joining`: added, but without a registry copy yet. `active`: a full member. Liveness is tracked separately. */
   status: Type.Enum(["joining", "active"]),
-  addedAt: At,
+  addedAt: Timestamp,
   /**
    * Log time at which the leader marked this member failed (dead beyond the grace period), or null. Unlike liveness,
    * all agents agree on it. Lasts until the member returns or is replaced.
    */
-  failedAt: Type.Union([At, Type.Null()]),
+  failedAt: Type.Union([Timestamp, Type.Null()]),
   /**
    * When the host took over an existing member slot, a failed member's or its own; absent for a new member. The slot
    * survives an aborted join.
    */
-  tookOverAt: Type.Optional(At),
+  tookOverAt: Type.Optional(Timestamp),
   /** When this record was changed last; absent before level 3. */
-  changedAt: Type.Optional(At),
+  changedAt: Type.Optional(Timestamp),
   /** UUID of the member's node group, if any. */
   group: Type.Optional(Uuid),
   /** The databases declared in the host's configuration, if any. */
@@ -89,9 +89,9 @@ export const Member = Type.Object({
   /** Sorted, unique tags; absent if there are none. */
   tags: Type.Optional(Type.Array(Type.String())),
   /** Who last admitted this host. Absent if it created the cluster or the user is unknown. */
-  from: Type.Optional(Origin),
+  from: Type.Optional(Provenance),
   /** Overrides of the node group's host parameters. */
-  hostParameters: Type.Optional(OwnHostParameters),
+  hostParameters: Type.Optional(HostParameterOverrides),
 });
 export type Member = Readonly<Static<typeof Member>>;
 
@@ -99,13 +99,13 @@ export type Member = Readonly<Static<typeof Member>>;
  * From this rules level on, a replacement host inherits the declared databases until it reports its own, so it can
  * recover lost UUIDs.
  */
-export const ENGINES_STAY_SINCE = 3;
+export const ENGINES_INHERITED_SINCE = 3;
 
 /** Returns the fields, such as administrator settings, that a host inherits from the member it replaces. */
-export function ofPlace(place: Member | undefined, level: number): Partial<Member> {
-  const { group, tags, candidacy, hostParameters, engines } = place ?? {};
+export function inheritedMemberFields(predecessor: Member | undefined, level: number): Partial<Member> {
+  const { group, tags, candidacy, hostParameters, engines } = predecessor ?? {};
   return {
-    ...(engines === undefined || level < ENGINES_STAY_SINCE ? {} : { engines }),
+    ...(engines === undefined || level < ENGINES_INHERITED_SINCE ? {} : { engines }),
     ...(group === undefined ? {} : { group }),
     ...(tags === undefined ? {} : { tags }),
     ...(candidacy === undefined ? {} : { candidacy }),
@@ -114,8 +114,8 @@ export function ofPlace(place: Member | undefined, level: number): Partial<Membe
 }
 
 /** Copies only the schema's fields from a joining host's self-description, dropping any others. */
-export function plainMember(said: NewMember): NewMember {
+export function pickMemberFields(reported: NewMember): NewMember {
   const fields = Object.keys(NewMember.properties) as (keyof NewMember)[];
-  const given = fields.filter((field) => said[field] !== undefined);
-  return Object.fromEntries(given.map((field) => [field, said[field]])) as NewMember;
+  const given = fields.filter((field) => reported[field] !== undefined);
+  return Object.fromEntries(given.map((field) => [field, reported[field]])) as NewMember;
 }

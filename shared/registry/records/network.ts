@@ -1,6 +1,6 @@
 import { Type, type Static } from "typebox";
 
-import { At, Id } from "#shared/registry/records/fields.ts";
+import { Timestamp, Id } from "#shared/registry/records/fields.ts";
 
 /** How instance NICs attach to a network on the host (Ganeti remote API). */
 export const LinkMode = Type.Enum(["bridged", "routed", "openvswitch"]);
@@ -16,7 +16,7 @@ const NetworkLink = Type.Object({
   vlan: Type.String(),
 });
 
-const Maybe = Type.Union([Id, Type.Null()]);
+const NullableId = Type.Union([Id, Type.Null()]);
 
 /** An address pool for instances. Used addresses are recorded on the instances. */
 export const Network = Type.Object({
@@ -25,18 +25,18 @@ export const Network = Type.Object({
   name: Id,
   /** IPv4, such as `192.0.2.0/24`. */
   subnet: Id,
-  gateway: Maybe,
-  subnet6: Maybe,
-  gateway6: Maybe,
+  gateway: NullableId,
+  subnet6: NullableId,
+  gateway6: NullableId,
   /** The first three bytes of MAC addresses in this network, such as `aa:00:01`. */
-  macPrefix: Maybe,
+  macPrefix: NullableId,
   /** Addresses reserved in addition to the network, broadcast and gateway addresses; sorted and unique. */
   reserved: Type.Array(Id),
   /** Sorted by group UUID. */
   links: Type.Array(NetworkLink),
   /** Sorted, unique tags. */
   tags: Type.Array(Type.String()),
-  createdAt: At,
-  changedAt: At,
+  createdAt: Timestamp,
+  changedAt: Timestamp,
 });
 export type Network = Readonly<Static<typeof Network>>;

@@ -1,22 +1,22 @@
 import { Type, type Static } from "typebox";
 
-import { SEALED_LOGIN_CHARS_MAX } from "#shared/registry/limits.ts";
+import { ENCRYPTED_LOGIN_CHARS_MAX } from "#shared/registry/limits.ts";
 import { Count, Id } from "#shared/registry/records/fields.ts";
 
 /** A database login encrypted with the cluster's key, which members hold outside the registry. */
-export const SealedLogin = Type.Object({
+export const EncryptedLogin = Type.Object({
   /** The user name of `login:password`, for callers who may not see passwords. Absent if there is no colon. */
   name: Type.Optional(Type.String()),
   /** The node that the login was encrypted for, if the registration has since moved to another node. */
   node: Type.Optional(Id),
   /** The encrypted login, in the format of agent/credentials/login-key.ts. */
-  sealed: Type.String({ maxLength: SEALED_LOGIN_CHARS_MAX, pattern: "^[\\w.-]+$" }),
+  sealed: Type.String({ maxLength: ENCRYPTED_LOGIN_CHARS_MAX, pattern: "^[\\w.-]+$" }),
 });
-export type SealedLogin = Readonly<Static<typeof SealedLogin>>;
+export type EncryptedLogin = Readonly<Static<typeof EncryptedLogin>>;
 
 /** A login is a cleartext string if it was stored before the cluster had a login key. */
-const Login = Type.Union([Type.String(), SealedLogin]);
-export type StoredLogin = string | SealedLogin;
+const Login = Type.Union([Type.String(), EncryptedLogin]);
+export type StoredLogin = string | EncryptedLogin;
 
 /** A registered database (Orchestrator API reference). `hostname` and `name` come from its detection. */
 export const RegisteredNode = Type.Object({
@@ -32,7 +32,7 @@ export const RegisteredNode = Type.Object({
 export type RegisteredNode = Readonly<Static<typeof RegisteredNode>>;
 
 /** A registered node with its logins decrypted. */
-export interface OpenNode extends Omit<RegisteredNode, LoginField> {
+export interface DecryptedNode extends Omit<RegisteredNode, LoginField> {
   readonly user?: string;
   readonly replUser?: string;
 }

@@ -1,7 +1,7 @@
 import { Type, type Static } from "typebox";
 
-import { At, Id } from "#shared/registry/records/fields.ts";
+import { Timestamp, Id } from "#shared/registry/records/fields.ts";
 
 /** Who added a user or host and when, followed by who added that user, and so on. */
-export const Origin = Type.Array(Type.Object({ by: Id, at: At }));
-export type Origin = Static<typeof Origin>;
+export const Provenance = Type.Array(Type.Object({ by: Id, at: Timestamp }));
+export type Provenance = Static<typeof Provenance>;

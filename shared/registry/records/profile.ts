@@ -1,10 +1,10 @@
 import { Type, type Static } from "typebox";
 
-import { At, Id } from "#shared/registry/records/fields.ts";
+import { Timestamp, Id } from "#shared/registry/records/fields.ts";
 
 /** Free-form values, as they were given. */
-export const Free = Type.Record(Type.String(), Type.Unknown());
-export type Free = Readonly<Static<typeof Free>>;
+export const FreeForm = Type.Record(Type.String(), Type.Unknown());
+export type FreeForm = Readonly<Static<typeof FreeForm>>;
 
 const OrNull = <S extends Type.TSchema>(schema: S) => Type.Union([schema, Type.Null()]);
 
@@ -15,12 +15,12 @@ export const Profile = Type.Object({
   /** Profile type with version, such as `os.nova.server-1.0`. */
   type: Id,
   /** Immutable `{type, version, properties}`. */
-  spec: Free,
-  metadata: Free,
+  spec: FreeForm,
+  metadata: FreeForm,
   /** The user who created the profile. */
   by: Id,
-  createdAt: At,
-  updatedAt: OrNull(At),
+  createdAt: Timestamp,
+  updatedAt: OrNull(Timestamp),
 });
 export type Profile = Readonly<Static<typeof Profile>>;
 
@@ -31,9 +31,9 @@ export const Policy = Type.Object({
   /** Policy type with version, such as `senlin.policy.deletion-1.1`. */
   type: Id,
   /** Immutable `{type, version, properties}`. */
-  spec: Free,
+  spec: FreeForm,
   by: Id,
-  createdAt: At,
-  updatedAt: OrNull(At),
+  createdAt: Timestamp,
+  updatedAt: OrNull(Timestamp),
 });
 export type Policy = Readonly<Static<typeof Policy>>;

@@ -1,7 +1,7 @@
 import { Type, type Static } from "typebox";
 
-import { At, Count, Id } from "#shared/registry/records/fields.ts";
-import { Free } from "#shared/registry/records/profile.ts";
+import { Timestamp, Count, Id } from "#shared/registry/records/fields.ts";
+import { FreeForm } from "#shared/registry/records/profile.ts";
 
 export const ReceiverKind = Type.Enum(["webhook", "message"]);
 
@@ -21,14 +21,14 @@ export const Receiver = Type.Object({
   /** Action name, such as `CLUSTER_SCALE_OUT`. */
   action: Type.Union([Id, Type.Null()]),
   /** Parameters of the action. */
-  params: Free,
+  params: FreeForm,
   /**
    * The user that the receiver acts as, and their uid (null if no login was needed). They must still be an
    * administrator when it fires.
    */
   by: Id,
   uid: Type.Union([Count, Type.Null()]),
-  createdAt: At,
-  updatedAt: Type.Union([At, Type.Null()]),
+  createdAt: Timestamp,
+  updatedAt: Type.Union([Timestamp, Type.Null()]),
 });
 export type Receiver = Readonly<Static<typeof Receiver>>;

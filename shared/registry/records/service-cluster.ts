@@ -1,6 +1,6 @@
 import { Type, type Static } from "typebox";
 
-import { At, Count, Id } from "#shared/registry/records/fields.ts";
+import { Timestamp, Count, Id } from "#shared/registry/records/fields.ts";
 
 const OrNull = <S extends Type.TSchema>(schema: S) => Type.Union([schema, Type.Null()]);
 
@@ -22,8 +22,8 @@ export const ServiceCluster = Type.Object({
   replicationStatus: OrNull(Type.String()),
   frozen: Type.Boolean(),
   activeBackendId: OrNull(Type.String()),
-  createdAt: At,
+  createdAt: Timestamp,
   /** Time of the last change to a field other than `hosts`; null if never. */
-  changedAt: OrNull(At),
+  changedAt: OrNull(Timestamp),
 });
 export type ServiceCluster = Readonly<Static<typeof ServiceCluster>>;

@@ -1,6 +1,6 @@
 import { Type, type Static } from "typebox";
 
-import { At, Id } from "#shared/registry/records/fields.ts";
+import { Timestamp, Id } from "#shared/registry/records/fields.ts";
 
 /**
  * Stored form of a token's secret: its SCRAM keys (RFC 5802 §3) in base64, which reveal neither the secret nor a proof.
@@ -18,11 +18,11 @@ export const JoinToken = Type.Object({
   keys: TokenKeys,
   note: Type.String(),
   createdBy: Type.String(),
-  createdAt: At,
+  createdAt: Timestamp,
   /** Expiry, in log time. */
-  expiresAt: At,
+  expiresAt: Timestamp,
   /** The peer that used the token, and when; null if unused. That peer may reuse it, as after an aborted join. */
   usedBy: Type.Union([Id, Type.Null()]),
-  usedAt: Type.Union([At, Type.Null()]),
+  usedAt: Type.Union([Timestamp, Type.Null()]),
 });
 export type JoinToken = Readonly<Static<typeof JoinToken>>;

@@ -1,7 +1,7 @@
 import { Type, type Static } from "typebox";
 
-import { At, Count, Id } from "#shared/registry/records/fields.ts";
-import { Origin } from "#shared/registry/records/origin.ts";
+import { Timestamp, Count, Id } from "#shared/registry/records/fields.ts";
+import { Provenance } from "#shared/registry/records/origin.ts";
 
 /**
  * Stored form of a password: a SCRAM verifier (RFC 5802 §3) with scrypt (RFC 7914) instead of PBKDF2. Serves both Basic
@@ -31,13 +31,13 @@ export const User = Type.Object({
   name: Id,
   role: UserRole,
   verifier: PasswordVerifier,
-  createdAt: At,
+  createdAt: Timestamp,
   /** When the password was last set. */
-  passwordAt: At,
+  passwordAt: Timestamp,
   displayName: Type.String(),
   emailAlerts: Type.Boolean(),
   /** Who last gave this user a password or a higher role. Absent if no other user did, or if unknown. */
-  from: Type.Optional(Origin),
+  from: Type.Optional(Provenance),
 });
 export type User = Readonly<Static<typeof User>>;
 

@@ -1,6 +1,6 @@
 import { Type, type Static, type TObject } from "typebox";
 
-import { isCalledLike } from "#shared/lib/same-name.ts";
+import { hasEquivalentName } from "#shared/lib/same-name.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import { levelOfVersion, versionOfLevel } from "#shared/registry/level.ts";
 import { MEMBERS_MAX, REFUSAL_NAMES_MAX } from "#shared/registry/limits.ts";
@@ -15,7 +15,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
  * Fraction by which a replacement host may be smaller. Equally sized hosts report slightly different memory, because
  * kernels reserve different amounts.
  */
-const SIZE_SLACK = 1 / 32;
+const SIZE_TOLERANCE = 1 / 32;
 
 /**
  * An authenticated host that requests to join. A repeat by the same peer keeps its uid and refreshes its record. With a
@@ -35,7 +35,7 @@ export type Admission =
   | {
       readonly ok: true;
       readonly replaced: Member | null;
-      readonly settled: Pick<NewMember, "rack_id" | "use_internal_ipv6">;
+      readonly resolved: Pick<NewMember, "rack_id" | "use_internal_ipv6">;
     }
   | Refused;
 
@@ -44,45 +44,48 @@ export type Admission =
  * same slot and a dry run matches the commit. An existing member may always rejoin, even if failed. Source: bootstrap
  * requests, "Error codes".
  */
-export function admission(
+export function checkAdmission(
   state: Readonly<RegistryState>,
   { member, want_uid, override_rack_id = false, token }: Candidate,
   at: EpochMs,
 ): Admission {
   const { peer } = member;
   if (state.tombstones.has(peer)) return refuse("member_removed", { peer });
-  const outdated = tooOld(state, member);
+  const outdated = checkVersion(state, member);
   if (outdated !== null) return outdated;
-  if (token !== undefined && !isUsable(state, token, peer, at)) return refuse("access_denied", {});
-  const known = state.members.get(peer);
-  const place = want_uid === undefined || want_uid === known?.uid ? null : placeOf(state, known, want_uid);
-  if (place !== null && "ok" in place) return place;
-  if (known === undefined && place === null) {
-    const full = noRoom(state, member);
+  if (token !== undefined && !isTokenUsable(state, token, peer, at)) return refuse("access_denied", {});
+  const existing = state.members.get(peer);
+  const slot =
+    want_uid === undefined || want_uid === existing?.uid
+      ? null
+      : findReplaceableMember(state, existing, want_uid);
+  if (slot !== null && "ok" in slot) return slot;
+  if (existing === undefined && slot === null) {
+    const full = checkNewMemberAllowed(state, member);
     if (full !== null) return full;
   }
-  const twin = twinOf(state, member, place);
-  if (twin !== undefined) return refuse("member_name_exists", { name: twin.name });
+  const duplicate = findDuplicateMember(state, member, slot);
+  if (duplicate !== undefined) return refuse("member_name_exists", { name: duplicate.name });
   const settings = sharedSettings(state, member);
   if (!settings.ok) return settings;
-  const rack = rackOf(state, member, place ?? known, override_rack_id);
+  const rack = rackOf(state, member, slot ?? existing, override_rack_id);
   if (!rack.ok) return rack;
   if (state.cluster?.rackAware === true && rack.rackId === null) {
     return refuse("rack_id_required", { current_rack_ids: rackIds(state) });
   }
-  const small = place === null ? null : tooSmall(member, place);
-  return small ?? { ok: true, replaced: place, settled: { ...settings.inherited, rack_id: rack.rackId } };
+  const small = slot === null ? null : checkReplacementSize(member, slot);
+  return small ?? { ok: true, replaced: slot, resolved: { ...settings.inherited, rack_id: rack.rackId } };
 }
 
 /** Rejects a host whose version does not support the cluster's rules level; it could not apply the log. */
-function tooOld({ level }: Readonly<RegistryState>, { software_version }: NewMember): Refused | null {
+function checkVersion({ level }: Readonly<RegistryState>, { software_version }: NewMember): Refused | null {
   if (levelOfVersion(software_version) >= level) return null;
   const rule = `this host runs muster ${software_version}, the cluster needs ${versionOfLevel(level)} or newer; upgrade it, then join again`;
   return refuse("config_error", { field: "software_version", rule });
 }
 
 /** Returns why the cluster cannot accept an additional member, or null. */
-function noRoom(state: Readonly<RegistryState>, member: NewMember): Refused | null {
+function checkNewMemberAllowed(state: Readonly<RegistryState>, member: NewMember): Refused | null {
   const hasFailed = ({ failedAt }: Member): boolean => failedAt !== null;
   if (state.cluster?.settings.repairPolicy !== "open" && oldestMember(state, hasFailed) !== undefined) {
     return repairRequired(membersByUid(state).filter(hasFailed), member);
@@ -91,21 +94,25 @@ function noRoom(state: Readonly<RegistryState>, member: NewMember): Refused | nu
   return refuse("limit_reached", { what: "members", limit: MEMBERS_MAX });
 }
 
-function isUsable(state: Readonly<RegistryState>, id: string, peer: string, at: EpochMs): boolean {
+function isTokenUsable(state: Readonly<RegistryState>, id: string, peer: string, at: EpochMs): boolean {
   const token = state.tokens.get(id);
   if (token === undefined) return false;
   // The peer that used a token may safely reuse it, since its join may have been interrupted.
   return token.usedBy === null ? at < token.expiresAt : token.usedBy === peer;
 }
 
-function placeOf(state: Readonly<RegistryState>, known: Member | undefined, uid: number): Member | Refused {
+function findReplaceableMember(
+  state: Readonly<RegistryState>,
+  existing: Member | undefined,
+  uid: number,
+): Member | Refused {
   const wrong = (rule: string): Refused => refuse("config_error", { field: "node.identity.uid", rule });
-  if (known !== undefined) return wrong(`this host is the node ${known.uid} of the cluster already`);
-  const place = membersByUid(state).find((member) => member.uid === uid);
-  if (place === undefined) return wrong(`the cluster has no node ${uid}`);
-  if (place.failedAt === null)
-    return wrong(`the node ${uid} (${place.name}) has not failed; only a failed one is replaced`);
-  return place;
+  if (existing !== undefined) return wrong(`this host is the node ${existing.uid} of the cluster already`);
+  const slot = membersByUid(state).find((member) => member.uid === uid);
+  if (slot === undefined) return wrong(`the cluster has no node ${uid}`);
+  if (slot.failedAt === null)
+    return wrong(`the node ${uid} (${slot.name}) has not failed; only a failed one is replaced`);
+  return slot;
 }
 
 /**
@@ -132,12 +139,12 @@ function repairRequired(failed: readonly Member[], member: NewMember): Refused {
  * Finds another member with the same name or UUID, as from a cloned disk. Returns the one with the lowest uid, which is
  * stable across snapshots.
  */
-export function twinOf(
+export function findDuplicateMember(
   state: Readonly<RegistryState>,
   { peer, name, uuid }: NewMember,
   replaced: Member | null,
 ): Member | undefined {
-  const isSame = state.level < 2 ? (other: Member): boolean => other.name === name : isCalledLike(name);
+  const isSame = state.level < 2 ? (other: Member): boolean => other.name === name : hasEquivalentName(name);
   return oldestMember(
     state,
     (other) => other.peer !== peer && other !== replaced && (isSame(other) || other.uuid === uuid),
@@ -151,13 +158,16 @@ export function twinOf(
  */
 export function sharedSettings(
   state: Readonly<RegistryState>,
-  { peer, use_internal_ipv6: ipv6, socket_directory: folder }: NewMember,
+  { peer, use_internal_ipv6: ipv6, socket_directory: directory }: NewMember,
 ): { readonly ok: true; readonly inherited: Pick<NewMember, "use_internal_ipv6"> } | Refused {
   const oldest = oldestMember(state, (other) => other.peer !== peer);
-  const telling = oldestMember(state, (other) => other.peer !== peer && other.socket_directory !== undefined);
-  const expected = telling?.socket_directory ?? folder;
-  if (folder !== undefined && expected !== undefined && folder !== expected) {
-    return refuse("socket_directory_mismatch", { expected, actual: folder });
+  const withSocket = oldestMember(
+    state,
+    (other) => other.peer !== peer && other.socket_directory !== undefined,
+  );
+  const expected = withSocket?.socket_directory ?? directory;
+  if (directory !== undefined && expected !== undefined && directory !== expected) {
+    return refuse("socket_directory_mismatch", { expected, actual: directory });
   }
   const shared = oldest?.use_internal_ipv6 ?? false;
   if (ipv6 === undefined) return { ok: true, inherited: shared ? { use_internal_ipv6: true } : {} };
@@ -176,24 +186,24 @@ export function sharedSettings(
 export function rackOf(
   state: Readonly<RegistryState>,
   { rack_id }: NewMember,
-  settled: Member | undefined,
+  predecessor: Member | undefined,
   override: boolean,
 ): { readonly ok: true; readonly rackId: string | null } | Refused {
   const own = rack_id === null ? null : spellingInUse(state, rack_id);
-  const before = settled?.rack_id ?? null;
+  const before = predecessor?.rack_id ?? null;
   if (own === null || before === null) return { ok: true, rackId: own ?? before };
   if (override || isSameRack(own, before)) return { ok: true, rackId: own };
-  const rule = `the node ${settled?.uid} is in the rack ${before}; join in that one, or set node.identity.override_rack_id`;
+  const rule = `the node ${predecessor?.uid} is in the rack ${before}; join in that one, or set node.identity.override_rack_id`;
   return refuse("config_error", { field: "node.identity.rack_id", rule });
 }
 
-function tooSmall(member: NewMember, place: Member): Refused | null {
-  const required = (bytes: number | undefined): number => Math.floor((bytes ?? 0) * (1 - SIZE_SLACK));
-  const required_memory = required(place.memory_bytes);
+function checkReplacementSize(member: NewMember, slot: Member): Refused | null {
+  const required = (bytes: number | undefined): number => Math.floor((bytes ?? 0) * (1 - SIZE_TOLERANCE));
+  const required_memory = required(slot.memory_bytes);
   if (member.memory_bytes !== undefined && member.memory_bytes < required_memory) {
     return refuse("insufficient_node_memory", { required_memory });
   }
-  const required_flash = required(place.flash_bytes);
+  const required_flash = required(slot.flash_bytes);
   if (required_flash > 0 && (member.flash_bytes ?? 0) < required_flash) {
     return refuse("insufficient_node_flash", { required_flash });
   }

@@ -9,7 +9,7 @@ import {
   PASSWORD_MIN_LENGTH_MAX,
   REFUSAL_NAMES_MAX,
 } from "#shared/registry/limits.ts";
-import { brokenPolicy } from "#shared/registry/queries/instance-policy.ts";
+import { validateInstancePolicies } from "#shared/registry/queries/instance-policy.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import {
   ClusterPolicy,
@@ -20,8 +20,12 @@ import {
   type ClusterInfo,
 } from "#shared/registry/records/cluster.ts";
 import { UserName, Uuid } from "#shared/registry/records/fields.ts";
-import { OwnHostParameters, OwnInstancePolicy, present } from "#shared/registry/records/instance-policy.ts";
-import { NewMember, plainMember } from "#shared/registry/records/member.ts";
+import {
+  HostParameterOverrides,
+  InstancePolicyOverrides,
+  omitEmpty,
+} from "#shared/registry/records/instance-policy.ts";
+import { NewMember, pickMemberFields } from "#shared/registry/records/member.ts";
 import { PasswordVerifier } from "#shared/registry/records/user.ts";
 import { done, refuse } from "#shared/registry/reducers/outcome.ts";
 import { newSince, rule } from "#shared/registry/reducers/rule.ts";
@@ -62,8 +66,8 @@ const Configuration = {
     Type.Optional(Type.Integer({ minimum: 1, maximum: PASSWORD_MIN_LENGTH_MAX })),
   ),
   /** These two replace all overrides of the defaults; an empty object clears them. */
-  instance_policy: newSince(2, Type.Optional(OwnInstancePolicy)),
-  host_parameters: newSince(2, Type.Optional(OwnHostParameters)),
+  instance_policy: newSince(2, Type.Optional(InstancePolicyOverrides)),
+  host_parameters: newSince(2, Type.Optional(HostParameterOverrides)),
 };
 
 /**
@@ -93,7 +97,7 @@ const createCluster = rule(NewCluster, (state, command, { at }) => {
   };
   state.nextUid += 1;
   state.members.set(member.peer, {
-    ...plainMember(member),
+    ...pickMemberFields(member),
     uid,
     status: "active",
     addedAt: at,
@@ -126,19 +130,19 @@ const configureCluster = rule(Configuration, (state, command) => {
   if (cluster === null) return refuse("not_in_cluster", {});
   const rackAware = command.rack_aware ?? cluster.rackAware;
   if (rackAware !== cluster.rackAware) {
-    const reason = whyNotRackAware(state, rackAware);
+    const reason = validateRackAwareChange(state, rackAware);
     if (reason !== null) return refuse("change_refused", { what: "change rack awareness", reason });
   }
   const { candidatePoolSize, failedAfterMs, repairPolicy, automaticFailover = true } = cluster.settings;
   const copyAfterMs = command.copy_after_ms ?? cluster.settings.copyAfterMs ?? COPY_AFTER_MS_DEFAULT;
   const failsOver = command.automatic_failover ?? automaticFailover;
-  const { passwordMinLength: lengthBefore = 1, instancePolicy, hostParameters, ...known } = cluster;
+  const { passwordMinLength: lengthBefore = 1, instancePolicy, hostParameters, ...rest } = cluster;
   const policy = command.instance_policy ?? instancePolicy ?? {};
-  const fault = brokenPolicy(state, { cluster: policy });
-  if (fault !== null) return refuse("policy_refused", { reason: fault });
+  const error = validateInstancePolicies(state, { cluster: policy });
+  if (error !== null) return refuse("policy_refused", { reason: error });
   const passwordMinLength = command.password_min_length ?? lengthBefore;
   const changed: ClusterInfo = {
-    ...known,
+    ...rest,
     rackAware,
     settings: {
       candidatePoolSize: command.candidate_pool_size ?? candidatePoolSize,
@@ -152,7 +156,7 @@ const configureCluster = rule(Configuration, (state, command) => {
     dnsSuffixes: command.dns_suffixes ?? cluster.dnsSuffixes,
     trustedCa: command.trusted_ca ?? cluster.trustedCa,
     ...(passwordMinLength === 1 ? {} : { passwordMinLength }),
-    ...present({ instancePolicy: policy, hostParameters: command.host_parameters ?? hostParameters }),
+    ...omitEmpty({ instancePolicy: policy, hostParameters: command.host_parameters ?? hostParameters }),
   };
   if (canonicalJson(changed) === canonicalJson(cluster)) return done([]);
   state.cluster = changed;
@@ -160,8 +164,8 @@ const configureCluster = rule(Configuration, (state, command) => {
 });
 
 /** Replica placement relies on racks, so every member needs one. Source: Redis Enterprise's documentation. */
-function whyNotRackAware(state: RegistryState, wanted: boolean): string | null {
-  if (!wanted) return "it cannot be switched off again";
+function validateRackAwareChange(state: RegistryState, desired: boolean): string | null {
+  if (!desired) return "it cannot be switched off again";
   const without = membersByUid(state).filter(({ rack_id }) => rack_id === null);
   const names = without.slice(0, REFUSAL_NAMES_MAX).map(({ name }) => name);
   return names.length === 0 ? null : `these members have no rack_id: ${names.join(", ")}`;

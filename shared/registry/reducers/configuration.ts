@@ -2,19 +2,23 @@ import { Type } from "typebox";
 
 import { byText, canonicalJson } from "#shared/lib/order.ts";
 import { BUCKETS_MAX, CONFIG_BYTES_MAX, CONFIG_VERSIONS_MAX, NODES_MAX } from "#shared/registry/limits.ts";
-import { configurationFault } from "#shared/registry/queries/configuration-fault.ts";
+import { validateConfiguration } from "#shared/registry/queries/configuration-fault.ts";
 import {
   appliedConfiguration,
   changesBetween,
   effectiveConfiguration,
-  LISTS,
-  merged,
+  CONFIG_LIST_KEYS,
+  mergeByKey,
   stagedConfiguration,
   type ListName,
 } from "#shared/registry/queries/configuration.ts";
-import { conflictIn, managedPart, sparingManaged } from "#shared/registry/queries/managed-sets.ts";
+import {
+  findConfigConflict,
+  managedPart,
+  preserveManagedSets,
+} from "#shared/registry/queries/managed-sets.ts";
 import { enginesByUuid } from "#shared/registry/queries/nodes.ts";
-import { sealedExcess } from "#shared/registry/queries/logins.ts";
+import { encryptionOverhead } from "#shared/registry/queries/logins.ts";
 import { Count, Uuid } from "#shared/registry/records/fields.ts";
 import type { ConfigVersion, Configuration } from "#shared/registry/records/config-version.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
@@ -27,7 +31,7 @@ import { recordsOf, type AnyKey, type AnyRecord } from "#shared/registry/tables.
 /** Key of the single sharding record. */
 const SHARDING = "default";
 /** vshard's default bucket count. */
-const BUCKETS_USUAL = 3000;
+const BUCKETS_DEFAULT = 3000;
 
 const Buckets = Type.Optional(Type.Integer({ minimum: 1, maximum: BUCKETS_MAX }));
 
@@ -39,11 +43,11 @@ const setSharding = ruleSince(
   2,
   { bucket_count: Buckets, force: Type.Optional(Type.Boolean()) },
   (state, { bucket_count, force = false }) => {
-    const known = state.shardings.get(SHARDING);
-    const settled = appliedConfiguration(state)?.buckets;
-    const bucketCount = bucket_count ?? known?.bucketCount ?? settled ?? BUCKETS_USUAL;
-    const replaces = force && settled !== bucketCount ? settled : undefined;
-    if (known?.bucketCount === bucketCount && (replaces ?? known.replaces) === known.replaces)
+    const existing = state.shardings.get(SHARDING);
+    const appliedBuckets = appliedConfiguration(state)?.buckets;
+    const bucketCount = bucket_count ?? existing?.bucketCount ?? appliedBuckets ?? BUCKETS_DEFAULT;
+    const replaces = force && appliedBuckets !== bucketCount ? appliedBuckets : undefined;
+    if (existing?.bucketCount === bucketCount && (replaces ?? existing.replaces) === existing.replaces)
       return done([]);
     state.shardings.set(SHARDING, {
       name: SHARDING,
@@ -57,16 +61,16 @@ const setSharding = ruleSince(
 /** Publishes the staged configuration as the next version, which the databases then apply. */
 const applyConfig = ruleSince(2, {}, (state, _command, { at }) => {
   const staged = stagedConfiguration(state);
-  return whyNot(state, staged) ?? addVersion(state, { createdAt: at, ...staged });
+  return checkApplicable(state, staged) ?? addVersion(state, { createdAt: at, ...staged });
 });
 
 /** Returns why a configuration cannot be applied, or null. */
-function whyNot(state: RegistryState, wanted: Configuration): Refused | null {
+function checkApplicable(state: RegistryState, desired: Configuration): Refused | null {
   const applied = appliedConfiguration(state);
-  const fault = configurationFault(wanted, { buckets: applied?.buckets, engines: enginesByUuid(state) });
-  if (fault !== null) return refuse("cfg_error", fault);
-  const excess = wanted.nodes.reduce((sum, node) => sum + sealedExcess(node), 0);
-  return canonicalJson(wanted).length - excess > CONFIG_BYTES_MAX
+  const error = validateConfiguration(desired, { buckets: applied?.buckets, engines: enginesByUuid(state) });
+  if (error !== null) return refuse("cfg_error", error);
+  const overhead = desired.nodes.reduce((sum, node) => sum + encryptionOverhead(node), 0);
+  return canonicalJson(desired).length - overhead > CONFIG_BYTES_MAX
     ? refuse("too_large", { what: "the configuration", limit_bytes: CONFIG_BYTES_MAX })
     : null;
 }
@@ -87,14 +91,14 @@ const applySet = ruleSince(3, { uuid: Uuid }, (state, { uuid }, { at }) => {
   );
   const zones = staged.zones.filter(({ id }) => own.some(({ zoneId }) => zoneId === id));
   const content: Configuration = {
-    zones: merged(before.zones, zones, ({ id }) => id),
+    zones: mergeByKey(before.zones, zones, ({ id }) => id),
     weights: before.weights,
-    nodes: merged(
+    nodes: mergeByKey(
       before.nodes.filter((node) => !members.has(node.uuid)),
       own,
       (node) => node.uuid,
     ),
-    replicaSets: merged(
+    replicaSets: mergeByKey(
       before.replicaSets.filter((one) => one.uuid !== uuid),
       set,
       (one) => one.uuid,
@@ -102,7 +106,7 @@ const applySet = ruleSince(3, { uuid: Uuid }, (state, { uuid }, { at }) => {
     routers: before.routers,
     shardings: before.shardings,
   };
-  const refused = whyNot(state, content);
+  const refused = checkApplicable(state, content);
   const others = state.level < 4 ? [] : content.replicaSets.filter((one) => one.uuid !== uuid);
   return refused ?? addVersion(state, { createdAt: at, ...content }, others);
 });
@@ -115,26 +119,28 @@ const restoreConfig = ruleSince(
   2,
   { version: Count, included: Included },
   (state, { version, included }, { at }) => {
-    const known = state.configVersions.get(version);
-    if (known === undefined) return refuse("not_found", { what: `the configuration version ${version}` });
-    const settled = appliedConfiguration(state)?.buckets;
+    const existing = state.configVersions.get(version);
+    if (existing === undefined) return refuse("not_found", { what: `the configuration version ${version}` });
+    const appliedBuckets = appliedConfiguration(state)?.buckets;
     const target =
-      included === undefined ? known : sparingManaged(known, effectiveConfiguration(state), included);
-    const spared = included === undefined ? [] : managedPart(target, included).replicaSets;
-    const conflict = spared.length === 0 ? null : conflictIn(target);
+      included === undefined
+        ? existing
+        : preserveManagedSets(existing, effectiveConfiguration(state), included);
+    const preserved = included === undefined ? [] : managedPart(target, included).replicaSets;
+    const conflict = preserved.length === 0 ? null : findConfigConflict(target);
     if (conflict !== null) {
       const reason = `that version uses ${conflict}, which a managed database has now`;
       return refuse("change_refused", { what: `roll back to version ${version}`, reason });
     }
     const { zones, weights, nodes, routers } = target;
     const replicaSets = withUids(state, target.replicaSets);
-    const shardings = known.shardings.map(({ name, bucketCount }) => ({
+    const shardings = existing.shardings.map(({ name, bucketCount }) => ({
       name,
-      bucketCount: settled ?? bucketCount,
+      bucketCount: appliedBuckets ?? bucketCount,
     }));
     const content = { zones, weights, nodes, replicaSets, routers, shardings };
     const restored = stage(state, content);
-    const added = addVersion(state, { createdAt: at, restores: version, ...content }, spared);
+    const added = addVersion(state, { createdAt: at, restores: version, ...content }, preserved);
     return done([...restored, ...added.touched], added.value);
   },
 );
@@ -146,7 +152,7 @@ const cleanConfig = ruleSince(
   (state, { nodes, included }) => {
     const staged = stagedConfiguration(state);
     const empty = { ...staged, replicaSets: [], routers: [], shardings: [], ...(nodes && { nodes: [] }) };
-    return done(stage(state, included === undefined ? empty : sparingManaged(empty, staged, included)));
+    return done(stage(state, included === undefined ? empty : preserveManagedSets(empty, staged, included)));
   },
 );
 
@@ -154,10 +160,10 @@ const cleanConfig = ruleSince(
 function addVersion(
   state: RegistryState,
   content: Omit<ConfigVersion, "version">,
-  bystanders: readonly ReplicaSet[] = [],
+  unaffectedSets: readonly ReplicaSet[] = [],
 ) {
   const version = state.nextConfigVersion;
-  const carried = bystanders.flatMap(({ uuid }) => carryOver(state, uuid, version));
+  const carried = unaffectedSets.flatMap(({ uuid }) => carryOver(state, uuid, version));
   const buckets = bucketsAfter(content) ?? appliedConfiguration(state)?.buckets;
   state.nextConfigVersion += 1;
   state.configVersions.set(version, {
@@ -166,8 +172,8 @@ function addVersion(
     ...(buckets === undefined ? {} : { buckets }),
   });
   const touched: Touched[] = [{ topic: "configVersions", op: "set", id: String(version) }, ...carried];
-  const kept = [...state.configVersions.keys()].toSorted((a, b) => b - a);
-  for (const old of kept.slice(CONFIG_VERSIONS_MAX)) {
+  const newestFirst = [...state.configVersions.keys()].toSorted((a, b) => b - a);
+  for (const old of newestFirst.slice(CONFIG_VERSIONS_MAX)) {
     state.configVersions.delete(old);
     touched.push({ topic: "configVersions", op: "delete", id: String(old) });
   }
@@ -185,16 +191,16 @@ function addVersion(
  * operator's request for the primary it names, undoing a failover or promoting a stale replica.
  */
 function carryOver(state: RegistryState, replicaset: string, version: number): Touched[] {
-  const master = state.masters.get(replicaset);
+  const primary = state.masters.get(replicaset);
   const applied = appliedConfiguration(state);
-  if (master === undefined || applied === null) return [];
-  if (applied.replicaSets.some((set) => set.uuid === replicaset && set.master === master.node)) return [];
+  if (primary === undefined || applied === null) return [];
+  if (applied.replicaSets.some((set) => set.uuid === replicaset && set.master === primary.node)) return [];
   const followed = {
-    ...(master.version === applied.version && { version }),
-    ...(master.endedIn === applied.version && { endedIn: version }),
+    ...(primary.version === applied.version && { version }),
+    ...(primary.endedIn === applied.version && { endedIn: version }),
   };
   if (Object.keys(followed).length === 0) return [];
-  state.masters.set(replicaset, { ...master, ...followed });
+  state.masters.set(replicaset, { ...primary, ...followed });
   return [{ topic: "masters", op: "set", id: replicaset }];
 }
 
@@ -204,16 +210,16 @@ function bucketsAfter({ replicaSets, shardings }: Configuration): number | undef
 }
 
 /** Replaces the staged configuration and returns the changed records. */
-function stage(state: RegistryState, wanted: Configuration): Touched[] {
-  const changes = changesBetween(stagedConfiguration(state), wanted);
-  for (const name of Object.keys(LISTS) as ListName[]) {
+function stage(state: RegistryState, desired: Configuration): Touched[] {
+  const changes = changesBetween(stagedConfiguration(state), desired);
+  for (const name of Object.keys(CONFIG_LIST_KEYS) as ListName[]) {
     const records = recordsOf(state, name);
     records.clear();
-    for (const record of wanted[name] as readonly AnyRecord[]) {
-      records.set(record[LISTS[name]] as AnyKey, record);
+    for (const record of desired[name] as readonly AnyRecord[]) {
+      records.set(record[CONFIG_LIST_KEYS[name]] as AnyKey, record);
     }
   }
-  state.weights = wanted.weights;
+  state.weights = desired.weights;
   return changes.map(({ what, id, op }) => ({ topic: what, op: op === "remove" ? "delete" : "set", id }));
 }
 

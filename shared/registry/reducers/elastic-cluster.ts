@@ -7,28 +7,28 @@ import {
   ELASTIC_NODES_MAX,
   ELASTIC_TIMEOUT_S_MAX,
 } from "#shared/registry/limits.ts";
-import { drawnId, nodeName } from "#shared/registry/queries/elastic.ts";
+import { deterministicId, nodeName } from "#shared/registry/queries/elastic.ts";
 import { ElasticClusterStatus, type ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import { NodeTemplate, type ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import { Address, Count, UserName, Uuid } from "#shared/registry/records/fields.ts";
-import { Free } from "#shared/registry/records/profile.ts";
+import { FreeForm } from "#shared/registry/records/profile.ts";
 import {
-  begun,
-  Place,
+  startedWork,
+  NodePlacement,
   putCluster,
   putNode,
-  review,
-  withInstance,
+  refreshClusterStatus,
+  createNodeInstance,
 } from "#shared/registry/reducers/elastic-work.ts";
 import { done, refuse, type Refused, type Touched } from "#shared/registry/reducers/outcome.ts";
-import { ElasticName, tooLarge } from "#shared/registry/reducers/profile.ts";
+import { ElasticName, checkFreeFormSize } from "#shared/registry/reducers/profile.ts";
 import { newSince, ruleSince } from "#shared/registry/reducers/rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const MaxSize = Type.Integer({ minimum: -1, maximum: ELASTIC_CLUSTER_NODES_MAX });
 const TimeoutS = Type.Integer({ minimum: 0, maximum: ELASTIC_TIMEOUT_S_MAX });
 const Nodes = Type.Array(Uuid, { minItems: 1, maxItems: ELASTIC_CLUSTER_NODES_MAX });
-const Sentence = Type.String({ maxLength: 1024 });
+const ReasonText = Type.String({ maxLength: 1024 });
 
 const create = ruleSince(
   2,
@@ -40,8 +40,8 @@ const create = ruleSince(
     max_size: MaxSize,
     desired_capacity: Count,
     timeout_s: TimeoutS,
-    metadata: Free,
-    config: Free,
+    metadata: FreeForm,
+    config: FreeForm,
     by: UserName,
   },
   (state, { id, name, profile, metadata, config, by, ...sizes }, { at }) => {
@@ -75,8 +75,8 @@ const create = ruleSince(
       createdAt: null,
       updatedAt: null,
     };
-    const fault = tooLarge({ metadata, config }) ?? brokenSizes(cluster);
-    return fault ?? done([putCluster(state, cluster)]);
+    const error = checkFreeFormSize({ metadata, config }) ?? validateSizes(cluster);
+    return error ?? done([putCluster(state, cluster)]);
   },
 );
 
@@ -88,25 +88,25 @@ const begin = ruleSince(
     action: Uuid,
     name: Type.String({ minLength: 1, maxLength: 64 }),
     status: ElasticClusterStatus,
-    reason: Sentence,
+    reason: ReasonText,
     force: Type.Optional(Type.Boolean()),
   },
   (state, { id, action, name, status, reason, force = false }) => {
-    const known = state.elasticClusters.get(id);
-    if (known === undefined) return missing(id);
-    if (known.action !== null && !force)
-      return refuse("elastic_cluster_locked", { cluster: known.name, action: known.actionName });
+    const existing = state.elasticClusters.get(id);
+    if (existing === undefined) return clusterNotFound(id);
+    if (existing.action !== null && !force)
+      return refuse("elastic_cluster_locked", { cluster: existing.name, action: existing.actionName });
     const taken = { action, actionName: name, status, reason, failure: null, working: 0, waiting: 0 };
-    return done([putCluster(state, { ...known, ...taken })]);
+    return done([putCluster(state, { ...existing, ...taken })]);
   },
 );
 
 /** Unlocks the cluster when an action ends, successfully or not, and derives its status from its nodes. */
 const end = ruleSince(2, { id: Uuid, action: Uuid }, (state, { id, action }, { at }) => {
-  const known = state.elasticClusters.get(id);
-  if (known?.action !== action) return done([]);
-  const touched = putCluster(state, { ...known, action: null, working: 0, waiting: 0, updatedAt: at });
-  return done([touched, ...review(state, id, at)]);
+  const existing = state.elasticClusters.get(id);
+  if (existing?.action !== action) return done([]);
+  const touched = putCluster(state, { ...existing, action: null, working: 0, waiting: 0, updatedAt: at });
+  return done([touched, ...refreshClusterStatus(state, id, at)]);
 });
 
 /** Fails the enclosing job if the cluster's action recorded a failure. */
@@ -122,32 +122,32 @@ const set = ruleSince(
     id: Uuid,
     name: Type.Optional(ElasticName),
     profile: Type.Optional(Uuid),
-    metadata: Type.Optional(Free),
-    config: Type.Optional(Free),
+    metadata: Type.Optional(FreeForm),
+    config: Type.Optional(FreeForm),
     timeout_s: Type.Optional(TimeoutS),
     min_size: Type.Optional(Count),
     max_size: Type.Optional(MaxSize),
     desired_capacity: Type.Optional(Count),
   },
   (state, { id, name, profile, metadata, config, timeout_s, ...sizes }, { at }) => {
-    const known = state.elasticClusters.get(id);
-    if (known === undefined) return missing(id);
+    const existing = state.elasticClusters.get(id);
+    if (existing === undefined) return clusterNotFound(id);
     if (profile !== undefined && !state.profiles.has(profile))
       return refuse("not_found", { what: `the profile ${profile}` });
     const next: ElasticCluster = {
-      ...known,
-      name: name ?? known.name,
-      profile: profile ?? known.profile,
-      metadata: metadata ?? known.metadata,
-      config: config ?? known.config,
-      timeoutS: timeout_s ?? known.timeoutS,
-      minSize: sizes.min_size ?? known.minSize,
-      maxSize: sizes.max_size ?? known.maxSize,
-      desired: sizes.desired_capacity ?? known.desired,
+      ...existing,
+      name: name ?? existing.name,
+      profile: profile ?? existing.profile,
+      metadata: metadata ?? existing.metadata,
+      config: config ?? existing.config,
+      timeoutS: timeout_s ?? existing.timeoutS,
+      minSize: sizes.min_size ?? existing.minSize,
+      maxSize: sizes.max_size ?? existing.maxSize,
+      desired: sizes.desired_capacity ?? existing.desired,
       updatedAt: at,
     };
-    const fault = tooLarge({ metadata, config }) ?? brokenSizes(next);
-    return fault ?? done([putCluster(state, next), ...review(state, id, at)]);
+    const error = checkFreeFormSize({ metadata, config }) ?? validateSizes(next);
+    return error ?? done([putCluster(state, next), ...refreshClusterStatus(state, id, at)]);
   },
 );
 
@@ -171,40 +171,41 @@ const grow = ruleSince(
         count: Type.Integer({ minimum: 1, maximum: ELASTIC_CLUSTER_NODES_MAX }),
         region: Type.Union([ElasticName, Type.Null()]),
         zone: Type.Union([ElasticName, Type.Null()]),
-        place: Place,
+        place: NodePlacement,
       }),
       { maxItems: ELASTIC_CLUSTER_NODES_MAX },
     ),
   },
-  (state, { id, next_index, template, nodes, ...beside }, moment) => {
-    const known = state.elasticClusters.get(id);
-    if (known === undefined) return missing(id);
-    const { by } = known;
-    const { profile = known.profile, action = known.action } = beside;
-    if (beside.profile !== undefined && !state.profiles.has(profile))
+  (state, { id, next_index, template, nodes, ...overrides }, moment) => {
+    const existing = state.elasticClusters.get(id);
+    if (existing === undefined) return clusterNotFound(id);
+    const { by } = existing;
+    const { profile = existing.profile, action = existing.action } = overrides;
+    if (overrides.profile !== undefined && !state.profiles.has(profile))
       return refuse("not_found", { what: `the profile ${profile}` });
-    const isTaken = beside.node !== undefined && state.elasticNodes.has(beside.node);
-    if (action === null || known.nextIndex !== next_index || isTaken) return outdated(id);
+    const isTaken = overrides.node !== undefined && state.elasticNodes.has(overrides.node);
+    if (action === null || existing.nextIndex !== next_index || isTaken) return stalePlan(id);
     const all = nodes.flatMap(({ count, ...node }) => Array.from({ length: count }, () => node));
-    const fault = tooMany(state, id, all.length);
-    if (fault !== null) return fault;
+    const error = checkNodeLimits(state, id, all.length);
+    if (error !== null) return error;
     const touched = all.flatMap(({ region, zone, place }, i) => {
       const index = next_index + i;
-      const node = i === 0 && beside.node !== undefined ? beside.node : drawnId("node", id, index);
-      const made: ElasticNode = {
+      const node =
+        i === 0 && overrides.node !== undefined ? overrides.node : deterministicId("node", id, index);
+      const created: ElasticNode = {
         id: node,
-        name: nodeName(known, index, node),
+        name: nodeName(existing, index, node),
         cluster: id,
         index,
         role: "",
         profile,
-        instance: drawnId("instance", node, 1),
+        instance: deterministicId("instance", node, 1),
         lives: 1,
         region,
         zone,
         port: null,
         leaving: null,
-        ...begun("create", action),
+        ...startedWork("create", action),
         metadata: {},
         tainted: false,
         by,
@@ -212,44 +213,44 @@ const grow = ruleSince(
         createdAt: null,
         updatedAt: null,
       };
-      return withInstance(state, made, { template, place }, moment);
+      return createNodeInstance(state, created, { template, place }, moment);
     });
-    const now = state.elasticClusters.get(id) ?? known;
+    const now = state.elasticClusters.get(id) ?? existing;
     const counted = putCluster(state, { ...now, nextIndex: next_index + all.length });
-    return done([...touched, counted, ...review(state, id, moment.at)]);
+    return done([...touched, counted, ...refreshClusterStatus(state, id, moment.at)]);
   },
 );
 
 /** Adds existing standalone nodes to an elastic cluster. */
 const join = ruleSince(2, { id: Uuid, nodes: Nodes }, (state, { id, nodes }, { at }) => {
-  const known = state.elasticClusters.get(id);
-  if (known === undefined) return missing(id);
+  const existing = state.elasticClusters.get(id);
+  if (existing === undefined) return clusterNotFound(id);
   const ids = [...new Set(nodes)];
-  const fault = tooMany(state, id, ids.length);
-  if (fault !== null) return fault;
+  const error = checkNodeLimits(state, id, ids.length);
+  if (error !== null) return error;
   const joining = ids.flatMap((node) => state.elasticNodes.get(node) ?? []);
   if (joining.length < ids.length || joining.some(({ cluster, work }) => cluster !== null || work !== null))
-    return outdated(id);
+    return stalePlan(id);
   const touched = joining.map((node, i) =>
-    putNode(state, { ...node, cluster: id, index: known.nextIndex + i, updatedAt: at }),
+    putNode(state, { ...node, cluster: id, index: existing.nextIndex + i, updatedAt: at }),
   );
-  const counted = putCluster(state, { ...known, nextIndex: known.nextIndex + ids.length });
-  return done([...touched, counted, ...review(state, id, at)]);
+  const counted = putCluster(state, { ...existing, nextIndex: existing.nextIndex + ids.length });
+  return done([...touched, counted, ...refreshClusterStatus(state, id, at)]);
 });
 
 /** Detaches nodes from an elastic cluster; they keep running standalone. */
 const leave = ruleSince(2, { id: Uuid, nodes: Nodes }, (state, { id, nodes }, { at }) => {
   const leaving = [...new Set(nodes)].flatMap((node) => state.elasticNodes.get(node) ?? []);
-  if (leaving.length === 0 || leaving.some(({ cluster }) => cluster !== id)) return outdated(id);
+  if (leaving.length === 0 || leaving.some(({ cluster }) => cluster !== id)) return stalePlan(id);
   const touched = leaving.map((node) => putNode(state, { ...node, cluster: null, index: -1, updatedAt: at }));
-  return done([...touched, ...review(state, id, at)]);
+  return done([...touched, ...refreshClusterStatus(state, id, at)]);
 });
 
 /** Deletes an elastic cluster with its receivers and node removal records. Rejected while it has nodes. */
 const remove = ruleSince(2, { id: Uuid }, (state, { id }) => {
   if ([...state.elasticNodes.values()].some(({ cluster }) => cluster === id))
     return refuse("elastic_refused", { reason: "Failed in deleting nodes." });
-  if (!state.elasticClusters.delete(id)) return missing(id);
+  if (!state.elasticClusters.delete(id)) return clusterNotFound(id);
   const receivers = [...state.receivers.values()].filter(({ cluster }) => cluster === id);
   for (const { key } of receivers) state.receivers.delete(key);
   const departures = [...state.departures.values()].filter(({ cluster }) => cluster === id);
@@ -266,10 +267,10 @@ const attach = ruleSince(
   2,
   { id: Uuid, binding: Uuid, policy: Uuid, enabled: Type.Boolean(), address: Type.Optional(Address) },
   (state, { id, binding, policy, enabled, address }, { at }) => {
-    const known = state.elasticClusters.get(id);
-    if (known === undefined) return missing(id);
+    const existing = state.elasticClusters.get(id);
+    if (existing === undefined) return clusterNotFound(id);
     if (!state.policies.has(policy)) return refuse("not_found", { what: `the policy ${policy}` });
-    const { policies } = known;
+    const { policies } = existing;
     if (policies.some((one) => one.policy === policy)) return done([]);
     if (policies.length >= ELASTIC_BINDINGS_MAX)
       return refuse("limit_reached", { what: "policies of one cluster", limit: ELASTIC_BINDINGS_MAX });
@@ -277,19 +278,19 @@ const attach = ruleSince(
       ...policies,
       { id: binding, policy, enabled, lastOp: null, ...(address === undefined ? {} : { address }) },
     ];
-    return done([putCluster(state, { ...known, policies: next, updatedAt: at })]);
+    return done([putCluster(state, { ...existing, policies: next, updatedAt: at })]);
   },
 );
 
 const detach = ruleSince(2, { id: Uuid, policy: Uuid }, (state, { id, policy }, { at }) => {
-  const known = state.elasticClusters.get(id);
-  if (known === undefined) return missing(id);
-  const policies = known.policies.filter((one) => one.policy !== policy);
-  return done([putCluster(state, { ...known, policies, updatedAt: at })]);
+  const existing = state.elasticClusters.get(id);
+  if (existing === undefined) return clusterNotFound(id);
+  const policies = existing.policies.filter((one) => one.policy !== policy);
+  return done([putCluster(state, { ...existing, policies, updatedAt: at })]);
 });
 
 /** Enables or disables an attached policy, or records that it just took part in a resize. */
-const set_policy = ruleSince(
+const setPolicy = ruleSince(
   2,
   {
     id: Uuid,
@@ -298,14 +299,14 @@ const set_policy = ruleSince(
     acted: Type.Optional(Type.Boolean()),
   },
   (state, { id, policy, enabled, acted = false }, { at }) => {
-    const known = state.elasticClusters.get(id);
-    if (known === undefined) return missing(id);
-    const policies = known.policies.map((one) =>
+    const existing = state.elasticClusters.get(id);
+    if (existing === undefined) return clusterNotFound(id);
+    const policies = existing.policies.map((one) =>
       one.policy === policy
         ? { ...one, enabled: enabled ?? one.enabled, lastOp: acted ? at : one.lastOp }
         : one,
     );
-    return done([putCluster(state, { ...known, policies })]);
+    return done([putCluster(state, { ...existing, policies })]);
   },
 );
 
@@ -321,33 +322,33 @@ export const elasticClusterRules = {
   "elasticcluster.delete": remove,
   "elasticcluster.attach": attach,
   "elasticcluster.detach": detach,
-  "elasticcluster.set_policy": set_policy,
+  "elasticcluster.set_policy": setPolicy,
 };
 
-function missing(id: string): Refused {
+function clusterNotFound(id: string): Refused {
   return refuse("not_found", { what: `the cluster ${id}` });
 }
 
 /** Returns the error for a cluster that has changed since the command was planned. */
-function outdated(id: string): Refused {
+function stalePlan(id: string): Refused {
   return refuse("precondition_failed", { what: `the cluster ${id}` });
 }
 
 /** Validates the desired capacity, with the error messages of the Senlin clusters API. */
-function brokenSizes({ minSize, maxSize, desired }: ElasticCluster): Refused | null {
+function validateSizes({ minSize, maxSize, desired }: ElasticCluster): Refused | null {
   const target = `The target capacity (${desired}) is`;
-  const no = (reason: string): Refused => refuse("elastic_refused", { reason });
+  const reject = (reason: string): Refused => refuse("elastic_refused", { reason });
   if (desired > ELASTIC_CLUSTER_NODES_MAX)
-    return no(
+    return reject(
       `${target} greater than the maximum number of nodes allowed per cluster (${ELASTIC_CLUSTER_NODES_MAX}).`,
     );
-  if (desired < minSize) return no(`${target} less than the cluster's min_size (${minSize}).`);
+  if (desired < minSize) return reject(`${target} less than the cluster's min_size (${minSize}).`);
   if (maxSize >= 0 && desired > maxSize)
-    return no(`${target} greater than the cluster's max_size (${maxSize}).`);
+    return reject(`${target} greater than the cluster's max_size (${maxSize}).`);
   return null;
 }
 
-function tooMany({ elasticNodes }: RegistryState, id: string, more: number): Refused | null {
+function checkNodeLimits({ elasticNodes }: RegistryState, id: string, more: number): Refused | null {
   const own = [...elasticNodes.values()].filter(({ cluster }) => cluster === id).length;
   if (own + more > ELASTIC_CLUSTER_NODES_MAX)
     return refuse("limit_reached", { what: "nodes of one cluster", limit: ELASTIC_CLUSTER_NODES_MAX });

@@ -1,7 +1,7 @@
 import { Type } from "typebox";
 
 import { ELASTIC_CLUSTER_NODES_MAX, ELASTIC_NODES_MAX } from "#shared/registry/limits.ts";
-import { drawnId } from "#shared/registry/queries/elastic.ts";
+import { deterministicId } from "#shared/registry/queries/elastic.ts";
 import {
   ElasticNodeStatus,
   NodeTemplate,
@@ -9,60 +9,79 @@ import {
   type ElasticNode,
 } from "#shared/registry/records/elastic-node.ts";
 import { UserName, Uuid } from "#shared/registry/records/fields.ts";
-import { Free } from "#shared/registry/records/profile.ts";
+import { FreeForm } from "#shared/registry/records/profile.ts";
 import {
-  begun,
-  command,
-  Place,
+  startedWork,
+  runInstanceCommand,
+  NodePlacement,
   putFailed,
   putNode,
-  review,
-  withInstance,
-  WORDS,
+  refreshClusterStatus,
+  createNodeInstance,
+  WORK_LABELS,
 } from "#shared/registry/reducers/elastic-work.ts";
 import { done, refuse, type Touched } from "#shared/registry/reducers/outcome.ts";
-import { ElasticName, tooLarge } from "#shared/registry/reducers/profile.ts";
-import { ruleSince, type Moment } from "#shared/registry/reducers/rule.ts";
+import { ElasticName, checkFreeFormSize } from "#shared/registry/reducers/profile.ts";
+import { ruleSince, type EntryContext } from "#shared/registry/reducers/rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const Role = Type.String({ maxLength: 255 });
-const Sentence = Type.String({ maxLength: 1024 });
+const ReasonText = Type.String({ maxLength: 1024 });
 const Nodes = Type.Array(Uuid, { minItems: 1, maxItems: ELASTIC_CLUSTER_NODES_MAX });
 /** The port on which the node's instance listens, if its host reports one. */
 const Port = Type.Optional(Type.Integer({ minimum: 1, maximum: 65_535 }));
-const Own = { id: Uuid, name: ElasticName, profile: Uuid, role: Role, metadata: Free, by: UserName };
+const NodeFields = {
+  id: Uuid,
+  name: ElasticName,
+  profile: Uuid,
+  role: Role,
+  metadata: FreeForm,
+  by: UserName,
+};
 
 /** Creates a standalone elastic node. */
 const create = ruleSince(
   2,
-  { ...Own, action: Uuid, template: NodeTemplate, place: Place },
+  { ...NodeFields, action: Uuid, template: NodeTemplate, place: NodePlacement },
   (state, { action, template, place, ...own }, moment) => {
-    const fault = unfit(state, own);
-    if (fault !== null) return fault;
+    const error = validateNewNode(state, own);
+    if (error !== null) return error;
     const node: ElasticNode = {
       ...own,
-      ...NEW,
-      instance: drawnId("instance", own.id, 1),
-      ...begun("create", action),
+      ...NODE_DEFAULTS,
+      instance: deterministicId("instance", own.id, 1),
+      ...startedWork("create", action),
       initAt: moment.at,
       createdAt: null,
     };
-    return done(withInstance(state, node, { template, place }, moment));
+    return done(createNodeInstance(state, node, { template, place }, moment));
   },
 );
 
 /** Adopts an existing instance as a standalone elastic node. */
-const adopt = ruleSince(2, { ...Own, action: Uuid, instance: Uuid }, (state, { action, ...own }, { at }) => {
-  const fault = unfit(state, own);
-  if (fault !== null) return fault;
-  if (!state.instances.has(own.instance)) return refuse("instance_not_found", { instance: own.instance });
-  for (const { instance, name } of state.elasticNodes.values()) {
-    if (instance === own.instance)
-      return refuse("elastic_refused", { reason: `The node ${name} is this instance already.` });
-  }
-  const well = { work: null, operation: null, action, status: "active", reason: "Node adopted successfully" };
-  return done([putNode(state, { ...own, ...NEW, ...well, initAt: at, createdAt: at } as ElasticNode)]);
-});
+const adopt = ruleSince(
+  2,
+  { ...NodeFields, action: Uuid, instance: Uuid },
+  (state, { action, ...own }, { at }) => {
+    const error = validateNewNode(state, own);
+    if (error !== null) return error;
+    if (!state.instances.has(own.instance)) return refuse("instance_not_found", { instance: own.instance });
+    for (const { instance, name } of state.elasticNodes.values()) {
+      if (instance === own.instance)
+        return refuse("elastic_refused", { reason: `The node ${name} is this instance already.` });
+    }
+    const healthy = {
+      work: null,
+      operation: null,
+      action,
+      status: "active",
+      reason: "Node adopted successfully",
+    };
+    return done([
+      putNode(state, { ...own, ...NODE_DEFAULTS, ...healthy, initAt: at, createdAt: at } as ElasticNode),
+    ]);
+  },
+);
 
 /** Updates the given fields of an elastic node. */
 const set = ruleSince(
@@ -71,20 +90,20 @@ const set = ruleSince(
     id: Uuid,
     name: Type.Optional(ElasticName),
     role: Type.Optional(Role),
-    metadata: Type.Optional(Free),
+    metadata: Type.Optional(FreeForm),
     tainted: Type.Optional(Type.Boolean()),
   },
   (state, { id, name, role, metadata, tainted }, { at }) => {
-    const known = state.elasticNodes.get(id);
-    if (known === undefined) return refuse("not_found", { what: `the node ${id}` });
-    const fault = tooLarge({ metadata });
-    if (fault !== null) return fault;
+    const existing = state.elasticNodes.get(id);
+    if (existing === undefined) return refuse("not_found", { what: `the node ${id}` });
+    const error = checkFreeFormSize({ metadata });
+    if (error !== null) return error;
     const next: ElasticNode = {
-      ...known,
-      name: name ?? known.name,
-      role: role ?? known.role,
-      metadata: metadata ?? known.metadata,
-      tainted: tainted ?? known.tainted,
+      ...existing,
+      name: name ?? existing.name,
+      role: role ?? existing.role,
+      metadata: metadata ?? existing.metadata,
+      tainted: tainted ?? existing.tainted,
       updatedAt: at,
     };
     return done([putNode(state, next)]);
@@ -93,7 +112,7 @@ const set = ruleSince(
 
 /** Stops routing new requests to these nodes until the action removes them or ends. */
 const drain = ruleSince(2, { nodes: Nodes, action: Uuid }, (state, { nodes, action }) =>
-  done(knownOf(state, nodes).map((node) => putNode(state, { ...node, leaving: action }))),
+  done(existingNodes(state, nodes).map((node) => putNode(state, { ...node, leaving: action }))),
 );
 
 /**
@@ -104,14 +123,14 @@ const drop = ruleSince(
   2,
   { nodes: Nodes, action: Uuid, force: Type.Optional(Type.Boolean()) },
   (state, { nodes, action, force = false }, moment) => {
-    const known = knownOf(state, nodes);
-    const touched = known.flatMap((node) => {
+    const existing = existingNodes(state, nodes);
+    const touched = existing.flatMap((node) => {
       if (!state.instances.has(node.instance)) return [removeNode(state, node)];
       const gone = deleteInstance(state, node, moment, force);
       if (!state.instances.has(node.instance)) return [...gone, removeNode(state, node)];
-      return [...gone, putNode(state, { ...node, ...begun("delete", action) })];
+      return [...gone, putNode(state, { ...node, ...startedWork("delete", action) })];
     });
-    return done([...touched, ...reviewAll(state, known, moment)]);
+    return done([...touched, ...refreshClusters(state, existing, moment)]);
   },
 );
 
@@ -123,23 +142,23 @@ const operate = ruleSince(
   2,
   { nodes: Nodes, action: Uuid, work: NodeWork, operation: Operation },
   (state, { nodes, action, work, operation }, moment) => {
-    const known = knownOf(state, nodes);
-    const touched = known.flatMap((node) => {
+    const existing = existingNodes(state, nodes);
+    const touched = existing.flatMap((node) => {
       const uuid = node.instance;
-      const does = (type: "start" | "stop" | "restart" | "reinstall"): readonly Touched[] =>
+      const runStep = (type: "start" | "stop" | "restart" | "reinstall"): readonly Touched[] =>
         type === "reinstall" && state.level >= 4
-          ? command(state, "instance.reinstall", { uuid, keep_data: true }, moment)
-          : command(state, `instance.${type}`, { uuid }, moment);
+          ? runInstanceCommand(state, "instance.reinstall", { uuid, keep_data: true }, moment)
+          : runInstanceCommand(state, `instance.${type}`, { uuid }, moment);
       const steps = {
         reboot: ["start", "restart"],
         rebuild: ["stop", "reinstall", "start", "restart"],
         start: ["start"],
         stop: ["stop"],
       } as const;
-      const changed = steps[operation].flatMap(does);
-      return [...changed, putNode(state, { ...node, ...begun(work, action, operation) })];
+      const changed = steps[operation].flatMap(runStep);
+      return [...changed, putNode(state, { ...node, ...startedWork(work, action, operation) })];
     });
-    return done([...touched, ...reviewAll(state, known, moment)]);
+    return done([...touched, ...refreshClusters(state, existing, moment)]);
   },
 );
 
@@ -151,7 +170,9 @@ const recreate = ruleSince(
   2,
   {
     /** Nodes grouped by target host. */
-    nodes: Type.Array(Type.Object({ ids: Nodes, place: Place }), { maxItems: ELASTIC_CLUSTER_NODES_MAX }),
+    nodes: Type.Array(Type.Object({ ids: Nodes, place: NodePlacement }), {
+      maxItems: ELASTIC_CLUSTER_NODES_MAX,
+    }),
     action: Uuid,
     work: NodeWork,
     template: NodeTemplate,
@@ -160,27 +181,27 @@ const recreate = ruleSince(
   (state, { nodes, action, work, template, profile }, moment) => {
     if (profile !== undefined && !state.profiles.has(profile))
       return refuse("not_found", { what: `the profile ${profile}` });
-    const places = new Map(nodes.flatMap(({ ids, place }) => ids.map((id) => [id, place] as const)));
-    const known = knownOf(state, [...places.keys()]);
-    const touched = known.flatMap((node) => {
-      const place = places.get(node.id);
+    const placements = new Map(nodes.flatMap(({ ids, place }) => ids.map((id) => [id, place] as const)));
+    const existing = existingNodes(state, [...placements.keys()]);
+    const touched = existing.flatMap((node) => {
+      const place = placements.get(node.id);
       if (place === undefined) return [];
       // If no host can take a new instance, the node keeps its old one.
       if (place.host === null)
         return putFailed(state, { ...node, action, updatedAt: moment.at }, place.failure);
       const gone = deleteInstance(state, node, moment);
       const lives = node.lives + 1;
-      const anew: ElasticNode = {
+      const recreated: ElasticNode = {
         ...node,
-        ...begun(work, action, "recreate"),
+        ...startedWork(work, action, "recreate"),
         profile: profile ?? node.profile,
         lives,
-        instance: drawnId("instance", node.id, lives),
+        instance: deterministicId("instance", node.id, lives),
         updatedAt: moment.at,
       };
-      return [...gone, ...withInstance(state, anew, { template, place }, moment)];
+      return [...gone, ...createNodeInstance(state, recreated, { template, place }, moment)];
     });
-    return done([...touched, ...reviewAll(state, known, moment)]);
+    return done([...touched, ...refreshClusters(state, existing, moment)]);
   },
 );
 
@@ -189,21 +210,21 @@ const finished = ruleSince(
   2,
   {
     nodes: Type.Array(
-      Type.Object({ id: Uuid, instance: Uuid, failure: Type.Union([Sentence, Type.Null()]), port: Port }),
+      Type.Object({ id: Uuid, instance: Uuid, failure: Type.Union([ReasonText, Type.Null()]), port: Port }),
       { maxItems: ELASTIC_CLUSTER_NODES_MAX },
     ),
   },
   (state, { nodes }, moment) => {
-    const known = nodes.flatMap(({ id, instance, failure, port = null }) => {
+    const existing = nodes.flatMap(({ id, instance, failure, port = null }) => {
       const node = state.elasticNodes.get(id);
       return node?.instance === instance && node.work !== null
         ? [{ node, work: node.work, failure, port }]
         : [];
     });
-    const touched = known.flatMap(({ node, work, failure, port }) => {
+    const touched = existing.flatMap(({ node, work, failure, port }) => {
       if (failure === null && work === "delete") return [removeNode(state, node)];
       if (failure !== null) return putFailed(state, { ...node, updatedAt: moment.at }, failure);
-      const { noun } = WORDS[work];
+      const { noun } = WORK_LABELS[work];
       const what = work === "operate" ? `${noun} '${node.operation}'` : noun;
       const now = putNode(state, {
         ...node,
@@ -216,32 +237,32 @@ const finished = ruleSince(
       });
       // The instance is running, so its disks exist.
       return node.operation !== "stop"
-        ? [now, ...command(state, "instance.made", { uuid: node.instance }, moment)]
+        ? [now, ...runInstanceCommand(state, "instance.made", { uuid: node.instance }, moment)]
         : [now];
     });
-    const own = known.map(({ node }) => node);
-    return done([...touched, ...reviewAll(state, own, moment)]);
+    const own = existing.map(({ node }) => node);
+    return done([...touched, ...refreshClusters(state, own, moment)]);
   },
 );
 
 /** Records the observed status of idle nodes. */
-const found = ruleSince(
+const recordHealth = ruleSince(
   2,
   {
-    nodes: Type.Array(Type.Object({ id: Uuid, status: ElasticNodeStatus, reason: Sentence, port: Port }), {
+    nodes: Type.Array(Type.Object({ id: Uuid, status: ElasticNodeStatus, reason: ReasonText, port: Port }), {
       maxItems: ELASTIC_CLUSTER_NODES_MAX,
     }),
   },
   (state, { nodes }, moment) => {
-    const changed = nodes.flatMap(({ id, ...told }) => {
+    const changed = nodes.flatMap(({ id, ...reported }) => {
       const node = state.elasticNodes.get(id);
       if (node === undefined || node.work !== null) return [];
-      const { status, reason, port } = { port: node.port, ...told };
-      const isNews = node.status !== status || node.reason !== reason || node.port !== port;
-      return isNews ? [{ ...node, status, reason, port }] : [];
+      const { status, reason, port } = { port: node.port, ...reported };
+      const hasChanged = node.status !== status || node.reason !== reason || node.port !== port;
+      return hasChanged ? [{ ...node, status, reason, port }] : [];
     });
     const touched = changed.map((node) => putNode(state, node));
-    return done([...touched, ...reviewAll(state, changed, moment)]);
+    return done([...touched, ...refreshClusters(state, changed, moment)]);
   },
 );
 
@@ -260,11 +281,11 @@ export const elasticNodeRules = {
   "elasticnode.operate": operate,
   "elasticnode.recreate": recreate,
   "elasticnode.finished": finished,
-  "elasticnode.found": found,
+  "elasticnode.found": recordHealth,
   "elasticnode.conclude": conclude,
 };
 
-const NEW = {
+const NODE_DEFAULTS = {
   cluster: null,
   index: -1,
   lives: 1,
@@ -276,7 +297,7 @@ const NEW = {
   updatedAt: null,
 } as const;
 
-function unfit(
+function validateNewNode(
   { elasticNodes, profiles }: RegistryState,
   { id, profile, metadata }: Pick<ElasticNode, "id" | "profile" | "metadata">,
 ) {
@@ -284,7 +305,7 @@ function unfit(
   if (elasticNodes.has(id)) return refuse("elastic_refused", { reason: `There is a node ${id} already.` });
   if (elasticNodes.size >= ELASTIC_NODES_MAX)
     return refuse("limit_reached", { what: "nodes of elastic clusters", limit: ELASTIC_NODES_MAX });
-  return tooLarge({ metadata });
+  return checkFreeFormSize({ metadata });
 }
 
 /** Shutdown grace period before a node's instance is deleted. */
@@ -293,17 +314,17 @@ const GRACE_S = 20;
 function deleteInstance(
   state: RegistryState,
   { instance: uuid }: ElasticNode,
-  moment: Moment,
+  moment: EntryContext,
   force = false,
 ): readonly Touched[] {
   return [
-    ...command(state, "instance.stop", { uuid, grace_s: GRACE_S }, moment),
-    ...command(state, "instance.delete", { uuid, force }, moment),
+    ...runInstanceCommand(state, "instance.stop", { uuid, grace_s: GRACE_S }, moment),
+    ...runInstanceCommand(state, "instance.delete", { uuid, force }, moment),
   ];
 }
 
 /** Looks up nodes, skipping those deleted since planning. */
-function knownOf({ elasticNodes }: RegistryState, ids: readonly string[]): readonly ElasticNode[] {
+function existingNodes({ elasticNodes }: RegistryState, ids: readonly string[]): readonly ElasticNode[] {
   return [...new Set(ids)].flatMap((id) => elasticNodes.get(id) ?? []);
 }
 
@@ -312,7 +333,11 @@ function removeNode(state: RegistryState, { id }: ElasticNode): Touched {
   return { topic: "elasticNodes", op: "delete", id };
 }
 
-function reviewAll(state: RegistryState, nodes: readonly ElasticNode[], { at }: Moment): readonly Touched[] {
+function refreshClusters(
+  state: RegistryState,
+  nodes: readonly ElasticNode[],
+  { at }: EntryContext,
+): readonly Touched[] {
   const clusters = new Set(nodes.map(({ cluster }) => cluster));
-  return [...clusters].flatMap((cluster) => review(state, cluster, at));
+  return [...clusters].flatMap((cluster) => refreshClusterStatus(state, cluster, at));
 }

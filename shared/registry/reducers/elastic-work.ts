@@ -2,7 +2,7 @@ import { Type, type Static } from "typebox";
 
 import { AppError } from "#shared/errors/app-error.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
-import { drawnId, standingOf } from "#shared/registry/queries/elastic.ts";
+import { deterministicId, idleClusterStatus } from "#shared/registry/queries/elastic.ts";
 import { instanceNamed } from "#shared/registry/queries/instances.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type {
@@ -14,11 +14,11 @@ import type {
 import { Count, Peer } from "#shared/registry/records/fields.ts";
 import { instanceRules } from "#shared/registry/reducers/instance.ts";
 import type { Outcome, Touched } from "#shared/registry/reducers/outcome.ts";
-import type { Moment } from "#shared/registry/reducers/rule.ts";
+import type { EntryContext } from "#shared/registry/reducers/rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /** Node status and messages for each kind of work (Senlin clusters API). */
-export const WORDS: Readonly<
+export const WORK_LABELS: Readonly<
   Record<NodeWork, { readonly status: ElasticNodeStatus; readonly noun: string; readonly failure: string }>
 > = {
   create: { status: "creating", noun: "Creation", failure: "Failed in creating nodes." },
@@ -29,19 +29,19 @@ export const WORDS: Readonly<
 };
 
 /** The host for a new instance with its total memory for instances (MiB), or why placement failed. */
-export const Place = Type.Union([
+export const NodePlacement = Type.Union([
   Type.Object({ host: Peer, memory_room: Count }),
   Type.Object({ host: Type.Null(), failure: Type.String({ maxLength: 1024 }) }),
 ]);
-export type Place = Readonly<Static<typeof Place>>;
+export type NodePlacement = Readonly<Static<typeof NodePlacement>>;
 
 /** Returns the node fields that mark the start of an operation. */
-export function begun(
+export function startedWork(
   work: NodeWork,
   action: string,
   operation: string | null = null,
 ): Pick<ElasticNode, "work" | "operation" | "action" | "status" | "reason"> {
-  const { status, noun } = WORDS[work];
+  const { status, noun } = WORK_LABELS[work];
   const what = work === "operate" ? `${noun} ${operation}` : noun;
   return { work, operation, action, status, reason: `${what} in progress` };
 }
@@ -55,11 +55,11 @@ export function putFailed(state: RegistryState, node: ElasticNode, reason: strin
 }
 
 /** Creates a node's instance on the chosen host, or records the failure on the node. Returns the changed records. */
-export function withInstance(
+export function createNodeInstance(
   state: RegistryState,
   node: ElasticNode,
-  { template, place }: { readonly template: NodeTemplate; readonly place: Place },
-  moment: Moment,
+  { template, place }: { readonly template: NodeTemplate; readonly place: NodePlacement },
+  moment: EntryContext,
 ): readonly Touched[] {
   if (place.host === null) return putFailed(state, node, place.failure);
   const { kind, system, memory, vcpus, params, disk_template } = template;
@@ -74,7 +74,11 @@ export function withInstance(
       vcpus,
       params,
       spindles: template.disks.length,
-      disks: template.disks.map((size, i) => ({ uuid: drawnId("disk", node.instance, i), name: null, size })),
+      disks: template.disks.map((size, i) => ({
+        uuid: deterministicId("disk", node.instance, i),
+        name: null,
+        size,
+      })),
       nics: [],
       metadata: { elastic_node: node.id },
       disk_template,
@@ -92,19 +96,19 @@ export function withInstance(
 
 /** Derives a valid, unique instance name from the node's name. */
 function instanceName(state: RegistryState, { name, instance }: ElasticNode): string {
-  const plain = name
+  const sanitized = name
     .replaceAll(/[^\w.-]/g, "-")
     .replace(/^\./, "-")
     .slice(0, 200);
-  return instanceNamed(state, plain) === undefined ? plain : `${plain}-${instance.slice(0, 8)}`;
+  return instanceNamed(state, sanitized) === undefined ? sanitized : `${sanitized}-${instance.slice(0, 8)}`;
 }
 
 /** Applies an instance command within the current log entry. Errors, such as a missing instance, are ignored. */
-export function command<T extends keyof typeof instanceRules>(
+export function runInstanceCommand<T extends keyof typeof instanceRules>(
   state: RegistryState,
   type: T,
   body: Parameters<(typeof instanceRules)[T]["reduce"]>[1],
-  moment: Moment,
+  moment: EntryContext,
 ): readonly Touched[] {
   // The cast is safe: the signature ties `body` to the rule for `type`.
   const { reduce } = instanceRules[type] as { reduce: (...all: unknown[]) => Outcome };
@@ -126,10 +130,14 @@ export function putCluster(state: RegistryState, cluster: ElasticCluster): Touch
 }
 
 /** Recomputes an elastic cluster's status and count of busy nodes after its nodes change. */
-export function review(state: RegistryState, id: string | null, at: EpochMs): readonly Touched[] {
-  const known = id === null ? undefined : state.elasticClusters.get(id);
-  if (known === undefined) return [];
-  const { action } = known;
+export function refreshClusterStatus(
+  state: RegistryState,
+  id: string | null,
+  at: EpochMs,
+): readonly Touched[] {
+  const existing = id === null ? undefined : state.elasticClusters.get(id);
+  if (existing === undefined) return [];
+  const { action } = existing;
   let active = 0;
   let working = 0;
   for (const node of state.elasticNodes.values()) {
@@ -137,18 +145,18 @@ export function review(state: RegistryState, id: string | null, at: EpochMs): re
     if (node.status === "active") active += 1;
     if (action !== null && node.action === action && node.work !== null) working += 1;
   }
-  const { status, reason } = action === null ? standingOf(known, active) : known;
-  const createdAt = known.createdAt ?? (status === "active" ? at : null);
-  const next = { ...known, working, status, reason, createdAt };
+  const { status, reason } = action === null ? idleClusterStatus(existing, active) : existing;
+  const createdAt = existing.createdAt ?? (status === "active" ? at : null);
+  const next = { ...existing, working, status, reason, createdAt };
   const fields = ["working", "status", "reason"] as const;
-  return fields.every((field) => next[field] === known[field]) ? [] : [putCluster(state, next)];
+  return fields.every((field) => next[field] === existing[field]) ? [] : [putCluster(state, next)];
 }
 
 /** Returns the failure message for an action in which some nodes failed. */
 function failureOf({ status }: ElasticCluster): string {
-  if (status === "updating") return WORDS.update.failure;
-  if (status === "deleting") return WORDS.delete.failure;
-  if (status === "recovering") return WORDS.recover.failure;
-  if (status === "operating") return WORDS.operate.failure;
-  return WORDS.create.failure;
+  if (status === "updating") return WORK_LABELS.update.failure;
+  if (status === "deleting") return WORK_LABELS.delete.failure;
+  if (status === "recovering") return WORK_LABELS.recover.failure;
+  if (status === "operating") return WORK_LABELS.operate.failure;
+  return WORK_LABELS.create.failure;
 }

@@ -9,12 +9,16 @@ import {
   TAG_CHARS_MAX,
   TAGS_MAX,
 } from "#shared/registry/limits.ts";
-import { groupAt, groupOf } from "#shared/registry/queries/groups.ts";
-import { brokenPolicy } from "#shared/registry/queries/instance-policy.ts";
+import { groupByUuid, groupOf } from "#shared/registry/queries/groups.ts";
+import { validateInstancePolicies } from "#shared/registry/queries/instance-policy.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import { Peer, Uuid } from "#shared/registry/records/fields.ts";
 import { AllocPolicy, type NodeGroup } from "#shared/registry/records/group.ts";
-import { OwnHostParameters, OwnInstancePolicy, present } from "#shared/registry/records/instance-policy.ts";
+import {
+  HostParameterOverrides,
+  InstancePolicyOverrides,
+  omitEmpty,
+} from "#shared/registry/records/instance-policy.ts";
 import { disconnectGroup } from "#shared/registry/reducers/network.ts";
 import { done, refuse, type Refused, type Touched } from "#shared/registry/reducers/outcome.ts";
 import { ruleSince } from "#shared/registry/reducers/rule.ts";
@@ -29,8 +33,8 @@ const Details = {
   alloc_policy: Type.Optional(AllocPolicy),
   tags: Type.Optional(Tags),
   /** These two replace all overrides of the cluster's values; an empty object clears them. */
-  instance_policy: Type.Optional(OwnInstancePolicy),
-  host_parameters: Type.Optional(OwnHostParameters),
+  instance_policy: Type.Optional(InstancePolicyOverrides),
+  host_parameters: Type.Optional(HostParameterOverrides),
 };
 
 const createGroup = ruleSince(
@@ -38,21 +42,21 @@ const createGroup = ruleSince(
   { uuid: Uuid, name: GroupName, ...Details },
   (state, { uuid, name, alloc_policy = "preferred", tags = [], ...own }, { at }) => {
     if (state.groups.has(uuid)) return refuse("group_exists", { name: uuid });
-    const holder = holderOf(state, name);
+    const holder = groupNamed(state, name);
     if (holder !== undefined) return refuse("group_exists", { name, uuid: holder.uuid });
     if (state.groups.size >= GROUPS_MAX) {
       return refuse("limit_reached", { what: "node groups", limit: GROUPS_MAX });
     }
-    const fault = brokenIn(state, own.instance_policy);
-    if (fault !== null) return fault;
+    const error = validateGroupPolicy(state, own.instance_policy);
+    if (error !== null) return error;
     state.groups.set(uuid, {
       uuid,
       name,
       allocPolicy: alloc_policy,
-      tags: inOrder(tags),
+      tags: sortedUnique(tags),
       createdAt: at,
       changedAt: at,
-      ...present({ instancePolicy: own.instance_policy, hostParameters: own.host_parameters }),
+      ...omitEmpty({ instancePolicy: own.instance_policy, hostParameters: own.host_parameters }),
     });
     return done([set(uuid)]);
   },
@@ -63,20 +67,20 @@ const updateGroup = ruleSince(
   2,
   { uuid: Uuid, name: Type.Optional(GroupName), ...Details },
   (state, { uuid, name, alloc_policy, tags, ...own }, { at }) => {
-    const found = groupAt(state, uuid);
+    const found = groupByUuid(state, uuid);
     if (found === undefined) return refuse("group_not_found", { group: uuid });
-    const fault = brokenIn(state, own.instance_policy);
-    if (fault !== null) return fault;
-    const { instancePolicy, hostParameters, ...known } = found;
-    const holder = name === undefined ? undefined : holderOf(state, name);
+    const error = validateGroupPolicy(state, own.instance_policy);
+    if (error !== null) return error;
+    const { instancePolicy, hostParameters, ...existing } = found;
+    const holder = name === undefined ? undefined : groupNamed(state, name);
     if (holder !== undefined && holder.uuid !== uuid)
       return refuse("group_exists", { name: holder.name, uuid: holder.uuid });
     const changed: NodeGroup = {
-      ...known,
-      name: name ?? known.name,
-      allocPolicy: alloc_policy ?? known.allocPolicy,
-      tags: tags === undefined ? known.tags : inOrder(tags),
-      ...present({
+      ...existing,
+      name: name ?? existing.name,
+      allocPolicy: alloc_policy ?? existing.allocPolicy,
+      tags: tags === undefined ? existing.tags : sortedUnique(tags),
+      ...omitEmpty({
         instancePolicy: own.instance_policy ?? instancePolicy,
         hostParameters: own.host_parameters ?? hostParameters,
       }),
@@ -89,12 +93,12 @@ const updateGroup = ruleSince(
 
 /** Rejected while the group has members. */
 const deleteGroup = ruleSince(2, { uuid: Uuid }, (state, { uuid }) => {
-  const known = groupAt(state, uuid);
-  if (known === undefined) return refuse("group_not_found", { group: uuid });
+  const existing = groupByUuid(state, uuid);
+  if (existing === undefined) return refuse("group_not_found", { group: uuid });
   const members = membersByUid(state).filter((member) => groupOf(state, member)?.uuid === uuid);
   if (members.length > 0) {
     const names = members.slice(0, REFUSAL_NAMES_MAX).map(({ name }) => name);
-    return refuse("group_in_use", { group: known.name, members: names });
+    return refuse("group_in_use", { group: existing.name, members: names });
   }
   const networks = disconnectGroup(state, uuid);
   if (!state.groups.delete(uuid)) return done(networks);
@@ -106,14 +110,14 @@ const assignMembers = ruleSince(
   2,
   { uuid: Uuid, members: Type.Array(Peer, { maxItems: MEMBERS_MAX }) },
   (state, { uuid, members }) => {
-    if (groupAt(state, uuid) === undefined) return refuse("group_not_found", { group: uuid });
+    if (groupByUuid(state, uuid) === undefined) return refuse("group_not_found", { group: uuid });
     const peers = [...new Set(members)];
     const missing = peers.find((peer) => !state.members.has(peer));
     if (missing !== undefined) return refuse("member_not_found", { peer: missing });
     const moved = peers.flatMap((peer) => {
-      const known = state.members.get(peer);
-      if (known === undefined || groupOf(state, known)?.uuid === uuid) return [];
-      const { group: _before, ...others } = known;
+      const existing = state.members.get(peer);
+      if (existing === undefined || groupOf(state, existing)?.uuid === uuid) return [];
+      const { group: _before, ...others } = existing;
       // A group without a record is the implicit default group, so clear the member's `group`.
       state.members.set(peer, state.groups.has(uuid) ? { ...others, group: uuid } : others);
       return [peer];
@@ -129,18 +133,24 @@ export const groupRules = {
   "group.assign": assignMembers,
 };
 
-function holderOf(state: RegistryState, name: string): NodeGroup | undefined {
+function groupNamed(state: RegistryState, name: string): NodeGroup | undefined {
   for (const group of state.groups.values()) if (group.name === name) return group;
   return undefined;
 }
 
-function brokenIn({ cluster, groups }: RegistryState, policy?: OwnInstancePolicy): Refused | null {
+function validateGroupPolicy(
+  { cluster, groups }: RegistryState,
+  policy?: InstancePolicyOverrides,
+): Refused | null {
   if (policy === undefined) return null;
-  const reason = brokenPolicy({ cluster, groups }, { cluster: cluster?.instancePolicy ?? {}, group: policy });
+  const reason = validateInstancePolicies(
+    { cluster, groups },
+    { cluster: cluster?.instancePolicy ?? {}, group: policy },
+  );
   return reason === null ? null : refuse("policy_refused", { reason });
 }
 
-function inOrder(tags: readonly string[]): string[] {
+function sortedUnique(tags: readonly string[]): string[] {
   return [...new Set(tags)].toSorted(byText);
 }
 

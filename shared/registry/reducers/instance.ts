@@ -11,26 +11,26 @@ import {
   TAGS_MAX,
 } from "#shared/registry/limits.ts";
 import {
-  holderOf,
+  diskOwnerOf,
   instanceNamed,
   isPinned,
-  placeOf,
-  whyWithoutDisks,
+  assignedHostOf,
+  missingReplicaReason,
 } from "#shared/registry/queries/instances.ts";
-import { diskFault, fitted } from "#shared/registry/queries/disks.ts";
+import { validateDiskOptions, withRoundedDiskSizes } from "#shared/registry/queries/disks.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
-import { addressFault } from "#shared/registry/queries/networks.ts";
+import { validateNicAddresses } from "#shared/registry/queries/networks.ts";
 import { Count, Peer, PLAIN_UUID, Uuid } from "#shared/registry/records/fields.ts";
 import {
   INSTANCE_FIELDS,
   InstanceTexts,
-  KnownKind,
-  KnownTemplate,
+  GatedInstanceKind,
+  GatedDiskTemplate,
   type Instance,
   type Replica,
 } from "#shared/registry/records/instance.ts";
 import { done, refuse, type Refused, type Touched } from "#shared/registry/reducers/outcome.ts";
-import { newSince, ruleSince, type Moment } from "#shared/registry/reducers/rule.ts";
+import { newSince, ruleSince, type EntryContext } from "#shared/registry/reducers/rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const Name = Type.String({ pattern: `^[\\w-][\\w.-]{0,${INSTANCE_NAME_CHARS_MAX - 1}}$` });
@@ -41,7 +41,7 @@ const GraceS = Type.Integer({ minimum: 0, maximum: INSTANCE_GRACE_S_MAX });
 const GRACE_S_DEFAULT = 120;
 const { system, memory, vcpus, spindles, disks, nics, params, metadata } = INSTANCE_FIELDS;
 const hvparams = () => newSince(3, Type.Optional(InstanceTexts));
-const Said = { uuid: Uuid, term: Count };
+const InstanceTerm = { uuid: Uuid, term: Count };
 
 /** Creates an instance. If `host` is null, the leader chooses one later. */
 const create = ruleSince(
@@ -49,10 +49,10 @@ const create = ruleSince(
   {
     uuid: Uuid,
     name: Name,
-    kind: KnownKind,
+    kind: GatedInstanceKind,
     hvparams: hvparams(),
     ...INSTANCE_FIELDS,
-    disk_template: KnownTemplate,
+    disk_template: GatedDiskTemplate,
     disk_format: newSince(3, Type.Optional(Type.Literal(DiskFormat.const))),
     auto_balance: Type.Boolean(),
     tags: Tags,
@@ -64,23 +64,27 @@ const create = ruleSince(
     secondary: newSince(3, Type.Optional(Peer)),
   },
   (state, command, moment) => {
-    const { uuid, name, kind, host, wanted, auto_balance, memory_room } = command;
+    const { uuid, name, kind, host, wanted: desired, auto_balance, memory_room } = command;
     const format = command.disk_format && { diskFormat: command.disk_format };
-    const wish = fitted({ ...fieldsOf(command), diskTemplate: command.disk_template, ...format });
-    const rule = diskFault({ kind, ...wish });
+    const spec = withRoundedDiskSizes({
+      ...fieldsOf(command),
+      diskTemplate: command.disk_template,
+      ...format,
+    });
+    const rule = validateDiskOptions({ kind, ...spec });
     if (rule !== null) return refuse("bad_request", { field: "disk_template", rule });
-    const twin = state.instances.get(uuid) ?? instanceNamed(state, name);
-    if (twin !== undefined) return refuse("instance_exists", { instance: twin.name });
+    const duplicate = state.instances.get(uuid) ?? instanceNamed(state, name);
+    if (duplicate !== undefined) return refuse("instance_exists", { instance: duplicate.name });
     if (state.instances.size >= INSTANCES_MAX)
       return refuse("limit_reached", { what: "instances", limit: INSTANCES_MAX });
-    const fault =
-      faultIn(state, { uuid, ...wish }) ??
-      misplacedIn(state, { uuid, name, nics: command.nics }) ??
-      mismirroredIn(state, command);
-    if (fault !== null) return fault;
-    const closed = host === null ? null : whyClosed(state, name, host);
-    if (closed !== null) return closed;
-    if (host !== null && wish.memory.max + memoryOn(state, host) > (memory_room ?? Infinity)) {
+    const error =
+      validateInstance(state, { uuid, ...spec }) ??
+      checkAddresses(state, { uuid, name, nics: command.nics }) ??
+      validateMirroring(state, command);
+    if (error !== null) return error;
+    const hostError = host === null ? null : checkHostInService(state, name, host);
+    if (hostError !== null) return hostError;
+    if (host !== null && spec.memory.max + memoryOn(state, host) > (memory_room ?? Infinity)) {
       const reason = `${nameOf(state, host)} has been given other instances meanwhile`;
       return refuse("no_host_fits", { instance: name, reasons: [reason] });
     }
@@ -89,10 +93,10 @@ const create = ruleSince(
       uuid,
       name,
       kind,
-      ...wish,
+      ...spec,
       autoBalance: auto_balance,
       tags: [...new Set(command.tags)].toSorted(byText),
-      wanted,
+      wanted: desired,
       started: index,
       restarted: 0,
       graceS: GRACE_S_DEFAULT,
@@ -130,48 +134,49 @@ const change = ruleSince(
   },
   (state, command, moment) => {
     const { uuid, auto_balance } = command;
-    const known = state.instances.get(uuid);
-    if (known === undefined) return missing(uuid);
-    const { autoBalance } = known;
-    const next: Instance = fitted({
-      ...known,
+    const existing = state.instances.get(uuid);
+    if (existing === undefined) return instanceNotFound(uuid);
+    const { autoBalance } = existing;
+    const next: Instance = withRoundedDiskSizes({
+      ...existing,
       ...fieldsOf(command),
       autoBalance: auto_balance ?? autoBalance,
     });
-    const fault = faultIn(state, next) ?? (command.nics === undefined ? null : misplacedIn(state, next));
-    if (fault !== null) return fault;
-    for (const { uuid: disk, size } of known.disks) {
-      const kept = next.disks.find((one) => one.uuid === disk);
-      const isInUse = known.wanted === "up" && !INSTANCE_KINDS[known.kind].isMachine;
-      if (kept === undefined && isInUse) return marked(known, "take a disk from");
-      if (kept !== undefined && kept.size < size)
+    const error =
+      validateInstance(state, next) ?? (command.nics === undefined ? null : checkAddresses(state, next));
+    if (error !== null) return error;
+    for (const { uuid: disk, size } of existing.disks) {
+      const updatedDisk = next.disks.find((one) => one.uuid === disk);
+      const isInUse = existing.wanted === "up" && !INSTANCE_KINDS[existing.kind].isMachine;
+      if (updatedDisk === undefined && isInUse) return desiredStateConflict(existing, "take a disk from");
+      if (updatedDisk !== undefined && updatedDisk.size < size)
         return refuse("change_refused", {
-          what: `shrink a disk of ${known.name}`,
+          what: `shrink a disk of ${existing.name}`,
           reason: "disks only grow",
         });
     }
-    if (canonicalJson(next) === canonicalJson(known)) return done([]);
-    return done([put(state, next, moment)]);
+    if (canonicalJson(next) === canonicalJson(existing)) return done([]);
+    return done([putInstance(state, next, moment)]);
   },
 );
 
 const rename = ruleSince(2, { uuid: Uuid, name: Name }, (state, { uuid, name }, moment) => {
-  const known = state.instances.get(uuid);
-  if (known === undefined) return missing(uuid);
-  if (known.wanted === "up") return marked(known, "rename");
+  const existing = state.instances.get(uuid);
+  if (existing === undefined) return instanceNotFound(uuid);
+  if (existing.wanted === "up") return desiredStateConflict(existing, "rename");
   const holder = instanceNamed(state, name);
   if (holder !== undefined && holder.uuid !== uuid)
     return refuse("instance_exists", { instance: holder.name });
-  return done(name === known.name ? [] : [put(state, { ...known, name }, moment)]);
+  return done(name === existing.name ? [] : [putInstance(state, { ...existing, name }, moment)]);
 });
 
 /** Starts an instance, including one that exited by itself. A running instance is unaffected. */
 const start = ruleSince(2, { uuid: Uuid }, (state, { uuid }, moment) => {
-  const known = state.instances.get(uuid);
-  if (known === undefined) return missing(uuid);
-  if (known.deleting) return refuse("instance_not_found", { instance: known.name });
-  if (known.wanted === "offline") return marked(known, "start");
-  return done([put(state, { ...known, wanted: "up", started: moment.index }, moment)]);
+  const existing = state.instances.get(uuid);
+  if (existing === undefined) return instanceNotFound(uuid);
+  if (existing.deleting) return refuse("instance_not_found", { instance: existing.name });
+  if (existing.wanted === "offline") return desiredStateConflict(existing, "start");
+  return done([putInstance(state, { ...existing, wanted: "up", started: moment.index }, moment)]);
 });
 
 /** Sets the desired state to `offline` if requested, else to `down`, even from `offline`. */
@@ -179,10 +184,16 @@ const stop = ruleSince(
   2,
   { uuid: Uuid, grace_s: Type.Optional(GraceS), offline: Type.Optional(Type.Boolean()) },
   (state, { uuid, grace_s: graceS = GRACE_S_DEFAULT, offline = false }, moment) => {
-    const known = state.instances.get(uuid);
-    if (known === undefined) return missing(uuid);
-    if (offline && known.wanted === "up") return marked(known, "take offline");
-    return done([put(state, { ...unmoved(known), wanted: offline ? "offline" : "down", graceS }, moment)]);
+    const existing = state.instances.get(uuid);
+    if (existing === undefined) return instanceNotFound(uuid);
+    if (offline && existing.wanted === "up") return desiredStateConflict(existing, "take offline");
+    return done([
+      putInstance(
+        state,
+        { ...withoutMigration(existing), wanted: offline ? "offline" : "down", graceS },
+        moment,
+      ),
+    ]);
   },
 );
 
@@ -190,10 +201,12 @@ const restart = ruleSince(
   2,
   { uuid: Uuid, grace_s: Type.Optional(GraceS) },
   (state, { uuid, grace_s: graceS = GRACE_S_DEFAULT }, moment) => {
-    const known = state.instances.get(uuid);
-    if (known === undefined) return missing(uuid);
-    if (known.wanted !== "up") return marked(known, "restart");
-    return done([put(state, { ...unmoved(known), restarted: moment.index, graceS }, moment)]);
+    const existing = state.instances.get(uuid);
+    if (existing === undefined) return instanceNotFound(uuid);
+    if (existing.wanted !== "up") return desiredStateConflict(existing, "restart");
+    return done([
+      putInstance(state, { ...withoutMigration(existing), restarted: moment.index, graceS }, moment),
+    ]);
   },
 );
 
@@ -210,22 +223,24 @@ const reinstall = ruleSince(
     keep_data: newSince(4, Type.Optional(Type.Literal(true))),
   },
   (state, { uuid, keep_data: keepsData = false, ...changes }, moment) => {
-    const known = state.instances.get(uuid);
-    if (known === undefined) return missing(uuid);
-    if (known.wanted === "up") return marked(known, "reinstall");
-    const replica = known.replica && { replica: newReplica(known.replica.host, moment) };
-    const emptied = keepsData && known.disks.length > 1 ? {} : { made: false, source: null };
-    const anew = { installed: moment.index, ...emptied, ...replica };
-    const { system: runs = known.system, params: told = known.params } = changes;
-    return done([put(state, { ...known, system: runs, params: told, ...anew }, moment)]);
+    const existing = state.instances.get(uuid);
+    if (existing === undefined) return instanceNotFound(uuid);
+    if (existing.wanted === "up") return desiredStateConflict(existing, "reinstall");
+    const replica = existing.replica && { replica: newReplica(existing.replica.host, moment) };
+    const emptied = keepsData && existing.disks.length > 1 ? {} : { made: false, source: null };
+    const reinstalled = { installed: moment.index, ...emptied, ...replica };
+    const { system: newSystem = existing.system, params: newParams = existing.params } = changes;
+    return done([
+      putInstance(state, { ...existing, system: newSystem, params: newParams, ...reinstalled }, moment),
+    ]);
   },
 );
 
 /** Submitted by the waiting job once the host has created the instance's disks. */
-const made = ruleSince(2, { uuid: Uuid }, (state, { uuid }, moment) => {
-  const known = state.instances.get(uuid);
-  if (known === undefined) return missing(uuid);
-  return done(known.made ? [] : [put(state, { ...known, made: true }, moment)]);
+const markDisksCreated = ruleSince(2, { uuid: Uuid }, (state, { uuid }, moment) => {
+  const existing = state.instances.get(uuid);
+  if (existing === undefined) return instanceNotFound(uuid);
+  return done(existing.made ? [] : [putInstance(state, { ...existing, made: true }, moment)]);
 });
 
 /**
@@ -234,19 +249,21 @@ const made = ruleSince(2, { uuid: Uuid }, (state, { uuid }, moment) => {
  */
 const drop = ruleSince(2, { uuid: Uuid, force: Type.Optional(Type.Boolean()) }, (state, command, moment) => {
   const { uuid, force = false } = command;
-  const known = state.instances.get(uuid);
-  if (known === undefined) return missing(uuid);
-  const holder = known.host ?? (known.released ? null : known.former);
+  const existing = state.instances.get(uuid);
+  if (existing === undefined) return instanceNotFound(uuid);
+  const holder = existing.host ?? (existing.released ? null : existing.former);
   if (force || holder === null || !state.members.has(holder)) return done([remove(state, uuid)]);
-  if (known.deleting) return done([]);
-  const stays = known.host === null ? owned(known, holder, moment) : {};
-  return done([put(state, { ...unmoved(known), ...stays, wanted: "down", deleting: true }, moment)]);
+  if (existing.deleting) return done([]);
+  const stays = existing.host === null ? hostAssignment(existing, holder, moment) : {};
+  return done([
+    putInstance(state, { ...withoutMigration(existing), ...stays, wanted: "down", deleting: true }, moment),
+  ]);
 });
 
 /** Submitted by the instance's host once it has removed all of the instance's data. */
-const deleted = ruleSince(2, Said, (state, { uuid, term }) => {
-  const known = state.instances.get(uuid);
-  if (known?.term !== term || known.deleting === undefined) return outdated(uuid);
+const deleted = ruleSince(2, InstanceTerm, (state, { uuid, term }) => {
+  const existing = state.instances.get(uuid);
+  if (existing?.term !== term || existing.deleting === undefined) return staleInstance(uuid);
   return done([remove(state, uuid)]);
 });
 
@@ -258,57 +275,65 @@ const release = ruleSince(
   2,
   { uuid: Uuid, next: Type.Union([Peer, Type.Null()]), term: Type.Optional(Count) },
   (state, { uuid, next, term }, moment) => {
-    const known = state.instances.get(uuid);
-    if (known === undefined) return missing(uuid);
-    if (known.term !== (term ?? known.term) || known.deleting) return outdated(uuid);
-    const closed = next === null ? null : whyNotOn(state, known, next);
-    if (closed !== null) return closed;
-    if (known.host === null) {
-      const now = known.released && next !== null ? owned(known, next, moment) : { next };
-      return done([put(state, { ...known, ...now }, moment)]);
+    const existing = state.instances.get(uuid);
+    if (existing === undefined) return instanceNotFound(uuid);
+    if (existing.term !== (term ?? existing.term) || existing.deleting) return staleInstance(uuid);
+    const hostError = next === null ? null : checkCanMoveTo(state, existing, next);
+    if (hostError !== null) return hostError;
+    if (existing.host === null) {
+      const now = existing.released && next !== null ? hostAssignment(existing, next, moment) : { next };
+      return done([putInstance(state, { ...existing, ...now }, moment)]);
     }
-    if (known.host === next) return done([]);
-    const asked = { host: null, former: known.host, next, released: false, term: moment.index };
-    return done([put(state, { ...unmoved(known), ...asked }, moment)]);
+    if (existing.host === next) return done([]);
+    const releasing = { host: null, former: existing.host, next, released: false, term: moment.index };
+    return done([putInstance(state, { ...withoutMigration(existing), ...releasing }, moment)]);
   },
 );
 
 /** Submitted by the previous host: the instance has stopped and will not restart there unless reassigned. */
-const released = ruleSince(2, Said, (state, { uuid, term }, moment) => {
-  const known = state.instances.get(uuid);
-  const former = known?.host ?? known?.former ?? null;
-  if (known?.term !== term || known.released || former === null) return outdated(uuid);
-  const { next } = known;
-  if (next === null && !isPinned(known)) {
+const released = ruleSince(2, InstanceTerm, (state, { uuid, term }, moment) => {
+  const existing = state.instances.get(uuid);
+  const former = existing?.host ?? existing?.former ?? null;
+  if (existing?.term !== term || existing.released || former === null) return staleInstance(uuid);
+  const { next } = existing;
+  if (next === null && !isPinned(existing)) {
     const free = { host: null, former, next, released: true, term: moment.index };
-    return done([put(state, { ...unmoved(known), ...free }, moment)]);
+    return done([putInstance(state, { ...withoutMigration(existing), ...free }, moment)]);
   }
   // If the next host can no longer take the instance, it stays on the previous one.
-  const taker = next !== null && whyNotOn(state, known, next) === null ? next : former;
-  const holds = known.source ?? former;
-  const source = isPinned(known) && known.made && holds !== taker ? holds : null;
-  return done([put(state, { ...unmoved(known), ...owned(known, taker, moment), former, source }, moment)]);
+  const newHost = next !== null && checkCanMoveTo(state, existing, next) === null ? next : former;
+  const diskHost = existing.source ?? former;
+  const source = isPinned(existing) && existing.made && diskHost !== newHost ? diskHost : null;
+  return done([
+    putInstance(
+      state,
+      { ...withoutMigration(existing), ...hostAssignment(existing, newHost, moment), former, source },
+      moment,
+    ),
+  ]);
 });
 
 /** Submitted by the leader to assign a host, once no host can still be running the instance. */
-const place = ruleSince(2, { ...Said, host: Peer }, (state, { uuid, term, host }, moment) => {
-  const known = state.instances.get(uuid);
-  if (known?.term !== term || known.host !== null || known.deleting) return outdated(uuid);
-  const closed = whyNotOn(state, known, host);
-  if (closed !== null) return closed;
-  const holds = known.source ?? known.former;
-  if (isPinned(known) && known.made && holds !== null && holds !== host) {
-    const reason = `its disks are on ${nameOf(state, holds)}`;
-    return refuse("change_refused", { what: `start ${known.name} on ${nameOf(state, host)}`, reason });
+const place = ruleSince(2, { ...InstanceTerm, host: Peer }, (state, { uuid, term, host }, moment) => {
+  const existing = state.instances.get(uuid);
+  if (existing?.term !== term || existing.host !== null || existing.deleting) return staleInstance(uuid);
+  const hostError = checkCanMoveTo(state, existing, host);
+  if (hostError !== null) return hostError;
+  const diskHost = existing.source ?? existing.former;
+  if (isPinned(existing) && existing.made && diskHost !== null && diskHost !== host) {
+    const reason = `its disks are on ${nameOf(state, diskHost)}`;
+    return refuse("change_refused", { what: `start ${existing.name} on ${nameOf(state, host)}`, reason });
   }
-  return done([put(state, { ...known, ...owned(known, host, moment), source: null }, moment)]);
+  return done([
+    putInstance(state, { ...existing, ...hostAssignment(existing, host, moment), source: null }, moment),
+  ]);
 });
 
 /** Submitted by the new host once all disks have arrived; the source may then delete its copies. */
-const arrived = ruleSince(2, Said, (state, { uuid, term }, moment) => {
-  const known = state.instances.get(uuid);
-  if (known?.term !== term || known.host === null) return outdated(uuid);
-  return done([put(state, { ...known, source: null }, moment)]);
+const arrived = ruleSince(2, InstanceTerm, (state, { uuid, term }, moment) => {
+  const existing = state.instances.get(uuid);
+  if (existing?.term !== term || existing.host === null) return staleInstance(uuid);
+  return done([putInstance(state, { ...existing, source: null }, moment)]);
 });
 
 export const instanceRules = {
@@ -319,7 +344,7 @@ export const instanceRules = {
   "instance.stop": stop,
   "instance.restart": restart,
   "instance.reinstall": reinstall,
-  "instance.made": made,
+  "instance.made": markDisksCreated,
   "instance.delete": drop,
   "instance.deleted": deleted,
   "instance.release": release,
@@ -338,47 +363,47 @@ function fieldsOf<C extends Partial<Fields>>(command: C): Pick<C, keyof C & keyo
 }
 
 /** Cancels any live migration: the instance stops on its current host, and transferred state is discarded. */
-export function unmoved({ migration: _ended, cameBy: _over, ...instance }: Instance): Instance {
+export function withoutMigration({ migration: _ended, cameBy: _over, ...instance }: Instance): Instance {
   return instance;
 }
 
 /**
  * Returns the fields that assign an instance to `host`. If that host held the disk replica, the two hosts swap roles.
  */
-export function owned(instance: Instance, host: MemberId, { index }: Moment) {
+export function hostAssignment(instance: Instance, host: MemberId, { index }: EntryContext) {
   const { replica } = instance;
-  const swapped = replica?.host === host && { ...replica, host: holderOf(instance) ?? host, epoch: index };
+  const swapped = replica?.host === host && { ...replica, host: diskOwnerOf(instance) ?? host, epoch: index };
   return { host, next: null, released: false, term: index, ...(swapped && { replica: swapped }) };
 }
 
-export function newReplica(host: MemberId, { index }: Moment): Replica {
+export function newReplica(host: MemberId, { index }: EntryContext): Replica {
   return { host, state: "behind", epoch: index, madeAt: index };
 }
 
-function mismirroredIn(
+function validateMirroring(
   state: RegistryState,
-  wish: Pick<Instance, "name" | "kind" | "host"> & {
+  spec: Pick<Instance, "name" | "kind" | "host"> & {
     readonly disk_template: Instance["diskTemplate"];
     readonly secondary?: MemberId;
   },
 ): Refused | null {
-  const { name, kind, host, secondary } = wish;
+  const { name, kind, host, secondary } = spec;
   const wrong = (rule: string) => refuse("bad_request", { field: "disk_template", rule });
-  if (!DISK_TEMPLATES[wish.disk_template].isMirrored)
+  if (!DISK_TEMPLATES[spec.disk_template].isMirrored)
     return secondary === undefined ? null : wrong("only drbd has a secondary host");
   if (!INSTANCE_KINDS[kind].isMachine) return wrong("drbd is for virtual machines");
   if (host === null || secondary === undefined || secondary === host) return wrong("drbd needs two hosts");
-  return whyClosed(state, name, secondary);
+  return checkHostInService(state, name, secondary);
 }
 
 /** Why a host cannot take this instance; null when it can. */
-export function whyNotOn(state: RegistryState, instance: Instance, peer: MemberId): Refused | null {
-  const lack = whyWithoutDisks(instance, peer);
-  if (lack === null) return whyClosed(state, instance.name, peer);
+export function checkCanMoveTo(state: RegistryState, instance: Instance, peer: MemberId): Refused | null {
+  const lack = missingReplicaReason(instance, peer);
+  if (lack === null) return checkHostInService(state, instance.name, peer);
   return refuse("no_host_fits", { instance: instance.name, reasons: [`${nameOf(state, peer)} ${lack}`] });
 }
 
-function faultIn(
+function validateInstance(
   { level }: RegistryState,
   { uuid, memory, disks, diskTemplate }: Pick<Instance, "uuid" | "memory" | "disks" | "diskTemplate">,
 ) {
@@ -394,17 +419,17 @@ function faultIn(
 }
 
 /** Rechecks NIC addresses at apply time, since two instances may request the same one concurrently. */
-function misplacedIn(
+function checkAddresses(
   state: RegistryState,
   instance: Pick<Instance, "uuid" | "name" | "nics">,
 ): Refused | null {
-  const reason = addressFault(state, instance);
+  const reason = validateNicAddresses(state, instance);
   const what = `connect ${instance.name}`;
   return reason === null ? null : refuse("change_refused", { what, reason });
 }
 
 /** Returns why a host accepts no instances; null if it is in service. */
-export function whyClosed(state: RegistryState, instance: string, peer: MemberId): Refused | null {
+export function checkHostInService(state: RegistryState, instance: string, peer: MemberId): Refused | null {
   const member = state.members.get(peer);
   if (member === undefined) return refuse("member_not_found", { peer });
   const { name, status, outOfService } = member;
@@ -416,12 +441,12 @@ export function whyClosed(state: RegistryState, instance: string, peer: MemberId
 function memoryOn({ instances }: RegistryState, host: MemberId): number {
   let sum = 0;
   for (const one of instances.values())
-    if (one.wanted !== "offline" && (placeOf(one) === host || one.migration?.to === host))
+    if (one.wanted !== "offline" && (assignedHostOf(one) === host || one.migration?.to === host))
       sum += one.memory.max;
   return sum;
 }
 
-export function put(state: RegistryState, instance: Instance, { at }: Moment): Touched {
+export function putInstance(state: RegistryState, instance: Instance, { at }: EntryContext): Touched {
   state.instances.set(instance.uuid, { ...instance, changedAt: at });
   return { topic: "instances", op: "set", id: instance.uuid };
 }
@@ -431,15 +456,15 @@ function remove(state: RegistryState, uuid: string): Touched {
   return { topic: "instances", op: "delete", id: uuid };
 }
 
-export function missing(instance: string): Refused {
+export function instanceNotFound(instance: string): Refused {
   return refuse("instance_not_found", { instance });
 }
 
-function marked({ name, wanted }: Instance, what: string): Refused {
-  return refuse("instance_marked", { instance: name, wanted, what });
+function desiredStateConflict({ name, wanted: desired }: Instance, what: string): Refused {
+  return refuse("instance_marked", { instance: name, wanted: desired, what });
 }
 
-export function outdated(uuid: string): Refused {
+export function staleInstance(uuid: string): Refused {
   const reason = "it has changed since";
   return refuse("change_refused", { what: `say who runs the instance ${uuid}`, reason });
 }

@@ -1,7 +1,7 @@
 import { Type } from "typebox";
 
 import { JOB_FILTER_CHARS_MAX, JOB_FILTERS_MAX, JOBS_RUNNING_MAX } from "#shared/registry/limits.ts";
-import { predicateFault } from "#shared/registry/queries/job-filters.ts";
+import { validateJobPredicates } from "#shared/registry/queries/job-filters.ts";
 import { Count, Uuid } from "#shared/registry/records/fields.ts";
 import { FilterAction, JobPredicate } from "#shared/registry/records/job-filter.ts";
 import { Reason } from "#shared/registry/records/job.ts";
@@ -22,8 +22,8 @@ const setFilter = ruleSince(
   (state, { uuid, priority, predicates, action, most = JOBS_RUNNING_MAX, reason = [] }) => {
     if (JSON.stringify(predicates).length > JOB_FILTER_CHARS_MAX)
       return refuse("too_large", { what: "a filter", limit_bytes: JOB_FILTER_CHARS_MAX });
-    const fault = predicateFault(predicates);
-    if (fault !== null) return refuse("bad_request", { field: "predicates", rule: fault });
+    const error = validateJobPredicates(predicates);
+    if (error !== null) return refuse("bad_request", { field: "predicates", rule: error });
     if (!state.jobFilters.has(uuid) && state.jobFilters.size >= JOB_FILTERS_MAX)
       return refuse("limit_reached", { what: "filters", limit: JOB_FILTERS_MAX });
     const watermark = state.nextJobId - 1;

@@ -1,42 +1,49 @@
 import { canonicalJson } from "#shared/lib/order.ts";
 import { dropJob, jobIndex, setJob } from "#shared/registry/job-index.ts";
 import { JOBS_CHARS_MAX, JOBS_MAX } from "#shared/registry/limits.ts";
-import { nextMove, type Move } from "#shared/registry/queries/jobs.ts";
+import { nextJobTransition, type JobTransition } from "#shared/registry/queries/jobs.ts";
 import { hasEnded, type Job } from "#shared/registry/records/job.ts";
-import { ended, failed, givenUp, logged, proceed, type Shift } from "#shared/registry/reducers/job-run.ts";
-import { spending, spent } from "#shared/registry/reducers/job-times.ts";
+import {
+  endJob,
+  failJob,
+  jobAbandonedError,
+  appendJobLog,
+  advanceJob,
+  type JobContext,
+} from "#shared/registry/reducers/job-run.ts";
+import { startPhase, endPhase } from "#shared/registry/reducers/job-times.ts";
 
 /** Advances all jobs in queue order, as far as one log entry's budget allows. */
-export function settle(shift: Shift): void {
-  while (shift.left > 0) {
-    const move = nextMove(shift.state);
+export function advanceJobs(context: JobContext): void {
+  while (context.budget > 0) {
+    const move = nextJobTransition(context.state);
     if (move === null) return;
-    shift.left -= 1;
-    put(shift, moved(shift, move));
+    context.budget -= 1;
+    putJob(context, applyTransition(context, move));
   }
 }
 
-function moved(shift: Shift, { job, verdict }: Move): Job {
-  const { at } = shift.moment;
+function applyTransition(context: JobContext, { job, verdict }: JobTransition): Job {
+  const { at } = context.moment;
   switch (verdict.kind) {
     case "goes_on":
-      return proceed(shift, job);
+      return advanceJob(context, job);
     case "begins":
-      return proceed(shift, { ...spent(job, at), status: "running", startedAt: at });
+      return advanceJob(context, { ...endPhase(job, at), status: "running", startedAt: at });
     case "canceled":
-      return ended(logged(job, 0, [verdict.reason], at), "canceled", at);
+      return endJob(appendJobLog(job, 0, [verdict.reason], at), "canceled", at);
     case "fails":
-      return failed(job, 0, givenUp(job, verdict.reason), at);
+      return failJob(job, 0, jobAbandonedError(job, verdict.reason), at);
     case "queued":
     case "waiting": {
       const ops = job.ops.map((op) => ({ ...op, status: verdict.kind }));
-      return { ...spending(job, verdict.cause, at), status: verdict.kind, ops };
+      return { ...startPhase(job, verdict.cause, at), status: verdict.kind, ops };
     }
   }
 }
 
 /** Stores a job after a canonical JSON round trip, so that all agents serve identical bytes. */
-export function put({ state, touched }: Pick<Shift, "state" | "touched">, job: Job): void {
+export function putJob({ state, touched }: Pick<JobContext, "state" | "touched">, job: Job): void {
   const text = canonicalJson(job);
   const record = JSON.parse(text) as Job;
   setJob(state.jobs, { ...record, size: text.length });
@@ -44,7 +51,7 @@ export function put({ state, touched }: Pick<Shift, "state" | "touched">, job: J
 }
 
 /** Evicts the oldest finished jobs until one more fits. */
-export function forgetOld({ state, touched }: Shift): void {
+export function evictFinishedJobs({ state, touched }: JobContext): void {
   const { jobs } = state;
   // IDs only increase and snapshots store them in order, so every agent iterates oldest first.
   for (const job of jobs.values()) {

@@ -2,7 +2,7 @@ import type { Refusal } from "#shared/errors/kinds.ts";
 import { canonicalJson } from "#shared/lib/order.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import { JOB_LOG_CHARS_MAX, JOB_LOG_LINES_MAX, JOB_RESULT_CHARS_MAX } from "#shared/registry/limits.ts";
-import { hasHeld, isAwaited, whyNever } from "#shared/registry/queries/jobs.ts";
+import { isConditionMet, isAwaited, unsatisfiableReason } from "#shared/registry/queries/jobs.ts";
 import {
   hasEnded,
   type HostsStep,
@@ -11,71 +11,77 @@ import {
   type JobOp,
   type JobStep,
 } from "#shared/registry/records/job.ts";
-import { causeOf, spending, spent, tookStep, withParts } from "#shared/registry/reducers/job-times.ts";
+import {
+  phaseOfStep,
+  startPhase,
+  endPhase,
+  recordStepDone,
+  recordNodeWaits,
+} from "#shared/registry/reducers/job-times.ts";
 import type { Touched } from "#shared/registry/reducers/outcome.ts";
-import type { Moment, Rule } from "#shared/registry/reducers/rule.ts";
-import { mayOrder } from "#shared/registry/rights.ts";
+import type { EntryContext, Rule } from "#shared/registry/reducers/rule.ts";
+import { maySubmit } from "#shared/registry/rights.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { trialOf } from "#shared/registry/trial.ts";
+import { beginTransaction } from "#shared/registry/trial.ts";
 
 /** Context for advancing jobs within one log entry. */
-export interface Shift {
+export interface JobContext {
   readonly state: RegistryState;
-  readonly moment: Moment;
+  readonly moment: EntryContext;
   readonly ruleOf: (type: string) => Rule | undefined;
   /** Records changed so far. */
   readonly touched: Touched[];
   /** Number of commands that may still start in this log entry; the rest wait for a later one. */
-  left: number;
+  budget: number;
 }
 
-type Taken =
+type StepOutcome =
   | { readonly kind: "done"; readonly result?: unknown }
   | { readonly kind: "failed"; readonly error: Refusal }
   /** The step waits for hosts, a condition or the next log entry. */
   | { readonly kind: "waits"; readonly step: JobStep };
 
 /** Runs a job as far as currently possible and returns its updated record. */
-export function proceed(shift: Shift, job: Job): Job {
-  if (!job.dryRun) return work(shift, job);
-  const trial = trialOf(shift.state);
-  const rehearsed = work({ ...shift, state: trial.state, touched: [], left: Infinity }, job);
-  trial.undo();
-  return rehearsed;
+export function advanceJob(context: JobContext, job: Job): Job {
+  if (!job.dryRun) return runSteps(context, job);
+  const transaction = beginTransaction(context.state);
+  const dryRunJob = runSteps({ ...context, state: transaction.state, touched: [], budget: Infinity }, job);
+  transaction.rollback();
+  return dryRunJob;
 }
 
-function work(shift: Shift, begun: Job): Job {
-  let job = begun;
+function runSteps(context: JobContext, initial: Job): Job {
+  let job = initial;
   for (;;) {
-    const { at } = shift.moment;
-    const place = job.ops.findIndex((op) => !hasEnded(op));
-    const op = job.ops[place];
-    if (op === undefined) return ended(job, "success", at);
+    const { at } = context.moment;
+    const opIndex = job.ops.findIndex((op) => !hasEnded(op));
+    const op = job.ops[opIndex];
+    if (op === undefined) return endJob(job, "success", at);
     const [step, ...rest] = op.steps;
     if (step === undefined) {
-      job = changed(job, place, { ...op, status: "success" });
+      job = withOp(job, opIndex, { ...op, status: "success" });
       continue;
     }
     if (isRollback(step)) {
-      job = changed(job, place, { ...op, steps: rest });
+      job = withOp(job, opIndex, { ...op, steps: rest });
       continue;
     }
     const isCanceling = job.status === "canceling";
-    if (isCanceling && !(job.waits && step.do === "hosts")) return abort(shift, job, place, null);
-    const cause = job.times === undefined ? null : causeOf(shift.state, step, place);
-    const taken = take(shift, job, step);
-    if (taken.kind === "failed")
-      return abort(shift, tookStep(job, cause, at), place, isCanceling ? null : taken.error);
-    if (taken.kind === "waits") {
+    if (isCanceling && !(job.waits && step.do === "hosts")) return abort(context, job, opIndex, null);
+    const cause = job.times === undefined ? null : phaseOfStep(context.state, step, opIndex);
+    const stepOutcome = runStep(context, job, step);
+    if (stepOutcome.kind === "failed")
+      return abort(context, recordStepDone(job, cause, at), opIndex, isCanceling ? null : stepOutcome.error);
+    if (stepOutcome.kind === "waits") {
       const waits = step.do !== "commands";
       const turn = waits && !job.waits ? job.turn + 1 : job.turn;
-      const steps = [taken.step, ...rest];
-      const now = { ...changed(job, place, { ...op, status: job.status, steps }), turn, waits };
-      return cause === null || now.times?.at(-1)?.open === true ? now : spending(now, cause, at);
+      const steps = [stepOutcome.step, ...rest];
+      const now = { ...withOp(job, opIndex, { ...op, status: job.status, steps }), turn, waits };
+      return cause === null || now.times?.at(-1)?.open === true ? now : startPhase(now, cause, at);
     }
-    const result = taken.result === undefined ? op.result : kept(taken.result);
-    const over = changed(job, place, { ...op, status: job.status, result, steps: rest });
-    job = tookStep(withParts(shift.state, { ...over, waits: false }, step, at), cause, at);
+    const result = stepOutcome.result === undefined ? op.result : capResult(stepOutcome.result);
+    const completed = withOp(job, opIndex, { ...op, status: job.status, result, steps: rest });
+    job = recordStepDone(recordNodeWaits(context.state, { ...completed, waits: false }, step, at), cause, at);
   }
 }
 
@@ -83,19 +89,22 @@ function work(shift: Shift, begun: Job): Job {
  * Ends a job whose operation has failed, or is canceled (`error` is null). The commands of the operation's remaining rollback steps run in the same
  * log entry, so no lost host can prevent them. If they succeed, a failed job runs its other rollback steps, which must be lenient, before it ends.
  */
-export function abort(shift: Shift, job: Job, place: number, error: Refusal | null): Job {
-  const { at } = shift.moment;
-  const op = job.ops[place] as JobOp;
+export function abort(context: JobContext, job: Job, opIndex: number, error: Refusal | null): Job {
+  const { at } = context.moment;
+  const op = job.ops[opIndex] as JobOp;
   const rollback = job.dryRun ? [] : op.steps.filter(isRollback);
   const commands = rollback.flatMap((step) => (step.do === "commands" ? step.commands : []));
   // The job may have failed because its user lost the right to write.
-  const isUndone = commands.length > 0 && perform(shift, { ...job, uid: null }, commands).kind === "done";
-  const noted = isUndone ? logged(job, place, ["Rolling back what this operation created."], at) : job;
-  if (error === null) return ended(noted, "canceled", at);
-  if (!isUndone) return failed(job, place, error, at);
+  const isUndone =
+    commands.length > 0 && runCommands(context, { ...job, uid: null }, commands).kind === "done";
+  const noted = isUndone
+    ? appendJobLog(job, opIndex, ["Rolling back what this operation created."], at)
+    : job;
+  if (error === null) return endJob(noted, "canceled", at);
+  if (!isUndone) return failJob(job, opIndex, error, at);
   const cleanup = rollback.filter((step) => step.do !== "commands").map(({ only: _only, ...step }) => step);
   const steps: JobStep[] = [...cleanup, { do: "fail", error }];
-  return work(shift, { ...changed(spent(noted, at), place, { ...op, steps }), waits: false });
+  return runSteps(context, { ...withOp(endPhase(noted, at), opIndex, { ...op, steps }), waits: false });
 }
 
 function isRollback(
@@ -104,7 +113,7 @@ function isRollback(
   return "only" in step && step.only === "rollback";
 }
 
-function take(shift: Shift, job: Job, step: JobStep): Taken {
+function runStep(context: JobContext, job: Job, step: JobStep): StepOutcome {
   switch (step.do) {
     case "answer":
       return { kind: "done", result: step.result };
@@ -114,48 +123,54 @@ function take(shift: Shift, job: Job, step: JobStep): Taken {
     case "fail":
       return { kind: "failed", error: step.error };
     case "commands":
-      return shift.left > 0 ? perform(shift, job, step.commands) : { kind: "waits", step };
+      return context.budget > 0 ? runCommands(context, job, step.commands) : { kind: "waits", step };
     case "until": {
-      if (job.dryRun || step.conditions.every((condition) => hasHeld(shift.state, condition)))
+      if (job.dryRun || step.conditions.every((condition) => isConditionMet(context.state, condition)))
         return { kind: "done" };
-      const reason = whyNever(shift.state, step.conditions);
-      return reason === null ? { kind: "waits", step } : { kind: "failed", error: givenUp(job, reason) };
+      const reason = unsatisfiableReason(context.state, step.conditions);
+      return reason === null
+        ? { kind: "waits", step }
+        : { kind: "failed", error: jobAbandonedError(job, reason) };
     }
     case "hosts":
-      return job.dryRun ? { kind: "done" } : gather(shift.state, job, step);
+      return job.dryRun ? { kind: "done" } : collectTaskOutcomes(context.state, job, step);
   }
 }
 
 /** Applies a step's commands atomically. */
-function perform(shift: Shift, job: Job, commands: readonly { readonly type: string }[]): Taken {
-  const { state, moment, ruleOf } = shift;
+function runCommands(
+  context: JobContext,
+  job: Job,
+  commands: readonly { readonly type: string }[],
+): StepOutcome {
+  const { state, moment, ruleOf } = context;
   const user = state.users.get(job.by);
-  const may =
-    user?.uid === job.uid && user.role !== "viewer" && commands.every(({ type }) => mayOrder(user, type));
-  if (job.uid !== null && !may)
+  const isAuthorized =
+    user?.uid === job.uid && user.role !== "viewer" && commands.every(({ type }) => maySubmit(user, type));
+  if (job.uid !== null && !isAuthorized)
     return { kind: "failed", error: { kind: "forbidden", facts: { needs: "write" } } };
-  const trial = trialOf(state);
+  const transaction = beginTransaction(state);
   const touched: Touched[] = [];
   const result: object[] = [];
   for (const command of commands) {
-    shift.left -= 1;
+    context.budget -= 1;
     const rule = ruleOf(command.type);
-    const outcome = rule?.reduce(trial.state, command, moment);
+    const outcome = rule?.reduce(transaction.state, command, moment);
     if (outcome?.ok !== true) {
-      trial.undo();
+      transaction.rollback();
       const unknown: Refusal = { kind: "unknown_command", facts: { type: command.type } };
       return { kind: "failed", error: outcome?.refusal ?? unknown };
     }
     touched.push(...outcome.touched);
     result.push(outcome.value);
   }
-  trial.keep();
-  shift.touched.push(...touched);
+  transaction.commit();
+  context.touched.push(...touched);
   return job.dryRun ? { kind: "done" } : { kind: "done", result };
 }
 
 /** Derives a `hosts` step's outcome from the task results reported so far. */
-function gather(state: RegistryState, job: Job, step: HostsStep): Taken {
+function collectTaskOutcomes(state: RegistryState, job: Job, step: HostsStep): StepOutcome {
   const tasks = step.tasks.map((task) => {
     if (task.outcome !== null || isAwaited(state, job, task.peer)) return task;
     const error: Refusal = { kind: "member_not_found", facts: { peer: task.peer } };
@@ -164,14 +179,14 @@ function gather(state: RegistryState, job: Job, step: HostsStep): Taken {
   if (tasks.some(({ outcome }) => outcome === null)) return { kind: "waits", step: { ...step, tasks } };
   const bad = step.lenient === true ? null : tasks.find(({ outcome }) => outcome?.ok === false)?.outcome;
   if (bad?.ok === false)
-    return { kind: "failed", error: bad.error ?? givenUp(job, "a host has given it up") };
+    return { kind: "failed", error: bad.error ?? jobAbandonedError(job, "a host has given it up") };
   return { kind: "done", result: tasks.map(({ outcome }) => (outcome?.ok === true ? outcome.result : null)) };
 }
 
-export function ended(job: Job, status: JobEnd, at: EpochMs): Job {
+export function endJob(job: Job, status: JobEnd, at: EpochMs): Job {
   const ops = job.ops.map((op) => (hasEnded(op) ? op : { ...op, status, result: null, steps: [] }));
   return {
-    ...spent(job, at),
+    ...endPhase(job, at),
     status,
     ops,
     locks: [],
@@ -182,17 +197,17 @@ export function ended(job: Job, status: JobEnd, at: EpochMs): Job {
 }
 
 /** Fails a job at one operation. Later operations get the status `error` but no error of their own. */
-export function failed(job: Job, place: number, error: Refusal, at: EpochMs): Job {
-  const all = ended(job, "error", at);
-  return changed(all, place, { ...(all.ops[place] as JobOp), error });
+export function failJob(job: Job, opIndex: number, error: Refusal, at: EpochMs): Job {
+  const all = endJob(job, "error", at);
+  return withOp(all, opIndex, { ...(all.ops[opIndex] as JobOp), error });
 }
 
-export function givenUp({ id }: Pick<Job, "id">, reason: string): Refusal {
+export function jobAbandonedError({ id }: Pick<Job, "id">, reason: string): Refusal {
   return { kind: "change_refused", facts: { what: `finish job ${id}`, reason } };
 }
 
 /** Appends lines to a job's log, dropping the oldest beyond `JOB_LOG_LINES_MAX`. */
-export function logged(job: Job, op: number, texts: readonly string[], at: EpochMs): Job {
+export function appendJobLog(job: Job, op: number, texts: readonly string[], at: EpochMs): Job {
   if (texts.length === 0) return job;
   const lines = texts.map((text, i) => ({
     at,
@@ -204,10 +219,10 @@ export function logged(job: Job, op: number, texts: readonly string[], at: Epoch
   return { ...job, log, logged: job.logged + texts.length };
 }
 
-function changed(job: Job, place: number, op: JobOp): Job {
-  return { ...job, ops: job.ops.with(place, op) };
+function withOp(job: Job, opIndex: number, op: JobOp): Job {
+  return { ...job, ops: job.ops.with(opIndex, op) };
 }
 
-function kept(result: unknown): unknown {
+function capResult(result: unknown): unknown {
   return canonicalJson(result).length > JOB_RESULT_CHARS_MAX ? null : result;
 }

@@ -2,49 +2,52 @@ import type { Refusal } from "#shared/errors/kinds.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import { JOB_TIMES_MAX } from "#shared/registry/limits.ts";
-import { partsOf } from "#shared/registry/queries/job-parts.ts";
-import { hasHeld } from "#shared/registry/queries/jobs.ts";
+import { nodeWaitsOf } from "#shared/registry/queries/job-parts.ts";
+import { isConditionMet } from "#shared/registry/queries/jobs.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import type { HostsStep, Job, JobStep, JobTime, TaskOutcome } from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 // Maintains job timelines. Jobs submitted before rules level 3 have no `times` and never get any.
 
-type Cause = Omit<JobTime, "from" | "ms" | "open" | "serial">;
+type PhaseInfo = Omit<JobTime, "from" | "ms" | "open" | "serial">;
 
 /** Ends the job's current phase and starts a new one. */
-export function spending(job: Job, cause: Cause, at: EpochMs): Job {
-  const { times, ...over } = spent(job, at);
+export function startPhase(job: Job, cause: PhaseInfo, at: EpochMs): Job {
+  const { times, ...rest } = endPhase(job, at);
   if (times === undefined) return job;
-  return withTimes(over, [...times, { ...cause, ...from(job, at), open: true }]);
+  return withTimes(rest, [...times, { ...cause, ...from(job, at), open: true }]);
 }
 
 /** Ends the job's current phase, if there is one. */
-export function spent(job: Job, at: EpochMs): Job {
-  const last = openTime(job);
+export function endPhase(job: Job, at: EpochMs): Job {
+  const last = openPhase(job);
   if (last === null) return job;
-  const { open: _open, ...known } = last;
-  return closed({ ...job, times: job.times?.slice(0, -1) ?? [] }, known, at);
+  const { open: _open, ...phase } = last;
+  return addClosedPhase({ ...job, times: job.times?.slice(0, -1) ?? [] }, phase, at);
 }
 
 /** Records a finished step in the job's timeline. */
-export function tookStep(job: Job, cause: Cause | null, at: EpochMs): Job {
+export function recordStepDone(job: Job, cause: PhaseInfo | null, at: EpochMs): Job {
   if (job.times === undefined || cause === null) return job;
-  return openTime(job) === null ? closed(job, { ...cause, ...from(job, at) }, at) : spent(job, at);
+  return openPhase(job) === null
+    ? addClosedPhase(job, { ...cause, ...from(job, at) }, at)
+    : endPhase(job, at);
 }
 
 /** Adds timeline entries for the elastic nodes that a finished step waited for. */
-export function withParts(state: Readonly<RegistryState>, job: Job, step: JobStep, at: EpochMs): Job {
+export function recordNodeWaits(state: Readonly<RegistryState>, job: Job, step: JobStep, at: EpochMs): Job {
   if (job.times === undefined) return job;
-  const { from: begun = 0 } = openTime(job) ?? from(job, at);
-  return partsOf(state, step, { since: job.receivedAt + begun, at }).reduce<Job>(
-    (with_, { overAt, ...part }) => closed(with_, { ...part, ...(begun > 0 && { from: begun }) }, overAt),
+  const { from: startMs = 0 } = openPhase(job) ?? from(job, at);
+  return nodeWaitsOf(state, step, { since: job.receivedAt + startMs, at }).reduce<Job>(
+    (updated, { overAt, ...part }) =>
+      addClosedPhase(updated, { ...part, ...(startMs > 0 && { from: startMs }) }, overAt),
     job,
   );
 }
 
 /** Records a host's result in the current phase, which retains the first failed task or else the last to finish. */
-export function answered(
+export function recordTaskOutcome(
   state: Readonly<RegistryState>,
   job: Job,
   { tasks, lenient }: HostsStep,
@@ -54,9 +57,9 @@ export function answered(
     ran,
   }: { readonly task: number; readonly outcome: TaskOutcome; readonly ran?: number | undefined },
 ): Job {
-  const last = openTime(job);
-  const bad = tasks.findIndex((one) => one.outcome?.ok === false);
-  if (last === null || (bad !== -1 && (outcome.ok || bad < task))) return job;
+  const last = openPhase(job);
+  const firstFailed = tasks.findIndex((one) => one.outcome?.ok === false);
+  if (last === null || (firstFailed !== -1 && (outcome.ok || firstFailed < task))) return job;
   const { ran: _ran, error: _error, ...rest } = last;
   const now: JobTime = {
     ...rest,
@@ -64,22 +67,22 @@ export function answered(
     ...(ran === undefined ? {} : { ran }),
     ...(lenient === true && !outcome.ok && outcome.error !== null ? { error: outcome.error } : {}),
   };
-  return remarked(job, now);
+  return replaceOpenPhase(job, now);
 }
 
 /** Records that another host restarts a failed host's task. */
-export function takenOver(state: Readonly<RegistryState>, job: Job, from: MemberId, at: EpochMs): Job {
-  const last = openTime(job);
+export function recordTakeover(state: Readonly<RegistryState>, job: Job, from: MemberId, at: EpochMs): Job {
+  const last = openPhase(job);
   if (last === null) return job;
   const { from: _from, open: _open, ...cause } = last;
   const host = nameOf(state, from);
   const error: Refusal = { kind: "peer_unreachable", facts: { peer: host } };
-  return spending(remarked(job, { ...last, host, error }), cause, at);
+  return startPhase(replaceOpenPhase(job, { ...last, host, error }), cause, at);
 }
 
 /** Describes a step for the timeline; null for steps that do no work. */
-export function causeOf(state: Readonly<RegistryState>, step: JobStep, place: number): Cause | null {
-  const op = place === 0 ? {} : { op: place };
+export function phaseOfStep(state: Readonly<RegistryState>, step: JobStep, index: number): PhaseInfo | null {
+  const op = index === 0 ? {} : { op: index };
   switch (step.do) {
     case "answer":
     case "fail":
@@ -98,7 +101,7 @@ export function causeOf(state: Readonly<RegistryState>, step: JobStep, place: nu
       };
     case "until": {
       const { conditions } = step;
-      const awaited = conditions.find((one) => !hasHeld(state, one)) ?? conditions[0];
+      const awaited = conditions.find((one) => !isConditionMet(state, one)) ?? conditions[0];
       if (awaited === undefined) return { do: "until", ...op };
       const { topic, id, is } = awaited;
       return { do: "until", on: `${topic}/${id}`, ...("gone" in is ? {} : { field: is.field }), ...op };
@@ -110,31 +113,31 @@ function from({ receivedAt }: Job, at: EpochMs): Pick<JobTime, "from"> {
   return at > receivedAt ? { from: at - receivedAt } : {};
 }
 
-function openTime({ times }: Job): JobTime | null {
+function openPhase({ times }: Job): JobTime | null {
   const last = times?.at(-1);
   return last?.open === true ? last : null;
 }
 
-function remarked(job: Job, now: JobTime): Job {
+function replaceOpenPhase(job: Job, now: JobTime): Job {
   return { ...job, times: job.times?.with(-1, now) ?? [] };
 }
 
 /** Inserts a phase that ended at `at`, before the open phase. */
-function closed(job: Job, known: JobTime, at: EpochMs): Job {
+function addClosedPhase(job: Job, phase: JobTime, at: EpochMs): Job {
   const { times = [], receivedAt, logged } = job;
-  const open = openTime(job);
+  const open = openPhase(job);
   const before = open === null ? times : times.slice(0, -1);
   const after = open === null ? [] : [open];
-  const ms = at - receivedAt - (known.from ?? 0);
-  if (ms <= 0) return withTimes(job, [...before, known, ...after]);
+  const ms = at - receivedAt - (phase.from ?? 0);
+  if (ms <= 0) return withTimes(job, [...before, phase, ...after]);
   const serial = logged + 1;
-  return { ...withTimes(job, [...before, { ...known, ms, serial }, ...after]), logged: serial };
+  return { ...withTimes(job, [...before, { ...phase, ms, serial }, ...after]), logged: serial };
 }
 
 /** Sets the timeline, dropping the shortest phase beyond `JOB_TIMES_MAX`. */
 function withTimes(job: Omit<Job, "times">, times: readonly JobTime[]): Job {
   if (times.length <= JOB_TIMES_MAX) return { ...job, times: [...times] };
   const shortest = Math.min(...times.map(({ ms = 0, open }) => (open === true ? Infinity : ms)));
-  const place = times.findIndex(({ ms = 0, open }) => open !== true && ms === shortest);
-  return { ...job, times: times.toSpliced(place, 1) };
+  const index = times.findIndex(({ ms = 0, open }) => open !== true && ms === shortest);
+  return { ...job, times: times.toSpliced(index, 1) };
 }

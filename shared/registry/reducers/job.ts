@@ -4,7 +4,7 @@ import type { Refusal } from "#shared/errors/kinds.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { jobIndex, setJob } from "#shared/registry/job-index.ts";
 import {
-  JOB_ANSWER_CHARS_MAX,
+  JOB_RESPONSE_CHARS_MAX,
   JOB_CHARS_MAX,
   JOB_COMMANDS_MAX,
   JOB_DEPENDS_MAX,
@@ -19,11 +19,11 @@ import {
   MEMBERS_MAX,
 } from "#shared/registry/limits.ts";
 import { Expectation } from "#shared/registry/envelope.ts";
-import { awaitedStep, endsAtOnce, isAtWork } from "#shared/registry/queries/jobs.ts";
+import { awaitedStep, finishesOnSubmit, isJobRunning } from "#shared/registry/queries/jobs.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import { Count, Peer, UserName } from "#shared/registry/records/fields.ts";
 import {
-  AnswerStep,
+  ResultStep,
   CommandsStep,
   Dependency,
   FailStep,
@@ -40,22 +40,34 @@ import {
   TaskOutcome,
   UntilStep,
 } from "#shared/registry/records/job.ts";
-import { forgetOld, put, settle } from "#shared/registry/reducers/job-queue.ts";
-import { abort, ended, givenUp, logged, proceed, type Shift } from "#shared/registry/reducers/job-run.ts";
-import { answered, spent, takenOver, withParts } from "#shared/registry/reducers/job-times.ts";
+import { evictFinishedJobs, putJob, advanceJobs } from "#shared/registry/reducers/job-queue.ts";
+import {
+  abort,
+  endJob,
+  jobAbandonedError,
+  appendJobLog,
+  advanceJob,
+  type JobContext,
+} from "#shared/registry/reducers/job-run.ts";
+import {
+  recordTaskOutcome,
+  endPhase,
+  recordTakeover,
+  recordNodeWaits,
+} from "#shared/registry/reducers/job-times.ts";
 import {
   done,
   refuse,
-  type NoAnswer,
+  type EmptyResult,
   type Outcome,
   type Refused,
   type Touched,
 } from "#shared/registry/reducers/outcome.ts";
-import { newSince, ruleSince, type Moment } from "#shared/registry/reducers/rule.ts";
-import { versionKey, type Answer, type RegistryState } from "#shared/registry/state.ts";
+import { newSince, ruleSince, type EntryContext } from "#shared/registry/reducers/rule.ts";
+import { versionKey, type ResultValue, type RegistryState } from "#shared/registry/state.ts";
 import { versionOf } from "#shared/registry/versions.ts";
 
-const NewStep = Type.Union([CommandsStep, UntilStep, HostsStep, PauseStep, PlanStep, AnswerStep, FailStep]);
+const NewStep = Type.Union([CommandsStep, UntilStep, HostsStep, PauseStep, PlanStep, ResultStep, FailStep]);
 const NewSteps = Type.Array(NewStep, { maxItems: JOB_STEPS_MAX });
 
 const NewOp = Type.Object({
@@ -80,43 +92,43 @@ const NewJob = {
   dry_run: Type.Optional(Type.Boolean()),
 };
 
-const NOTHING: NoAnswer = {};
+const NOTHING: EmptyResult = {};
 /** The first rules level at which jobs record a timeline. */
 const TIMED_SINCE = 3;
 
 /** Builds the job command rules. `ruleOf` resolves the commands that jobs contain. */
-export function jobRules(ruleOf: Shift["ruleOf"]) {
+export function jobRules(ruleOf: JobContext["ruleOf"]) {
   /** Runs `task`, then advances all jobs that can proceed. */
-  const onShift = <A extends Answer>(
+  const withJobContext = <A extends ResultValue>(
     state: RegistryState,
-    moment: Moment,
-    task: (shift: Shift) => A,
+    moment: EntryContext,
+    task: (context: JobContext) => A,
   ): Outcome<A> => {
-    const shift: Shift = { state, moment, ruleOf, touched: [], left: JOB_COMMANDS_MAX };
-    const value = task(shift);
-    settle(shift);
-    return done(each(shift.touched), value);
+    const context: JobContext = { state, moment, ruleOf, touched: [], budget: JOB_COMMANDS_MAX };
+    const value = task(context);
+    advanceJobs(context);
+    return done(dedupeTouched(context.touched), value);
   };
 
   /** Creates a job and returns its ID. Steps that need no waiting run in the same log entry. */
   const submit = ruleSince(2, NewJob, (state, command, moment): Outcome<{ readonly id: number }> => {
     const { ops } = command;
-    const refused = tooMuch(ops);
+    const refused = checkJobLimits(ops);
     if (refused !== null) return refused;
     const job = newJob(state, command, moment);
     const { id } = job;
     const isLarge = JSON.stringify(job).length > JOB_CHARS_MAX;
-    if (isLarge && !endsAtOnce(state, job))
+    if (isLarge && !finishesOnSubmit(state, job))
       return refuse("too_large", { what: "a job that has to wait", limit_bytes: JOB_CHARS_MAX });
     if (jobIndex(state.jobs).live.size >= JOBS_LIVE_MAX)
       return refuse("overloaded", { what: "the queue of jobs" });
-    const shift: Shift = { state, moment, ruleOf, touched: [], left: JOB_COMMANDS_MAX };
-    forgetOld(shift);
+    const context: JobContext = { state, moment, ruleOf, touched: [], budget: JOB_COMMANDS_MAX };
+    evictFinishedJobs(context);
     state.nextJobId += 1;
     setJob(state.jobs, job);
-    settle(shift);
-    if (state.jobs.get(id) === job) put(shift, job);
-    return done(each(shift.touched), { id });
+    advanceJobs(context);
+    if (state.jobs.get(id) === job) putJob(context, job);
+    return done(dedupeTouched(context.touched), { id });
   });
 
   /** Cancels a job: immediately if unstarted, else once its hosts have stopped. Returns its status. */
@@ -127,11 +139,11 @@ export function jobRules(ruleOf: Shift["ruleOf"]) {
       const job = state.jobs.get(id);
       if (job === undefined) return refuse("not_found", { what: `job ${id}` });
       if (hasEnded(job) || job.status === "canceling") return done([], { status: job.status });
-      return onShift(state, moment, (shift) => {
-        const now = isAtWork(job)
-          ? proceed(shift, { ...job, status: "canceling" })
-          : ended(job, "canceled", moment.at);
-        put(shift, now);
+      return withJobContext(state, moment, (context) => {
+        const now = isJobRunning(job)
+          ? advanceJob(context, { ...job, status: "canceling" })
+          : endJob(job, "canceled", moment.at);
+        putJob(context, now);
         return { status: now.status };
       });
     },
@@ -150,19 +162,20 @@ export function jobRules(ruleOf: Shift["ruleOf"]) {
       ran: newSince(TIMED_SINCE, Type.Optional(Count)),
     },
     (state, { id, turn, task, log = [], outcome, ran }, moment) => {
-      if (outcome !== undefined && JSON.stringify(outcome).length > JOB_ANSWER_CHARS_MAX)
-        return refuse("too_large", { what: "the answer", limit_bytes: JOB_ANSWER_CHARS_MAX });
+      if (outcome !== undefined && JSON.stringify(outcome).length > JOB_RESPONSE_CHARS_MAX)
+        return refuse("too_large", { what: "the answer", limit_bytes: JOB_RESPONSE_CHARS_MAX });
       const job = state.jobs.get(id);
       const step = job?.turn === turn ? awaitedStep(job) : null;
       if (job === undefined || step?.do !== "hosts" || step.tasks[task]?.outcome !== null) return done([]);
-      const place = job.ops.findIndex((op) => !hasEnded(op));
-      const said = logged(job, place, log, moment.at);
-      const told = outcome === undefined ? said : answered(state, said, step, { task, outcome, ran });
-      return onShift(state, moment, (shift) => {
+      const opIndex = job.ops.findIndex((op) => !hasEnded(op));
+      const withLog = appendJobLog(job, opIndex, log, moment.at);
+      const updated =
+        outcome === undefined ? withLog : recordTaskOutcome(state, withLog, step, { task, outcome, ran });
+      return withJobContext(state, moment, (context) => {
         const tasks = step.tasks.map((one, i) =>
           i === task && outcome !== undefined ? { ...one, outcome } : one,
         );
-        put(shift, withStep(told, place, { ...step, tasks }));
+        putJob(context, withStep(updated, opIndex, { ...step, tasks }));
         return NOTHING;
       });
     },
@@ -173,8 +186,8 @@ export function jobRules(ruleOf: Shift["ruleOf"]) {
     const job = state.jobs.get(id);
     const step = job?.turn === turn ? awaitedStep(job) : null;
     if (job === undefined || step === null) return done([]);
-    return onShift(state, moment, (shift) => {
-      put(shift, expired(shift, job, step));
+    return withJobContext(state, moment, (context) => {
+      putJob(context, handleTimeout(context, job, step));
       return NOTHING;
     });
   });
@@ -191,10 +204,10 @@ export function jobRules(ruleOf: Shift["ruleOf"]) {
         outcome === null && from.includes(peer);
       const tasks = step.tasks.map((task) => (isMoved(task) ? { ...task, peer: to } : task));
       const gone = step.tasks.find(isMoved)?.peer ?? to;
-      const place = job.ops.findIndex((op) => !hasEnded(op));
-      return onShift(state, moment, (shift) => {
-        const moved = withStep(job, place, { ...step, tasks });
-        put(shift, { ...takenOver(state, moved, gone, moment.at), turn: turn + 1 });
+      const opIndex = job.ops.findIndex((op) => !hasEnded(op));
+      return withJobContext(state, moment, (context) => {
+        const moved = withStep(job, opIndex, { ...step, tasks });
+        putJob(context, { ...recordTakeover(state, moved, gone, moment.at), turn: turn + 1 });
         return NOTHING;
       });
     },
@@ -208,10 +221,10 @@ export function jobRules(ruleOf: Shift["ruleOf"]) {
       const job = state.jobs.get(id);
       const step = job?.turn === turn ? awaitedStep(job) : null;
       if (job === undefined || step?.do !== "plan") return done([]);
-      const refused = unfit(steps);
+      const refused = checkPlannedSteps(steps);
       if (refused !== null) return refused;
-      return onShift(state, moment, (shift) => {
-        put(shift, withoutStep(spent(job, moment.at), steps.map(stepOf)));
+      return withJobContext(state, moment, (context) => {
+        putJob(context, withoutStep(endPhase(job, moment.at), steps.map(stepOf)));
         return NOTHING;
       });
     },
@@ -232,20 +245,20 @@ export function jobRules(ruleOf: Shift["ruleOf"]) {
       const changed = expect.find(({ topic, id, version }) => versionOf(state, topic, id) !== version);
       if (changed !== undefined)
         return refuse("precondition_failed", { what: `${changed.topic} ${changed.id}`.trimEnd() });
-      return onShift(state, moment, (shift) => {
+      return withJobContext(state, moment, (context) => {
         for (const { id, turn, steps, log = [] } of all) {
           const job = state.jobs.get(id);
           if (job?.turn !== turn || awaitedStep(job)?.do !== "plan") continue;
-          const place = job.ops.findIndex((op) => !hasEnded(op));
-          const told = logged(job, place, log, moment.at);
-          const fault = unfit(steps);
-          put(
-            shift,
-            fault === null
-              ? withoutStep(spent(told, moment.at), steps.map(stepOf))
-              : abort(shift, told, place, fault.refusal),
+          const opIndex = job.ops.findIndex((op) => !hasEnded(op));
+          const updated = appendJobLog(job, opIndex, log, moment.at);
+          const error = checkPlannedSteps(steps);
+          putJob(
+            context,
+            error === null
+              ? withoutStep(endPhase(updated, moment.at), steps.map(stepOf))
+              : abort(context, updated, opIndex, error.refusal),
           );
-          settle(shift);
+          advanceJobs(context);
         }
         return NOTHING;
       });
@@ -253,7 +266,7 @@ export function jobRules(ruleOf: Shift["ruleOf"]) {
   );
 
   /** Advances jobs whose wait is over or that did not finish within one log entry's budget. */
-  const advance = ruleSince(2, {}, (state, _command, moment) => onShift(state, moment, () => NOTHING));
+  const advance = ruleSince(2, {}, (state, _command, moment) => withJobContext(state, moment, () => NOTHING));
 
   return {
     "job.submit": submit,
@@ -270,7 +283,7 @@ export function jobRules(ruleOf: Shift["ruleOf"]) {
 function newJob(
   { nextJobId: id, level }: RegistryState,
   command: Static<TObject<typeof NewJob>>,
-  { at }: Moment,
+  { at }: EntryContext,
 ): Job {
   const { by, uid, ops, priority = 0, depends = [], locks = [], reason = [], dry_run = false } = command;
   // Keep the keys sorted, as in a snapshot, for the fast path of `canonicalJson`.
@@ -302,7 +315,7 @@ function newJob(
     uid,
     waits: false,
   };
-  return ops.reduce((with_, { log = [] }, place) => logged(with_, place, log, at), job);
+  return ops.reduce((result, { log = [] }, opIndex) => appendJobLog(result, opIndex, log, at), job);
 }
 
 function stepOf(step: NewOp["steps"][number]): JobStep {
@@ -310,59 +323,67 @@ function stepOf(step: NewOp["steps"][number]): JobStep {
   return { ...step, tasks: step.tasks.map((task) => ({ ...task, outcome: null })) };
 }
 
-function tooMuch(ops: readonly NewOp[]): Refused | null {
+function checkJobLimits(ops: readonly NewOp[]): Refused | null {
   const steps = ops.flatMap((op) => op.steps);
   const commands = steps.reduce((sum, step) => sum + (step.do === "commands" ? step.commands.length : 0), 0);
   if (commands > JOB_COMMANDS_MAX)
     return refuse("limit_reached", { what: "commands in a job", limit: JOB_COMMANDS_MAX });
-  const shown = ops.reduce((sum, { params }) => sum + JSON.stringify(params).length, 0);
-  if (shown <= JOB_PARAMS_CHARS_MAX) return null;
+  const paramChars = ops.reduce((sum, { params }) => sum + JSON.stringify(params).length, 0);
+  if (paramChars <= JOB_PARAMS_CHARS_MAX) return null;
   return refuse("too_large", { what: "the parameters of a job", limit_bytes: JOB_PARAMS_CHARS_MAX });
 }
 
 /** Returns an error if the planned steps exceed the limits for a waiting job, or null. */
-function unfit(steps: Static<typeof NewSteps>): Refused | null {
-  const refused = tooMuch([{ name: "", params: {}, steps }]);
+function checkPlannedSteps(steps: Static<typeof NewSteps>): Refused | null {
+  const refused = checkJobLimits([{ name: "", params: {}, steps }]);
   if (refused !== null || JSON.stringify(steps).length <= JOB_CHARS_MAX) return refused;
   return refuse("too_large", { what: "a job that has to wait", limit_bytes: JOB_CHARS_MAX });
 }
 
-function expired(shift: Shift, begun: Job, step: JobStep): Job {
-  const { state, moment } = shift;
-  const job = withParts(state, begun, step, moment.at);
-  const place = job.ops.findIndex((op) => !hasEnded(op));
+function handleTimeout(context: JobContext, initial: Job, step: JobStep): Job {
+  const { state, moment } = context;
+  const job = recordNodeWaits(state, initial, step, moment.at);
+  const opIndex = job.ops.findIndex((op) => !hasEnded(op));
   if (step.do === "pause" || (step.do === "until" && step.lenient === true))
-    return withoutStep(spent(job, moment.at));
+    return withoutStep(endPhase(job, moment.at));
   if (step.do !== "hosts")
-    return abort(shift, job, place, givenUp(job, "what it waited for has not come about in time"));
-  const late = (peer: MemberId): TaskOutcome => {
+    return abort(
+      context,
+      job,
+      opIndex,
+      jobAbandonedError(job, "what it waited for has not come about in time"),
+    );
+  const timeoutOutcome = (peer: MemberId): TaskOutcome => {
     const error: Refusal = { kind: "peer_timeout", facts: { peer: nameOf(state, peer) } };
     return { ok: false, error };
   };
   const tasks = step.tasks.map((task) =>
-    task.outcome === null ? { ...task, outcome: late(task.peer) } : task,
+    task.outcome === null ? { ...task, outcome: timeoutOutcome(task.peer) } : task,
   );
   const task = step.tasks.findIndex(({ outcome }) => outcome === null);
-  const told = answered(state, job, step, { task, outcome: late(step.tasks[task]?.peer ?? "") });
-  return withStep(told, place, { ...step, tasks });
+  const updated = recordTaskOutcome(state, job, step, {
+    task,
+    outcome: timeoutOutcome(step.tasks[task]?.peer ?? ""),
+  });
+  return withStep(updated, opIndex, { ...step, tasks });
 }
 
 /** Completes the job's current step and inserts `others` in its place. */
 function withoutStep(job: Job, others: readonly JobStep[] = []): Job {
-  const place = job.ops.findIndex((op) => !hasEnded(op));
+  const opIndex = job.ops.findIndex((op) => !hasEnded(op));
   const ops = job.ops.map((op, i) =>
-    i === place ? { ...op, steps: [...others, ...op.steps.slice(1)] } : op,
+    i === opIndex ? { ...op, steps: [...others, ...op.steps.slice(1)] } : op,
   );
   return { ...job, ops, waits: false };
 }
 
 /** Replaces the job's current step. */
-function withStep(job: Job, place: number, step: JobStep): Job {
-  const ops = job.ops.map((op, i) => (i === place ? { ...op, steps: op.steps.with(0, step) } : op));
+function withStep(job: Job, opIndex: number, step: JobStep): Job {
+  const ops = job.ops.map((op, i) => (i === opIndex ? { ...op, steps: op.steps.with(0, step) } : op));
   return { ...job, ops };
 }
 
 /** Retains only the last change of each record. */
-function each(touched: readonly Touched[]): Touched[] {
+function dedupeTouched(touched: readonly Touched[]): Touched[] {
   return [...new Map(touched.map((one) => [versionKey(one.topic, one.id), one])).values()];
 }

@@ -10,7 +10,7 @@ const LONGER = "longerSince";
 type Levels = Readonly<Record<string, number>>;
 
 /** The level annotations, and the JSON Schema keywords that contain subschemas. */
-interface Parts {
+interface SchemaKeywords {
   readonly [VALUES]?: Levels;
   readonly [LONGER]?: { readonly chars: number; readonly level: number };
   readonly properties?: Readonly<Record<string, TSchema>>;
@@ -31,7 +31,7 @@ export function longerSince<S extends TSchema>(level: number, chars: number, tex
 }
 
 /** Whether a schema contains a level-gated enum or string at any depth. */
-export function hasLaterValues(schema: TSchema): boolean {
+export function hasLevelGatedValues(schema: TSchema): boolean {
   const {
     [VALUES]: levels,
     [LONGER]: longer,
@@ -40,36 +40,36 @@ export function hasLaterValues(schema: TSchema): boolean {
     items = [],
     anyOf = [],
     allOf = [],
-  } = schema as Parts;
+  } = schema as SchemaKeywords;
   const parts = [Object.values(properties), Object.values(patternProperties), items, anyOf, allOf].flat();
-  return levels !== undefined || longer !== undefined || parts.some(hasLaterValues);
+  return levels !== undefined || longer !== undefined || parts.some(hasLevelGatedValues);
 }
 
 /** Returns the level-gated values within `value`, with their rules levels. */
-export function laterValues(
+export function levelGatedValues(
   schema: TSchema,
   value: unknown,
 ): readonly (readonly [text: string, level: number])[] {
-  const { properties = {}, patternProperties = {}, items, anyOf = [], allOf = [] } = schema as Parts;
-  const found = typeof value === "string" ? laterText(schema, value) : [];
-  const same = [...anyOf, ...allOf].flatMap((one) => laterValues(one, value));
+  const { properties = {}, patternProperties = {}, items, anyOf = [], allOf = [] } = schema as SchemaKeywords;
+  const found = typeof value === "string" ? gatedString(schema, value) : [];
+  const same = [...anyOf, ...allOf].flatMap((one) => levelGatedValues(one, value));
   if (Array.isArray(value)) {
     const inner = value.flatMap((one, i) => {
       const item = Array.isArray(items) ? (items as readonly TSchema[])[i] : (items as TSchema | undefined);
-      return item === undefined ? [] : laterValues(item, one);
+      return item === undefined ? [] : levelGatedValues(item, one);
     });
     return [...found, ...same, ...inner];
   }
   if (typeof value !== "object" || value === null) return [...found, ...same];
   const inner = Object.entries(value).flatMap(([key, one]) => {
     const named = Object.hasOwn(properties, key) ? properties[key] : Object.values(patternProperties)[0];
-    return named === undefined ? [] : laterValues(named, one);
+    return named === undefined ? [] : levelGatedValues(named, one);
   });
   return [...found, ...same, ...inner];
 }
 
-function laterText(schema: TSchema, text: string): readonly (readonly [text: string, level: number])[] {
-  const { [VALUES]: levels = {}, [LONGER]: longer } = schema as Parts;
+function gatedString(schema: TSchema, text: string): readonly (readonly [text: string, level: number])[] {
+  const { [VALUES]: levels = {}, [LONGER]: longer } = schema as SchemaKeywords;
   if (longer === undefined) return Object.entries(levels).filter(([value]) => value === text);
   // Measure the length with the same validator that older agents use for this limit.
   const isShort = Value.Check(Type.String({ maxLength: longer.chars }), text);

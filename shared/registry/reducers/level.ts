@@ -1,9 +1,9 @@
 import { Type } from "typebox";
 
-import { heldBackBy } from "#shared/registry/queries/level.ts";
+import { membersBlockingLevel } from "#shared/registry/queries/level.ts";
 import { done, refuse } from "#shared/registry/reducers/outcome.ts";
 import { rule } from "#shared/registry/reducers/rule.ts";
-import { numberSets } from "#shared/registry/reducers/set-uids.ts";
+import { backfillSetUids } from "#shared/registry/reducers/set-uids.ts";
 
 /**
  * Submitted by the leader once all members support the next rules level, which applies from the next entry on. Agents
@@ -16,10 +16,10 @@ const raiseLevel = rule({ to: Type.Integer({ minimum: 2 }) }, (state, { to }, { 
   if (to > state.level + 1) {
     return refuse("bad_request", { field: "to", rule: `must be ${state.level + 1}, the next level` });
   }
-  const members = heldBackBy(state, to, at).map(({ name }) => name);
+  const members = membersBlockingLevel(state, to, at).map(({ name }) => name);
   if (members.length > 0) return refuse("upgrade_required", { needs: `level ${to}`, members });
   state.level = to;
-  return { ...done([{ topic: "cluster", op: "set", id: "" }]), rewritten: numberSets(state) };
+  return { ...done([{ topic: "cluster", op: "set", id: "" }]), rewritten: backfillSetUids(state) };
 });
 
 export const levelRules = { "level.raise": raiseLevel };

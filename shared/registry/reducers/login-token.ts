@@ -3,7 +3,7 @@ import { Type } from "typebox";
 import { byText } from "#shared/lib/order.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import {
-  LOGIN_TOKEN_KEPT_MS,
+  LOGIN_TOKEN_RETENTION_MS,
   LOGIN_TOKEN_TTL_MS_MAX,
   LOGIN_TOKENS_MAX,
   SCRIPT_TOKEN_TTL_MS_MAX,
@@ -16,7 +16,7 @@ import { done, refuse, type Touched } from "#shared/registry/reducers/outcome.ts
 import { newSince, ruleSince } from "#shared/registry/reducers/rule.ts";
 import { TokenId } from "#shared/registry/reducers/token.ts";
 import { Login } from "#shared/registry/records/user.ts";
-import { holds } from "#shared/registry/rights.ts";
+import { isLoginValid } from "#shared/registry/rights.ts";
 
 /**
  * Creates a login token. Evicts long-expired tokens and, at the limit, the user's oldest, whose holders must log in
@@ -33,25 +33,26 @@ const create = ruleSince(
     parent: newSince(3, Type.Optional(TokenId)),
   },
   ({ loginTokens, users }, { id, keys, user, login, ttl_ms, parent }, { at }) => {
-    if (!holds(login, users.get(user))) return refuse("unauthenticated", {});
+    if (!isLoginValid(login, users.get(user))) return refuse("unauthenticated", {});
     if (loginTokens.has(id)) return refuse("bad_request", { field: "id", rule: "is in use" });
-    const line = lineOf(loginTokens, parent);
-    const [from] = line;
-    const isGood = from?.user === user && holds(from.login, users.get(user)) && from.expiresAt > at;
-    if (parent !== undefined && !isGood) return refuse("unauthenticated", {});
+    const ancestors = ancestryOf(loginTokens, parent);
+    const [from] = ancestors;
+    const isParentValid =
+      from?.user === user && isLoginValid(from.login, users.get(user)) && from.expiresAt > at;
+    if (parent !== undefined && !isParentValid) return refuse("unauthenticated", {});
     const all = [...loginTokens.values()];
-    const old = all.filter(({ expiresAt }) => expiresAt + LOGIN_TOKEN_KEPT_MS <= at);
+    const old = all.filter(({ expiresAt }) => expiresAt + LOGIN_TOKEN_RETENTION_MS <= at);
     const own = all
       .filter((one) => one.user === user && one.note === undefined && !old.includes(one))
       .toSorted((a, b) => a.createdAt - b.createdAt || byText(a.id, b.id));
     const surplus = Math.max(0, own.length + 1 - LOGIN_TOKENS_MAX);
-    const oldest = own.filter((one) => !line.includes(one)).slice(0, surplus);
+    const oldest = own.filter((one) => !ancestors.includes(one)).slice(0, surplus);
     if (oldest.length < surplus)
       return refuse("limit_reached", { what: "tokens made from one another", limit: LOGIN_TOKENS_MAX });
-    const gone = endTokens(loginTokens, [...old, ...oldest]);
+    const gone = deleteLoginTokens(loginTokens, [...old, ...oldest]);
     const expiresAt = epochMs(Math.min(at + ttl_ms, from?.expiresAt ?? Infinity));
-    const made = { id, keys, user, login, createdAt: at, expiresAt };
-    loginTokens.set(id, parent === undefined ? made : { ...made, parent });
+    const created = { id, keys, user, login, createdAt: at, expiresAt };
+    loginTokens.set(id, parent === undefined ? created : { ...created, parent });
     return done([...gone, { topic: "loginTokens", op: "set", id }]);
   },
 );
@@ -70,15 +71,15 @@ const issue = ruleSince(
     note: Type.String({ minLength: 1, maxLength: 128 }),
   },
   ({ loginTokens, users }, { id, keys, user, login, ttl_ms, note }, { at }) => {
-    if (!holds(login, users.get(user))) return refuse("unauthenticated", {});
+    if (!isLoginValid(login, users.get(user))) return refuse("unauthenticated", {});
     if (loginTokens.has(id)) return refuse("bad_request", { field: "id", rule: "is in use" });
     const { good = [], ended = [] } = Object.groupBy(
       loginTokens.values().filter((one) => one.note !== undefined),
-      (one) => (one.expiresAt > at && holds(one.login, users.get(one.user)) ? "good" : "ended"),
+      (one) => (one.expiresAt > at && isLoginValid(one.login, users.get(one.user)) ? "good" : "ended"),
     );
     if (good.filter((one) => one.user === user).length >= SCRIPT_TOKENS_MAX)
       return refuse("limit_reached", { what: "login tokens of one user", limit: SCRIPT_TOKENS_MAX });
-    const gone = endTokens(loginTokens, ended);
+    const gone = deleteLoginTokens(loginTokens, ended);
     const expiresAt = epochMs(at + ttl_ms);
     loginTokens.set(id, { id, keys, user, login, createdAt: at, expiresAt, note });
     return done([{ topic: "loginTokens", op: "set", id }, ...gone], { expires_at: expiresAt });
@@ -88,13 +89,13 @@ const issue = ruleSince(
 type Tokens = Map<string, LoginToken>;
 
 /** Returns a token followed by its ancestors. */
-function lineOf(tokens: Tokens, id: string | undefined): readonly LoginToken[] {
+function ancestryOf(tokens: Tokens, id: string | undefined): readonly LoginToken[] {
   const token = id === undefined ? undefined : tokens.get(id);
-  return token === undefined ? [] : [token, ...lineOf(tokens, token.parent)];
+  return token === undefined ? [] : [token, ...ancestryOf(tokens, token.parent)];
 }
 
 /** Deletes tokens and all tokens derived from them. */
-export function endTokens(tokens: Tokens, ended: readonly LoginToken[]): readonly Touched[] {
+export function deleteLoginTokens(tokens: Tokens, ended: readonly LoginToken[]): readonly Touched[] {
   const children = Map.groupBy(tokens.values(), ({ parent }) => parent);
   const gone = new Set(ended);
   // Iterating a `Set` also visits entries added meanwhile, so this reaches all descendants.
@@ -107,7 +108,7 @@ export function endTokens(tokens: Tokens, ended: readonly LoginToken[]): readonl
 const revoke = ruleSince(2, { id: TokenId }, ({ loginTokens }, { id }) => {
   const token = loginTokens.get(id);
   if (token === undefined) return refuse("token_not_found", { token: id });
-  return done(endTokens(loginTokens, [token]));
+  return done(deleteLoginTokens(loginTokens, [token]));
 });
 
 export const loginTokenRules = {

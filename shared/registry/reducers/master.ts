@@ -1,18 +1,18 @@
 import { Type } from "typebox";
 
-import { MASTER_LEASE_MS_MAX, POSITION_CHARS_MAX, REPLICA_SET_NODES_MAX } from "#shared/registry/limits.ts";
+import { PRIMARY_LEASE_MS_MAX, POSITION_CHARS_MAX, REPLICA_SET_NODES_MAX } from "#shared/registry/limits.ts";
 import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
 import { detectedNode } from "#shared/registry/queries/nodes.ts";
 import { Count, Uuid } from "#shared/registry/records/fields.ts";
-import type { Master } from "#shared/registry/records/master.ts";
+import type { Primary } from "#shared/registry/records/master.ts";
 import { done, refuse, type Refused, type Touched } from "#shared/registry/reducers/outcome.ts";
 import { ruleSince } from "#shared/registry/reducers/rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const Position = Type.Union([Type.String({ maxLength: POSITION_CHARS_MAX }), Type.Null()]);
-const LeaseMs = Type.Integer({ minimum: 1, maximum: MASTER_LEASE_MS_MAX });
+const LeaseMs = Type.Integer({ minimum: 1, maximum: PRIMARY_LEASE_MS_MAX });
 const Nodes = Type.Array(Uuid, { maxItems: REPLICA_SET_NODES_MAX });
-const Of = { replicaset: Uuid, term: Count };
+const SetTerm = { replicaset: Uuid, term: Count };
 
 /**
  * Requests that the primary stop accepting writes. Once its agent submits `master.released`, `next` is promoted
@@ -20,16 +20,16 @@ const Of = { replicaset: Uuid, term: Count };
  */
 const release = ruleSince(
   2,
-  { ...Of, next: Type.Union([Uuid, Type.Null()]), version: Count },
+  { ...SetTerm, next: Type.Union([Uuid, Type.Null()]), version: Count },
   (state, { replicaset, term, next, version }, { index }) => {
-    const known = state.masters.get(replicaset);
-    if (known?.term !== term || known.node === null) return outdated(replicaset);
-    if (next !== null && !serves(state, replicaset, next)) {
+    const existing = state.masters.get(replicaset);
+    if (existing?.term !== term || existing.node === null) return staleTerm(replicaset);
+    if (next !== null && !isEnabledMember(state, replicaset, next)) {
       return refuse("node_not_in_replicaset", { node: next, replicaset });
     }
-    const former = known.node;
-    const asked = { term: index, node: null, former, next, released: false, position: null };
-    return done([put(state, { ...known, ...asked, ...endedIn(state), version })]);
+    const former = existing.node;
+    const releasing = { term: index, node: null, former, next, released: false, position: null };
+    return done([put(state, { ...existing, ...releasing, ...endedIn(state), version })]);
   },
 );
 
@@ -37,18 +37,19 @@ const release = ruleSince(
  * Submitted by the primary's agent once the engine has stopped accepting writes, on request or by exiting. `position`
  * is its final replication position.
  */
-const released = ruleSince(2, { ...Of, position: Position }, (state, command, { index }) => {
+const released = ruleSince(2, { ...SetTerm, position: Position }, (state, command, { index }) => {
   const { replicaset, term, position } = command;
-  const known = state.masters.get(replicaset);
-  if (known?.term !== term || known.released) return outdated(replicaset);
+  const existing = state.masters.get(replicaset);
+  if (existing?.term !== term || existing.released) return staleTerm(replicaset);
   // The successor needs a position to catch up to, and a newer configuration may have removed it from the set.
-  const canFollow = position !== null && known.next !== null && serves(state, replicaset, known.next);
-  const next = canFollow ? known.next : null;
-  const former = known.node ?? known.former;
-  const host = next === null ? known.host : hostOf(state, next);
+  const canPromote =
+    position !== null && existing.next !== null && isEnabledMember(state, replicaset, existing.next);
+  const next = canPromote ? existing.next : null;
+  const former = existing.node ?? existing.former;
+  const host = next === null ? existing.host : hostOf(state, next);
   const free = {
-    ...withoutLease(known),
-    ...heirs(known, next),
+    ...withoutLease(existing),
+    ...inheritSyncState(existing, next),
     term: index,
     former,
     host,
@@ -56,27 +57,28 @@ const released = ruleSince(2, { ...Of, position: Position }, (state, command, { 
     position,
   };
   if (next === null) {
-    const ended = known.node === null ? {} : endedIn(state);
+    const ended = existing.node === null ? {} : endedIn(state);
     return done([put(state, { ...free, ...ended, node: null, released: true })]);
   }
   const { endedIn: _over, began: _former, ...serving } = free;
-  const staged = state.level < 3 ? [] : stageInstead(state, replicaset, former, next);
+  const staged = state.level < 3 ? [] : stageNewPrimary(state, replicaset, former, next);
   return done([put(state, { ...serving, node: next, released: false }), ...staged]);
 });
 
 /** Makes a node primary; it accepts writes once it reaches `position`. `term` is 0 for a set's first primary. */
 const grant = ruleSince(
   2,
-  { ...Of, node: Uuid, position: Position, version: Count },
+  { ...SetTerm, node: Uuid, position: Position, version: Count },
   (state, { replicaset, term, node, position, version }, { index }) => {
-    const known = state.masters.get(replicaset);
-    const isFree = known === undefined || known.node === null;
-    if ((known?.term ?? 0) !== term || !isFree) return outdated(replicaset);
-    const { restore } = known ?? {};
-    if (restore?.awaited === true && restore.node !== node) return outdated(replicaset);
-    if (!serves(state, replicaset, node)) return refuse("node_not_in_replicaset", { node, replicaset });
-    const former = known?.former ?? null;
-    const begun = known?.begun === true ? { begun: true as const } : {};
+    const existing = state.masters.get(replicaset);
+    const isFree = existing === undefined || existing.node === null;
+    if ((existing?.term ?? 0) !== term || !isFree) return staleTerm(replicaset);
+    const { restore } = existing ?? {};
+    if (restore?.awaited === true && restore.node !== node) return staleTerm(replicaset);
+    if (!isEnabledMember(state, replicaset, node))
+      return refuse("node_not_in_replicaset", { node, replicaset });
+    const former = existing?.former ?? null;
+    const begun = existing?.begun === true ? { begun: true as const } : {};
     const granted = {
       replicaset,
       term: index,
@@ -87,11 +89,11 @@ const grant = ruleSince(
       released: false,
       position,
       ...begun,
-      ...(known === undefined ? {} : heirs(known, node)),
-      ...(known?.writer === undefined ? {} : { writer: known.writer }),
+      ...(existing === undefined ? {} : inheritSyncState(existing, node)),
+      ...(existing?.writer === undefined ? {} : { writer: existing.writer }),
       ...(restore === undefined ? {} : restored(restore)),
     };
-    return done([put(state, { ...granted, version }), ...stageInstead(state, replicaset, former, node)]);
+    return done([put(state, { ...granted, version }), ...stageNewPrimary(state, replicaset, former, node)]);
   },
 );
 
@@ -101,36 +103,41 @@ const grant = ruleSince(
  */
 const serve = ruleSince(
   2,
-  { ...Of, lease_ms: Type.Union([LeaseMs, Type.Null()]) },
+  { ...SetTerm, lease_ms: Type.Union([LeaseMs, Type.Null()]) },
   (state, { replicaset, term, lease_ms: leaseMs }) => {
-    const known = state.masters.get(replicaset);
-    if (known?.term !== term || known.node === null) return outdated(replicaset);
+    const existing = state.masters.get(replicaset);
+    if (existing?.term !== term || existing.node === null) return staleTerm(replicaset);
     const lease = leaseMs === null ? {} : { leaseMs };
-    return done([put(state, { ...withoutLease(known), begun: true, ...lease })]);
+    return done([put(state, { ...withoutLease(existing), begun: true, ...lease })]);
   },
 );
 
 /** Submitted by the primary's agent once the primary accepts writes. */
-const writes = ruleSince(3, Of, (state, { replicaset, term }) => {
-  const known = state.masters.get(replicaset);
-  if (known?.term !== term || known.node === null) return outdated(replicaset);
-  return done([put(state, { ...known, writer: { node: known.node, term } })]);
+const writes = ruleSince(3, SetTerm, (state, { replicaset, term }) => {
+  const existing = state.masters.get(replicaset);
+  if (existing?.term !== term || existing.node === null) return staleTerm(replicaset);
+  return done([put(state, { ...existing, writer: { node: existing.node, term } })]);
 });
 
 /** Submitted by the primary's agent whenever the set of in-sync replicas changes. */
 const synced = ruleSince(
   3,
-  { ...Of, nodes: Nodes, among: Nodes, began: Type.Optional(Type.String({ maxLength: POSITION_CHARS_MAX })) },
+  {
+    ...SetTerm,
+    nodes: Nodes,
+    among: Nodes,
+    began: Type.Optional(Type.String({ maxLength: POSITION_CHARS_MAX })),
+  },
   (state, { replicaset, term, nodes, among, began }) => {
-    const known = state.masters.get(replicaset);
-    if (known?.term !== term || known.node === null) return outdated(replicaset);
-    const others = (named: readonly string[]) => [...new Set(named)].filter((node) => node !== known.node);
-    const told = {
+    const existing = state.masters.get(replicaset);
+    if (existing?.term !== term || existing.node === null) return staleTerm(replicaset);
+    const others = (named: readonly string[]) => [...new Set(named)].filter((node) => node !== existing.node);
+    const reported = {
       synced: others(nodes),
       among: others(among),
-      ...(began === undefined ? {} : { began: { at: began, after: known.former } }),
+      ...(began === undefined ? {} : { began: { at: began, after: existing.former } }),
     };
-    return done([put(state, { ...known, ...told })]);
+    return done([put(state, { ...existing, ...reported })]);
   },
 );
 
@@ -142,43 +149,44 @@ const restore = ruleSince(
   3,
   { replicaset: Uuid, node: Uuid, job: Count },
   (state, { replicaset, node, job }, { index }) => {
-    if (!serves(state, replicaset, node)) return refuse("node_not_in_replicaset", { node, replicaset });
-    const known = state.masters.get(replicaset);
+    if (!isEnabledMember(state, replicaset, node))
+      return refuse("node_not_in_replicaset", { node, replicaset });
+    const existing = state.masters.get(replicaset);
     // The agent may retry after a lost response.
-    if (known?.restore?.job === job) return outdated(replicaset);
-    const ordered = { index, node, job, awaited: true as const };
+    if (existing?.restore?.job === job) return staleTerm(replicaset);
+    const pendingRestore = { index, node, job, awaited: true as const };
     const free = {
       term: index,
       node: null,
       next: null,
       position: null,
       begun: true as const,
-      restore: ordered,
+      restore: pendingRestore,
     };
-    if (known === undefined) {
-      const nobody = { replicaset, former: null, host: null, released: false, version: 0 };
-      return done([put(state, { ...nobody, ...free })]);
+    if (existing === undefined) {
+      const vacant = { replicaset, former: null, host: null, released: false, version: 0 };
+      return done([put(state, { ...vacant, ...free })]);
     }
-    if (known.node === null) return done([put(state, { ...known, ...free })]);
-    return done([put(state, { ...known, ...endedIn(state), ...free, former: known.node })]);
+    if (existing.node === null) return done([put(state, { ...existing, ...free })]);
+    return done([put(state, { ...existing, ...endedIn(state), ...free, former: existing.node })]);
   },
 );
 
 /** Completes a pending restore: only the new primary has the restored data, so no replica is in sync. */
-function restored({ awaited, ...restore }: NonNullable<Master["restore"]>): Partial<Master> {
+function restored({ awaited, ...restore }: NonNullable<Primary["restore"]>): Partial<Primary> {
   return { restore, ...(awaited === true ? { synced: [], among: [] } : {}) };
 }
 
-function endedIn(state: RegistryState): Pick<Master, "endedIn"> {
+function endedIn(state: RegistryState): Pick<Primary, "endedIn"> {
   const version = appliedConfiguration(state)?.version;
   return state.level < 3 || version === undefined ? {} : { endedIn: version };
 }
 
 /** A new primary's initial in-sync replicas are those of its predecessor, plus the predecessor itself. */
-function heirs(
-  { synced, among, node, former }: Master,
+function inheritSyncState(
+  { synced, among, node, former }: Primary,
   next: string | null,
-): Pick<Master, "synced" | "among"> {
+): Pick<Primary, "synced" | "among"> {
   if (synced === undefined || among === undefined || next === null) return {};
   const last = node ?? former;
   const others = (named: readonly string[]) =>
@@ -186,12 +194,12 @@ function heirs(
   return { synced: others(synced), among: others(among) };
 }
 
-function withoutLease({ leaseMs: _ended, ...master }: Master): Master {
-  return master;
+function withoutLease({ leaseMs: _ended, ...primary }: Primary): Primary {
+  return primary;
 }
 
 /** Updates a staged configuration that still names the old primary, so the next version does not switch back. */
-function stageInstead(
+function stageNewPrimary(
   state: RegistryState,
   replicaset: string,
   former: string | null,
@@ -205,7 +213,7 @@ function stageInstead(
 }
 
 /** Whether a node is an enabled member of the replica set in the applied configuration. */
-function serves(state: RegistryState, replicaset: string, node: string): boolean {
+function isEnabledMember(state: RegistryState, replicaset: string, node: string): boolean {
   const set = appliedConfiguration(state)?.replicaSets.find(({ uuid }) => uuid === replicaset);
   return set?.nodes.some(({ uuid, off }) => uuid === node && !off) ?? false;
 }
@@ -214,19 +222,19 @@ function hostOf(state: RegistryState, node: string): string | null {
   return detectedNode(state, node)?.peer ?? null;
 }
 
-function put(state: RegistryState, master: Master): Touched {
-  state.masters.set(master.replicaset, master);
-  return { topic: "masters", op: "set", id: master.replicaset };
+function put(state: RegistryState, primary: Primary): Touched {
+  state.masters.set(primary.replicaset, primary);
+  return { topic: "masters", op: "set", id: primary.replicaset };
 }
 
-function outdated(replicaset: string): Refused {
+function staleTerm(replicaset: string): Refused {
   return refuse("change_refused", {
     what: `change the master of ${replicaset}`,
     reason: "it has changed since",
   });
 }
 
-export const masterRules = {
+export const primaryRules = {
   "master.release": release,
   "master.released": released,
   "master.grant": grant,

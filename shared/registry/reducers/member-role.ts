@@ -3,7 +3,7 @@ import { Type } from "typebox";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import { SETTINGS_DEFAULT } from "#shared/registry/records/cluster.ts";
 import { Peer } from "#shared/registry/records/fields.ts";
-import { OwnHostParameters, present } from "#shared/registry/records/instance-policy.ts";
+import { HostParameterOverrides, omitEmpty } from "#shared/registry/records/instance-policy.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { done, refuse } from "#shared/registry/reducers/outcome.ts";
 import { ruleSince } from "#shared/registry/reducers/rule.ts";
@@ -28,15 +28,15 @@ const NewRole = {
  * (`master_candidate=False,offline=True`) and the names of members promoted to candidate.
  */
 const assignRole = ruleSince(2, NewRole, (state, command) => {
-  const { peer, role, leads, answers } = command;
-  const known = state.members.get(peer);
-  if (known === undefined) return refuse("member_not_found", { peer });
-  if (leads) return refuse("member_leads", { name: known.name });
-  const before = known.outOfService ?? (command.candidate ? "candidate" : "regular");
+  const { peer, role, leads, answers: isReachable } = command;
+  const existing = state.members.get(peer);
+  if (existing === undefined) return refuse("member_not_found", { peer });
+  if (leads) return refuse("member_leads", { name: existing.name });
+  const before = existing.outOfService ?? (command.candidate ? "candidate" : "regular");
   if (role === before) return done([], { changed: "", promoted: "" });
-  if (before === "offline" && !answers) return refuse("peer_unreachable", { peer: known.name });
+  if (before === "offline" && !isReachable) return refuse("peer_unreachable", { peer: existing.name });
 
-  const { needed, left, barred } = candidatesWithout(state, known);
+  const { needed, left, barred } = candidatesWithout(state, existing);
   const missing = before === "candidate" ? Math.max(0, needed - left) : 0;
   if (missing > 0 && !command.promote) return refuse("too_few_candidates", { left, needed });
   const promoted = barred.slice(0, missing);
@@ -47,7 +47,7 @@ const assignRole = ruleSince(2, NewRole, (state, command) => {
   const isCandidate = role === "candidate" || (returns && left < poolSize(state));
   state.members.set(
     peer,
-    withRole(known, {
+    withRole(existing, {
       ...(role === "drained" || role === "offline" ? { outOfService: role } : {}),
       ...(role === "candidate" ? { candidacy: "always" } : {}),
       ...(role === "regular" && !returns ? { candidacy: "never" } : {}),
@@ -68,14 +68,18 @@ const assignRole = ruleSince(2, NewRole, (state, command) => {
 });
 
 /** Sets a host's overrides of its group's placement parameters. */
-const configureHost = ruleSince(2, { peer: Peer, host_parameters: OwnHostParameters }, (state, command) => {
-  const { peer, host_parameters } = command;
-  const member = state.members.get(peer);
-  if (member === undefined) return refuse("member_not_found", { peer });
-  const { hostParameters: _before, ...known } = member;
-  state.members.set(peer, { ...known, ...present({ hostParameters: host_parameters }) });
-  return done([{ topic: "members", op: "set", id: peer }]);
-});
+const configureHost = ruleSince(
+  2,
+  { peer: Peer, host_parameters: HostParameterOverrides },
+  (state, command) => {
+    const { peer, host_parameters } = command;
+    const member = state.members.get(peer);
+    if (member === undefined) return refuse("member_not_found", { peer });
+    const { hostParameters: _before, ...existing } = member;
+    state.members.set(peer, { ...existing, ...omitEmpty({ hostParameters: host_parameters }) });
+    return done([{ topic: "members", op: "set", id: peer }]);
+  },
+);
 
 export const memberRoleRules = {
   "member.assign_role": assignRole,
@@ -99,8 +103,8 @@ function poolSize({ cluster }: RegistryState): number {
 }
 
 function withRole(
-  { outOfService: _service, candidacy: _candidacy, ...known }: Member,
+  { outOfService: _service, candidacy: _candidacy, ...existing }: Member,
   role: Pick<Member, "outOfService" | "candidacy">,
 ): Member {
-  return { ...known, ...role };
+  return { ...existing, ...role };
 }

@@ -3,13 +3,18 @@ import { Type } from "typebox";
 import { canonicalJson } from "#shared/lib/order.ts";
 import { ENGINES_PER_HOST_MAX, MEMBER_ADDRESSES_MAX } from "#shared/registry/limits.ts";
 import { originOf, ORIGINS_SINCE } from "#shared/registry/queries/made-by.ts";
-import { hasPlace, namesake } from "#shared/registry/queries/members.ts";
+import { ownsMemberSlot, findNameConflict } from "#shared/registry/queries/members.ts";
 import { isSameRack, spellingInUse } from "#shared/registry/queries/racks.ts";
 import { Address, Peer } from "#shared/registry/records/fields.ts";
-import { DeclaredEngine, ofPlace, plainMember, type Member } from "#shared/registry/records/member.ts";
-import { admission, Candidate } from "#shared/registry/reducers/admission.ts";
+import {
+  DeclaredEngine,
+  inheritedMemberFields,
+  pickMemberFields,
+  type Member,
+} from "#shared/registry/records/member.ts";
+import { checkAdmission, Candidate } from "#shared/registry/reducers/admission.ts";
 import { done, refuse, type Refused, type Touched } from "#shared/registry/reducers/outcome.ts";
-import { clearPlace, renameNodes } from "#shared/registry/reducers/replacement.ts";
+import { vacateMemberSlot, renameNodes } from "#shared/registry/reducers/replacement.ts";
 import { newSince, rule } from "#shared/registry/reducers/rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
@@ -50,24 +55,25 @@ const Configuration = {
  */
 const addMember = rule(Candidate, (state, command, { index, at, by }) => {
   const { peer } = command.member;
-  const admitted = admission(state, command, at);
+  const admitted = checkAdmission(state, command, at);
   if (!admitted.ok) return admitted;
-  const { replaced, settled } = admitted;
-  const known = state.members.get(peer);
-  const uid = replaced?.uid ?? known?.uid ?? state.nextUid;
+  const { replaced, resolved } = admitted;
+  const existing = state.members.get(peer);
+  const uid = replaced?.uid ?? existing?.uid ?? state.nextUid;
   if (uid === state.nextUid) state.nextUid += 1;
-  const touched: Touched[] = replaced === null ? [] : clearPlace(state, replaced, command.member, index);
+  const touched: Touched[] =
+    replaced === null ? [] : vacateMemberSlot(state, replaced, command.member, index);
   // An active member that rejoins keeps its slot even if the join aborts, like a replacement host.
-  const tookOverAt = replaced !== null || known?.status === "active" ? at : known?.tookOverAt;
+  const tookOverAt = replaced !== null || existing?.status === "active" ? at : existing?.tookOverAt;
   state.members.set(peer, {
-    ...plainMember(command.member),
-    ...settled,
+    ...pickMemberFields(command.member),
+    ...resolved,
     uid,
     status: "joining",
-    addedAt: known?.addedAt ?? at,
+    addedAt: existing?.addedAt ?? at,
     failedAt: null,
     ...(tookOverAt === undefined ? {} : { tookOverAt }),
-    ...ofPlace(replaced ?? known, state.level),
+    ...inheritedMemberFields(replaced ?? existing, state.level),
     ...(state.level < ORIGINS_SINCE ? {} : { from: originOf(state, by, at) }),
   });
   touched.push(set(peer));
@@ -81,10 +87,10 @@ const addMember = rule(Candidate, (state, command, { index, at, by }) => {
 
 /** Marks a member active once it holds the registry. A `joining` member cannot become a voter. */
 const activateMember = rule({ peer: Peer }, (state, { peer }) => {
-  const known = state.members.get(peer);
-  if (known === undefined) return refuseAbsent(state, peer);
-  if (known.status === "active") return done([]);
-  state.members.set(peer, { ...known, status: "active", failedAt: null });
+  const existing = state.members.get(peer);
+  if (existing === undefined) return refuseAbsent(state, peer);
+  if (existing.status === "active") return done([]);
+  state.members.set(peer, { ...existing, status: "active", failedAt: null });
   return done([set(peer)]);
 });
 
@@ -93,35 +99,35 @@ const activateMember = rule({ peer: Peer }, (state, { peer }) => {
  * instead of being marked failed.
  */
 const setFailed = rule({ peer: Peer, failed: Type.Boolean() }, (state, { peer, failed }, { at }) => {
-  const known = state.members.get(peer);
-  if (known === undefined) return refuseAbsent(state, peer);
-  if ((known.failedAt !== null) === failed || !hasPlace(known)) return done([]);
-  state.members.set(peer, { ...known, failedAt: failed ? at : null });
+  const existing = state.members.get(peer);
+  if (existing === undefined) return refuseAbsent(state, peer);
+  if ((existing.failedAt !== null) === failed || !ownsMemberSlot(existing)) return done([]);
+  state.members.set(peer, { ...existing, failedAt: failed ? at : null });
   return done([set(peer)]);
 });
 
 const updateMember = rule(Update, (state, command) => {
   const { peer, mesh_addrs, api_urls, software_version, memory_bytes, flash_bytes } = command;
-  const known = state.members.get(peer);
-  if (known === undefined) return refuseAbsent(state, peer);
-  const name = command.name ?? known.name;
-  const twin = name === known.name ? undefined : namesake(state, { peer, name });
-  if (twin !== undefined) return refuse("member_name_exists", { name: twin.name });
-  const { socket_directory: before, engines: enginesBefore = [], ...others } = known;
+  const existing = state.members.get(peer);
+  if (existing === undefined) return refuseAbsent(state, peer);
+  const name = command.name ?? existing.name;
+  const duplicate = name === existing.name ? undefined : findNameConflict(state, { peer, name });
+  if (duplicate !== undefined) return refuse("member_name_exists", { name: duplicate.name });
+  const { socket_directory: before, engines: enginesBefore = [], ...others } = existing;
   const engines = command.engines ?? enginesBefore;
-  const folder = command.socket_directory ?? before ?? "";
+  const directory = command.socket_directory ?? before ?? "";
   state.members.set(peer, {
     ...others,
     name,
-    ...(folder === "" ? {} : { socket_directory: folder }),
-    mesh_addrs: mesh_addrs ?? known.mesh_addrs,
-    api_urls: api_urls ?? known.api_urls,
-    software_version: software_version ?? known.software_version,
+    ...(directory === "" ? {} : { socket_directory: directory }),
+    mesh_addrs: mesh_addrs ?? existing.mesh_addrs,
+    api_urls: api_urls ?? existing.api_urls,
+    software_version: software_version ?? existing.software_version,
     ...(memory_bytes === undefined ? {} : { memory_bytes }),
     ...(flash_bytes === undefined ? {} : { flash_bytes }),
     ...(engines.length === 0 ? {} : { engines }),
   });
-  return done([set(peer), ...renameNodes(state, known, name)]);
+  return done([set(peer), ...renameNodes(state, existing, name)]);
 });
 
 /**
@@ -133,17 +139,17 @@ const configureMember = rule(Configuration, (state, command) => {
   const { max_listeners, max_redis_servers } = command;
   const before = state.members.get(peer);
   if (before === undefined) return refuseAbsent(state, peer);
-  const { group: groupBefore = "", ...known } = before;
+  const { group: groupBefore = "", ...existing } = before;
   const group = command.group ?? groupBefore;
   if (group !== "" && !state.groups.has(group)) return refuse("group_not_found", { group });
-  if (rack_id !== undefined && known.rack_id !== null && !isSameRack(rack_id, known.rack_id)) {
-    return refuse("member_has_rack", { name: known.name, rack_id: known.rack_id });
+  if (rack_id !== undefined && existing.rack_id !== null && !isSameRack(rack_id, existing.rack_id)) {
+    return refuse("member_has_rack", { name: existing.name, rack_id: existing.rack_id });
   }
   const changed: Member = {
-    ...known,
-    rack_id: known.rack_id ?? (rack_id === undefined ? null : spellingInUse(state, rack_id)),
-    addr: addr ?? known.addr,
-    external_addrs: external_addrs ?? known.external_addrs,
+    ...existing,
+    rack_id: existing.rack_id ?? (rack_id === undefined ? null : spellingInUse(state, rack_id)),
+    addr: addr ?? existing.addr,
+    external_addrs: external_addrs ?? existing.external_addrs,
     ...(second_rack_id === undefined ? {} : { second_rack_id }),
     ...(accept_servers === undefined ? {} : { accept_servers }),
     ...(max_listeners === undefined ? {} : { max_listeners }),

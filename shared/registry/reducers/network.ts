@@ -10,9 +10,9 @@ import {
   TAG_CHARS_MAX,
   TAGS_MAX,
 } from "#shared/registry/limits.ts";
-import { groupAt, groupOf } from "#shared/registry/queries/groups.ts";
-import { inOrder, instancesIn, networkFault } from "#shared/registry/queries/networks.ts";
-import { placeOf } from "#shared/registry/queries/instances.ts";
+import { groupByUuid, groupOf } from "#shared/registry/queries/groups.ts";
+import { sortedAddresses, instancesIn, validateNetwork } from "#shared/registry/queries/networks.ts";
+import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import { Address, Uuid } from "#shared/registry/records/fields.ts";
 import { LinkMode, type Network } from "#shared/registry/records/network.ts";
 import { done, refuse, type Touched } from "#shared/registry/reducers/outcome.ts";
@@ -24,9 +24,14 @@ const Name = Type.String({ minLength: 1, maxLength: GROUP_NAME_CHARS_MAX, patter
 const Tag = Type.String({ minLength: 1, maxLength: TAG_CHARS_MAX, pattern: "^[\\w.+*/:@-]+$" });
 const Addresses = Type.Optional(Type.Array(Address, { maxItems: NETWORK_ADDRESSES_MAX }));
 /** Null clears the value. */
-const Maybe = Type.Optional(Type.Union([Address, Type.Null()]));
+const OptionalAddress = Type.Optional(Type.Union([Address, Type.Null()]));
 
-const Details = { gateway: Maybe, subnet6: Maybe, gateway6: Maybe, mac_prefix: Maybe };
+const Details = {
+  gateway: OptionalAddress,
+  subnet6: OptionalAddress,
+  gateway6: OptionalAddress,
+  mac_prefix: OptionalAddress,
+};
 
 const createNetwork = ruleSince(
   2,
@@ -41,14 +46,14 @@ const createNetwork = ruleSince(
   (state, command, { at }) => {
     const { uuid, name, subnet, reserve = [], tags = [] } = command;
     const { gateway = null, subnet6 = null, gateway6 = null, mac_prefix: macPrefix = null } = command;
-    const holder = state.networks.get(uuid) ?? holderOf(state, name);
+    const holder = state.networks.get(uuid) ?? networkNamed(state, name);
     if (holder !== undefined) return refuse("network_exists", { name, uuid: holder.uuid });
     if (state.networks.size >= NETWORKS_MAX)
       return refuse("limit_reached", { what: "networks", limit: NETWORKS_MAX });
     const own = { uuid, name, subnet, gateway, subnet6, gateway6, macPrefix, links: [] };
-    const reason = networkFault({ ...own, reserved: reserve });
+    const reason = validateNetwork({ ...own, reserved: reserve });
     if (reason !== null) return refuse("network_refused", { reason });
-    const reserved = inOrder(numbersOf(reserve));
+    const reserved = sortedAddresses(numbersOf(reserve));
     const sorted = [...new Set(tags)].toSorted(byText);
     state.networks.set(uuid, { ...own, reserved, tags: sorted, createdAt: at, changedAt: at });
     return done([set(uuid)]);
@@ -61,31 +66,31 @@ const updateNetwork = ruleSince(
   { uuid: Uuid, name: Type.Optional(Name), ...Details, reserve: Addresses, release: Addresses },
   (state, command, { at }) => {
     const { uuid, reserve = [], release = [] } = command;
-    const known = state.networks.get(uuid);
-    if (known === undefined) return refuse("network_not_found", { network: uuid });
-    const { name = known.name, gateway = known.gateway, subnet6 = known.subnet6 } = command;
-    const { gateway6 = known.gateway6, mac_prefix: macPrefix = known.macPrefix } = command;
-    const holder = holderOf(state, name);
-    if (holder !== undefined && holder !== known)
+    const existing = state.networks.get(uuid);
+    if (existing === undefined) return refuse("network_not_found", { network: uuid });
+    const { name = existing.name, gateway = existing.gateway, subnet6 = existing.subnet6 } = command;
+    const { gateway6 = existing.gateway6, mac_prefix: macPrefix = existing.macPrefix } = command;
+    const holder = networkNamed(state, name);
+    if (holder !== undefined && holder !== existing)
       return refuse("network_exists", { name, uuid: holder.uuid });
-    const changed = { ...known, name, gateway, subnet6, gateway6, macPrefix };
-    const reason = networkFault({ ...changed, reserved: [...reserve, ...release] });
+    const changed = { ...existing, name, gateway, subnet6, gateway6, macPrefix };
+    const reason = validateNetwork({ ...changed, reserved: [...reserve, ...release] });
     if (reason !== null) return refuse("network_refused", { reason });
     const released = new Set(numbersOf(release));
-    const kept = numbersOf([...known.reserved, ...reserve]).filter((one) => !released.has(one));
-    if (kept.length > NETWORK_ADDRESSES_MAX)
+    const remaining = numbersOf([...existing.reserved, ...reserve]).filter((one) => !released.has(one));
+    if (remaining.length > NETWORK_ADDRESSES_MAX)
       return refuse("limit_reached", { what: "reserved addresses", limit: NETWORK_ADDRESSES_MAX });
-    return put(state, known, { ...changed, reserved: inOrder(kept) }, at);
+    return put(state, existing, { ...changed, reserved: sortedAddresses(remaining) }, at);
   },
 );
 
 /** Rejected while a node group is connected to the network. */
 const deleteNetwork = ruleSince(2, { uuid: Uuid }, (state, { uuid }) => {
-  const known = state.networks.get(uuid);
-  if (known === undefined) return refuse("network_not_found", { network: uuid });
-  if (known.links.length > 0) {
-    const groups = known.links.flatMap(({ group }) => groupAt(state, group)?.name ?? []);
-    return refuse("network_in_use", { network: known.name, by: groups.slice(0, REFUSAL_NAMES_MAX) });
+  const existing = state.networks.get(uuid);
+  if (existing === undefined) return refuse("network_not_found", { network: uuid });
+  if (existing.links.length > 0) {
+    const groups = existing.links.flatMap(({ group }) => groupByUuid(state, group)?.name ?? []);
+    return refuse("network_in_use", { network: existing.name, by: groups.slice(0, REFUSAL_NAMES_MAX) });
   }
   state.networks.delete(uuid);
   return done([{ topic: "networks", op: "delete", id: uuid }]);
@@ -102,28 +107,38 @@ const connect = ruleSince(
     vlan: Type.Optional(Type.String({ maxLength: 64 })),
   },
   (state, { uuid, group, mode, link, vlan = "" }, { at }) => {
-    const known = state.networks.get(uuid);
-    if (known === undefined) return refuse("network_not_found", { network: uuid });
-    if (groupAt(state, group) === undefined) return refuse("group_not_found", { group });
-    const links = [...known.links.filter((one) => one.group !== group), { group, mode, link, vlan }];
-    return put(state, known, { ...known, links: links.toSorted((a, b) => byText(a.group, b.group)) }, at);
+    const existing = state.networks.get(uuid);
+    if (existing === undefined) return refuse("network_not_found", { network: uuid });
+    if (groupByUuid(state, group) === undefined) return refuse("group_not_found", { group });
+    const links = [...existing.links.filter((one) => one.group !== group), { group, mode, link, vlan }];
+    return put(
+      state,
+      existing,
+      { ...existing, links: links.toSorted((a, b) => byText(a.group, b.group)) },
+      at,
+    );
   },
 );
 
 /** Rejected while an instance on one of the group's hosts uses the network. */
 const disconnect = ruleSince(2, { uuid: Uuid, group: Uuid }, (state, { uuid, group }, { at }) => {
-  const known = state.networks.get(uuid);
-  if (known === undefined) return refuse("network_not_found", { network: uuid });
-  if (groupAt(state, group) === undefined) return refuse("group_not_found", { group });
+  const existing = state.networks.get(uuid);
+  if (existing === undefined) return refuse("network_not_found", { network: uuid });
+  if (groupByUuid(state, group) === undefined) return refuse("group_not_found", { group });
   const users = instancesIn(state, uuid).filter((instance) => {
-    const host = state.members.get(placeOf(instance) ?? "");
+    const host = state.members.get(assignedHostOf(instance) ?? "");
     return host !== undefined && groupOf(state, host)?.uuid === group;
   });
   if (users.length > 0) {
     const names = users.slice(0, REFUSAL_NAMES_MAX).map(({ name }) => name);
-    return refuse("network_in_use", { network: known.name, by: names });
+    return refuse("network_in_use", { network: existing.name, by: names });
   }
-  return put(state, known, { ...known, links: known.links.filter((one) => one.group !== group) }, at);
+  return put(
+    state,
+    existing,
+    { ...existing, links: existing.links.filter((one) => one.group !== group) },
+    at,
+  );
 });
 
 export const networkRules = {
@@ -144,13 +159,13 @@ export function disconnectGroup(state: RegistryState, group: string): Touched[] 
   return connected.map(({ uuid }) => set(uuid)).toSorted((a, b) => byText(a.id, b.id));
 }
 
-function put(state: RegistryState, known: Network, changed: Network, at: Network["changedAt"]) {
-  if (canonicalJson(changed) === canonicalJson(known)) return done([]);
-  state.networks.set(known.uuid, { ...changed, changedAt: at });
-  return done([set(known.uuid)]);
+function put(state: RegistryState, existing: Network, changed: Network, at: Network["changedAt"]) {
+  if (canonicalJson(changed) === canonicalJson(existing)) return done([]);
+  state.networks.set(existing.uuid, { ...changed, changedAt: at });
+  return done([set(existing.uuid)]);
 }
 
-function holderOf({ networks }: RegistryState, name: string): Network | undefined {
+function networkNamed({ networks }: RegistryState, name: string): Network | undefined {
   return networks.values().find((one) => one.name === name);
 }
 

@@ -6,7 +6,7 @@ import { LOGIN_CHARS_MAX, NODES_MAX, NODE_CFG_BYTES_MAX } from "#shared/registry
 import { detectedNode } from "#shared/registry/queries/nodes.ts";
 import { setOfNode } from "#shared/registry/queries/replica-sets.ts";
 import { Uuid } from "#shared/registry/records/fields.ts";
-import { SealedLogin, type RegisteredNode } from "#shared/registry/records/node.ts";
+import { EncryptedLogin, type RegisteredNode } from "#shared/registry/records/node.ts";
 import { done, refuse, type Touched } from "#shared/registry/reducers/outcome.ts";
 import { newSince, rule } from "#shared/registry/reducers/rule.ts";
 
@@ -18,7 +18,7 @@ const Login = Type.String({ maxLength: LOGIN_CHARS_MAX });
 const Uri = Type.String({ minLength: 1, maxLength: 512 });
 
 /** Replaces `user` or `repl_user` with a login encrypted by the agent that received the request. */
-const sealedLogin = () => newSince(2, Type.Optional(SealedLogin));
+const encryptedLogin = () => newSince(2, Type.Optional(EncryptedLogin));
 
 const Registration = {
   uuid: Uuid,
@@ -26,8 +26,8 @@ const Registration = {
   uri: Uri,
   user: Type.Optional(Login),
   repl_user: Type.Optional(Login),
-  sealed_user: sealedLogin(),
-  sealed_repl_user: sealedLogin(),
+  sealed_user: encryptedLogin(),
+  sealed_repl_user: encryptedLogin(),
   cfg: NodeCfg,
 };
 const Update = {
@@ -36,8 +36,8 @@ const Update = {
   uri: Type.Optional(Uri),
   user: Type.Optional(Login),
   repl_user: Type.Optional(Login),
-  sealed_user: sealedLogin(),
-  sealed_repl_user: sealedLogin(),
+  sealed_user: encryptedLogin(),
+  sealed_repl_user: encryptedLogin(),
   cfg: Type.Optional(NodeCfg),
 };
 
@@ -53,7 +53,7 @@ const registerNode = rule(Registration, (state, command) => {
   if (state.nodes.has(uuid)) return refuse("node_already_registered", { node: uuid });
   if (!state.zones.has(zone_id)) return refuse("zone_not_found", { zone: String(zone_id) });
   if (state.nodes.size >= NODES_MAX) return refuse("limit_reached", { what: "nodes", limit: NODES_MAX });
-  const cfg = plain(command.cfg);
+  const cfg = canonicalCfg(command.cfg);
   if (cfg === null) return { ok: false, refusal: CFG_TOO_LARGE };
   // Keep the keys sorted, as in a snapshot, so this record and its updates take the `canonicalJson` fast path.
   state.nodes.set(uuid, {
@@ -73,17 +73,17 @@ const registerNode = rule(Registration, (state, command) => {
 const updateNode = rule(Update, (state, command) => {
   const { uuid, uri, zone_id } = command;
   const { sealed_user: user = command.user, sealed_repl_user: replUser = command.repl_user } = command;
-  const known = state.nodes.get(uuid);
-  if (known === undefined) return refuse("node_not_registered", { node: uuid });
+  const existing = state.nodes.get(uuid);
+  if (existing === undefined) return refuse("node_not_registered", { node: uuid });
   if (zone_id !== undefined && !state.zones.has(zone_id)) {
     return refuse("zone_not_found", { zone: String(zone_id) });
   }
-  const cfg = command.cfg === undefined ? known.cfg : plain(command.cfg);
+  const cfg = command.cfg === undefined ? existing.cfg : canonicalCfg(command.cfg);
   if (cfg === null) return { ok: false, refusal: CFG_TOO_LARGE };
   state.nodes.set(uuid, {
-    ...known,
-    zoneId: zone_id ?? known.zoneId,
-    uri: uri ?? known.uri,
+    ...existing,
+    zoneId: zone_id ?? existing.zoneId,
+    uri: uri ?? existing.uri,
     ...(user === undefined ? {} : { user }),
     ...(replUser === undefined ? {} : { replUser }),
     cfg,
@@ -113,7 +113,7 @@ const CFG_TOO_LARGE: Refusal = {
  * Returns `cfg` after a canonical JSON round trip, or null if too large. Agents thus serve the same bytes whether they
  * applied the command or loaded a snapshot (key order, -0, out-of-range numbers).
  */
-function plain(cfg: Cfg): Cfg | null {
+function canonicalCfg(cfg: Cfg): Cfg | null {
   const text = canonicalJson(cfg);
   // A UTF-16 code unit takes at most three UTF-8 bytes, so most strings need no exact count.
   const mayBeTooLarge = text.length * 3 > NODE_CFG_BYTES_MAX;

@@ -1,5 +1,5 @@
 import type { ErrorFacts, ErrorKind, Refusal } from "#shared/errors/kinds.ts";
-import type { Answer, Change } from "#shared/registry/state.ts";
+import type { ResultValue, Change } from "#shared/registry/state.ts";
 
 export type Touched = Pick<Change, "topic" | "op" | "id">;
 
@@ -18,16 +18,16 @@ interface Done<A> {
 }
 
 /** A reducer's result: success with the changed records, or an error. */
-export type Outcome<A = Answer> = Done<A> | Refused;
+export type Outcome<A = ResultValue> = Done<A> | Refused;
 
-export type NoAnswer = Readonly<Record<string, never>>;
+export type EmptyResult = Readonly<Record<string, never>>;
 
 export function refuse<K extends ErrorKind>(kind: K, facts: ErrorFacts[K]): Refused {
   return { ok: false, refusal: { kind, facts } as Refusal };
 }
 
-export function done(touched: readonly Touched[]): Done<NoAnswer>;
-export function done<A extends Answer>(touched: readonly Touched[], value: A): Done<A>;
-export function done(touched: readonly Touched[], value: Answer = {}): Done<Answer> {
+export function done(touched: readonly Touched[]): Done<EmptyResult>;
+export function done<A extends ResultValue>(touched: readonly Touched[], value: A): Done<A>;
+export function done(touched: readonly Touched[], value: ResultValue = {}): Done<ResultValue> {
   return { ok: true, value, touched };
 }

@@ -2,33 +2,33 @@ import { Type } from "typebox";
 
 import {
   ELASTIC_NAME_CHARS_MAX,
-  FREE_CHARS_MAX,
+  FREE_FORM_CHARS_MAX,
   POLICIES_MAX,
   PROFILE_SPEC_CHARS_MAX,
   PROFILES_MAX,
 } from "#shared/registry/limits.ts";
 import { UserName, Uuid } from "#shared/registry/records/fields.ts";
-import { Free } from "#shared/registry/records/profile.ts";
+import { FreeForm } from "#shared/registry/records/profile.ts";
 import { done, refuse, type Refused } from "#shared/registry/reducers/outcome.ts";
 import { ruleSince } from "#shared/registry/reducers/rule.ts";
 
 export const ElasticName = Type.String({ minLength: 1, maxLength: ELASTIC_NAME_CHARS_MAX });
-const New = {
+const CreateFields = {
   id: Uuid,
   name: ElasticName,
   /** The record's `type`, renamed because `type` identifies the command. */
   kind: Type.String({ minLength: 1, maxLength: 128 }),
-  spec: Free,
+  spec: FreeForm,
   by: UserName,
 };
 
 const createProfile = ruleSince(
   2,
-  { ...New, metadata: Free },
+  { ...CreateFields, metadata: FreeForm },
   ({ profiles, level }, { id, name, kind, spec, metadata, by }, { at }) => {
-    const specMax = level >= 3 ? PROFILE_SPEC_CHARS_MAX : FREE_CHARS_MAX;
-    const fault = tooLarge({ spec }, specMax) ?? tooLarge({ metadata });
-    if (fault !== null) return fault;
+    const specMax = level >= 3 ? PROFILE_SPEC_CHARS_MAX : FREE_FORM_CHARS_MAX;
+    const error = checkFreeFormSize({ spec }, specMax) ?? checkFreeFormSize({ metadata });
+    if (error !== null) return error;
     if (profiles.has(id)) return refuse("elastic_refused", { reason: `there is a profile ${id} already` });
     if (profiles.size >= PROFILES_MAX)
       return refuse("limit_reached", { what: "profiles", limit: PROFILES_MAX });
@@ -40,16 +40,16 @@ const createProfile = ruleSince(
 /** Updates the given fields of a profile. */
 const updateProfile = ruleSince(
   2,
-  { id: Uuid, name: Type.Optional(ElasticName), metadata: Type.Optional(Free) },
+  { id: Uuid, name: Type.Optional(ElasticName), metadata: Type.Optional(FreeForm) },
   ({ profiles }, { id, name, metadata }, { at }) => {
-    const known = profiles.get(id);
-    if (known === undefined) return refuse("not_found", { what: `the profile ${id}` });
-    const fault = tooLarge({ metadata });
-    if (fault !== null) return fault;
+    const existing = profiles.get(id);
+    if (existing === undefined) return refuse("not_found", { what: `the profile ${id}` });
+    const error = checkFreeFormSize({ metadata });
+    if (error !== null) return error;
     profiles.set(id, {
-      ...known,
-      name: name ?? known.name,
-      metadata: metadata ?? known.metadata,
+      ...existing,
+      name: name ?? existing.name,
+      metadata: metadata ?? existing.metadata,
       updatedAt: at,
     });
     return done([{ topic: "profiles", op: "set", id }]);
@@ -65,9 +65,9 @@ const deleteProfile = ruleSince(2, { id: Uuid }, ({ profiles, elasticClusters, e
   return done([{ topic: "profiles", op: "delete", id }]);
 });
 
-const createPolicy = ruleSince(2, New, ({ policies }, { id, name, kind, spec, by }, { at }) => {
-  const fault = tooLarge({ spec });
-  if (fault !== null) return fault;
+const createPolicy = ruleSince(2, CreateFields, ({ policies }, { id, name, kind, spec, by }, { at }) => {
+  const error = checkFreeFormSize({ spec });
+  if (error !== null) return error;
   if (policies.has(id)) return refuse("elastic_refused", { reason: `there is a policy ${id} already` });
   if (policies.size >= POLICIES_MAX)
     return refuse("limit_reached", { what: "policies", limit: POLICIES_MAX });
@@ -76,9 +76,9 @@ const createPolicy = ruleSince(2, New, ({ policies }, { id, name, kind, spec, by
 });
 
 const renamePolicy = ruleSince(2, { id: Uuid, name: ElasticName }, ({ policies }, { id, name }, { at }) => {
-  const known = policies.get(id);
-  if (known === undefined) return refuse("not_found", { what: `the policy ${id}` });
-  policies.set(id, { ...known, name, updatedAt: at });
+  const existing = policies.get(id);
+  if (existing === undefined) return refuse("not_found", { what: `the policy ${id}` });
+  policies.set(id, { ...existing, name, updatedAt: at });
   return done([{ topic: "policies", op: "set", id }]);
 });
 
@@ -102,9 +102,9 @@ export const profileRules = {
 };
 
 /** Returns `too_large` if any free-form value exceeds `charsMax` as JSON; else null. */
-export function tooLarge(
+export function checkFreeFormSize(
   values: Readonly<Record<string, unknown>>,
-  charsMax = FREE_CHARS_MAX,
+  charsMax = FREE_FORM_CHARS_MAX,
 ): Refused | null {
   for (const [what, value] of Object.entries(values)) {
     if (value !== undefined && JSON.stringify(value).length > charsMax)

@@ -2,10 +2,10 @@ import { Type } from "typebox";
 
 import { RECEIVERS_MAX } from "#shared/registry/limits.ts";
 import { Count, UserName, Uuid } from "#shared/registry/records/fields.ts";
-import { Free } from "#shared/registry/records/profile.ts";
+import { FreeForm } from "#shared/registry/records/profile.ts";
 import { ReceiverKind } from "#shared/registry/records/receiver.ts";
 import { done, refuse } from "#shared/registry/reducers/outcome.ts";
-import { ElasticName, tooLarge } from "#shared/registry/reducers/profile.ts";
+import { ElasticName, checkFreeFormSize } from "#shared/registry/reducers/profile.ts";
 import { ruleSince } from "#shared/registry/reducers/rule.ts";
 
 const ActionName = Type.String({ pattern: "^CLUSTER_[A-Z_]{1,64}$" });
@@ -19,14 +19,14 @@ const create = ruleSince(
     kind: ReceiverKind,
     cluster: Type.Union([Uuid, Type.Null()]),
     action: Type.Union([ActionName, Type.Null()]),
-    params: Free,
+    params: FreeForm,
     by: UserName,
     uid: Type.Union([Count, Type.Null()]),
   },
   ({ receivers, elasticClusters }, { key, id, name, ...own }, { at }) => {
     const { params, cluster } = own;
-    const fault = tooLarge({ params });
-    if (fault !== null) return fault;
+    const error = checkFreeFormSize({ params });
+    if (error !== null) return error;
     if (cluster !== null && !elasticClusters.has(cluster))
       return refuse("not_found", { what: `the cluster ${cluster}` });
     if (receivers.has(key) || receivers.values().some((one) => one.id === id))
@@ -45,18 +45,18 @@ const update = ruleSince(
     key: Uuid,
     name: Type.Optional(ElasticName),
     action: Type.Optional(ActionName),
-    params: Type.Optional(Free),
+    params: Type.Optional(FreeForm),
   },
   ({ receivers }, { key, name, action, params }, { at }) => {
-    const known = receivers.get(key);
-    if (known === undefined) return refuse("not_found", { what: `the receiver ${key}` });
-    const fault = tooLarge({ params });
-    if (fault !== null) return fault;
+    const existing = receivers.get(key);
+    if (existing === undefined) return refuse("not_found", { what: `the receiver ${key}` });
+    const error = checkFreeFormSize({ params });
+    if (error !== null) return error;
     receivers.set(key, {
-      ...known,
-      name: name ?? known.name,
-      action: action ?? known.action,
-      params: params ?? known.params,
+      ...existing,
+      name: name ?? existing.name,
+      action: action ?? existing.action,
+      params: params ?? existing.params,
       updatedAt: at,
     });
     return done([{ topic: "receivers", op: "set", id: key }]);

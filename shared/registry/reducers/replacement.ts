@@ -1,7 +1,7 @@
 import { instanceName } from "#shared/registry/queries/nodes.ts";
 import { setOfNode } from "#shared/registry/queries/replica-sets.ts";
-import { ENGINES_STAY_SINCE, type Member } from "#shared/registry/records/member.ts";
-import { LOGIN_FIELDS, type RegisteredNode, type SealedLogin } from "#shared/registry/records/node.ts";
+import { ENGINES_INHERITED_SINCE, type Member } from "#shared/registry/records/member.ts";
+import { LOGIN_FIELDS, type RegisteredNode, type EncryptedLogin } from "#shared/registry/records/node.ts";
 import type { Touched } from "#shared/registry/reducers/outcome.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
@@ -9,18 +9,18 @@ import type { RegistryState } from "#shared/registry/state.ts";
  * Prepares a member's replacement: tombstones its peer ID and transfers its registered nodes to the new host. The
  * caller inserts the new record with the same uid.
  */
-export function clearPlace(
+export function vacateMemberSlot(
   state: RegistryState,
-  place: Member,
+  replaced: Member,
   to: { readonly uuid: string; readonly name: string },
   index: number,
 ): Touched[] {
-  state.members.delete(place.peer);
-  state.tombstones.set(place.peer, index);
+  state.members.delete(replaced.peer);
+  state.tombstones.set(replaced.peer, index);
   return [
-    { topic: "members", op: "delete", id: place.peer },
-    ...moveRegistration(state, place.uuid, to),
-    ...(state.level < ENGINES_STAY_SINCE ? [] : renameEngines(state, place, to.name)),
+    { topic: "members", op: "delete", id: replaced.peer },
+    ...moveRegistration(state, replaced.uuid, to),
+    ...(state.level < ENGINES_INHERITED_SINCE ? [] : renameEngines(state, replaced, to.name)),
   ];
 }
 
@@ -67,12 +67,12 @@ function renameNode(
 
 /** Encrypted logins are bound to their original node, so its UUID is stored with them when they move. */
 function movedLogins(node: RegisteredNode): Partial<Pick<RegisteredNode, "user" | "replUser">> {
-  const moved: { user?: SealedLogin; replUser?: SealedLogin } = {};
+  const moved: { user?: EncryptedLogin; replUser?: EncryptedLogin } = {};
   for (const field of LOGIN_FIELDS) {
     const login = node[field];
     if (typeof login !== "object") continue;
-    const { name, node: sealedFor = node.uuid, sealed } = login;
-    moved[field] = { ...(name === undefined ? {} : { name }), node: sealedFor, sealed };
+    const { name, node: encryptedFor = node.uuid, sealed: encrypted } = login;
+    moved[field] = { ...(name === undefined ? {} : { name }), node: encryptedFor, sealed: encrypted };
   }
   return moved;
 }

@@ -9,14 +9,14 @@ import { nodeRules } from "#shared/registry/reducers/node.ts";
 import {
   done,
   refuse,
-  type NoAnswer,
+  type EmptyResult,
   type Outcome,
   type Touched,
 } from "#shared/registry/reducers/outcome.ts";
 import { replicaSetRules } from "#shared/registry/reducers/replica-set.ts";
-import { ruleSince, type Moment, type Rule } from "#shared/registry/reducers/rule.ts";
+import { ruleSince, type EntryContext, type Rule } from "#shared/registry/reducers/rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { trialOf } from "#shared/registry/trial.ts";
+import { beginTransaction } from "#shared/registry/trial.ts";
 
 const RULES = { ...nodeRules, ...replicaSetRules, ...configurationRules };
 const TYPES = [
@@ -69,19 +69,19 @@ const abandon = ruleSince(
 function atomically(
   state: RegistryState,
   commands: readonly SetCommand[],
-  moment: Moment,
-): Outcome<NoAnswer> {
-  const trial = trialOf(state);
+  moment: EntryContext,
+): Outcome<EmptyResult> {
+  const transaction = beginTransaction(state);
   const touched: Touched[] = [];
   for (const command of commands) {
-    const outcome = (RULES[command.type] as unknown as Rule).reduce(trial.state, command, moment);
+    const outcome = (RULES[command.type] as unknown as Rule).reduce(transaction.state, command, moment);
     if (!outcome.ok) {
-      trial.undo();
+      transaction.rollback();
       return outcome;
     }
     touched.push(...outcome.touched);
   }
-  trial.keep();
+  transaction.commit();
   return done(touched);
 }
 

@@ -1,14 +1,14 @@
 import { Type, type Static } from "typebox";
 
 import { REPLICA_SET_NODES_MAX, SET_NAME, SET_UID_MAX } from "#shared/registry/limits.ts";
-import { nodeCalled } from "#shared/registry/queries/nodes.ts";
+import { findNodeByName } from "#shared/registry/queries/nodes.ts";
 import { setOfNode } from "#shared/registry/queries/replica-sets.ts";
 import { Uuid } from "#shared/registry/records/fields.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import {
   done,
   refuse,
-  type NoAnswer,
+  type EmptyResult,
   type Outcome,
   type Refused,
   type Touched,
@@ -26,7 +26,7 @@ const Nodes = Type.Array(Type.Object({ uuid: Uuid, ...Role }), { maxItems: 1024 
 const NodeName = Type.String({ minLength: 1, maxLength: 512 });
 
 /** Optional fields of `ReplicaSet`. An absent field keeps its current value. */
-const Promised = newSince(3, Type.Optional(Type.Union([Type.Literal("fast"), Type.Literal("safe")])));
+const DurabilityMode = newSince(3, Type.Optional(Type.Union([Type.Literal("fast"), Type.Literal("safe")])));
 const Name = newSince(3, Type.Optional(Type.String({ pattern: SET_NAME })));
 const Copies = newSince(3, Type.Optional(Type.Integer({ minimum: 1, maximum: REPLICA_SET_NODES_MAX })));
 const Port = newSince(3, Type.Optional(Type.Integer({ minimum: 1, maximum: 65_535 })));
@@ -37,26 +37,26 @@ const ReadPort = newSince(
 );
 /** A uid from `replicaset.reserve_uid`. If absent, the set keeps its uid or gets the next one. */
 const Uid = newSince(3, Type.Optional(Type.Integer({ minimum: 1 })));
-const Whole = {
+const SetFields = {
   uuid: Uuid,
   nodes: Nodes,
-  promise: Promised,
+  promise: DurabilityMode,
   name: Name,
   copies: Copies,
   port: Port,
   read_port: ReadPort,
   uid: Uid,
 };
-type Whole = Static<Type.TObject<typeof Whole>>;
+type SetFields = Static<Type.TObject<typeof SetFields>>;
 
-const createSet = ruleSince(2, Whole, (state, command) => {
+const createSet = ruleSince(2, SetFields, (state, command) => {
   const { uuid } = command;
   if (state.replicaSets.has(uuid)) return refuse("replicaset_exists", { replicaset: uuid });
   return put(state, command);
 });
 
 /** Updates a replica set, replacing its whole node list. */
-const updateSet = ruleSince(2, Whole, (state, command) => {
+const updateSet = ruleSince(2, SetFields, (state, command) => {
   const { uuid } = command;
   if (!state.replicaSets.has(uuid)) return refuse("replicaset_not_found", { replicaset: uuid });
   return put(state, command);
@@ -83,16 +83,16 @@ const deleteSet = ruleSince(2, { uuid: Uuid }, (state, { uuid }) => {
 });
 
 /** Stages a node as its replica set's primary, re-enabling it if it was `off`. */
-const switchMaster = ruleSince(2, { uuid: Uuid, node: NodeName }, (state, command) => {
+const switchPrimary = ruleSince(2, { uuid: Uuid, node: NodeName }, (state, command) => {
   const [uuid, node] = [command.uuid, uuidOf(state, command.node)];
-  const known = state.replicaSets.get(uuid);
-  if (known === undefined) return refuse("replicaset_not_found", { replicaset: uuid });
+  const existing = state.replicaSets.get(uuid);
+  if (existing === undefined) return refuse("replicaset_not_found", { replicaset: uuid });
   if (!state.nodes.has(node)) return refuse("node_not_registered", { node });
-  if (!known.nodes.some((one) => one.uuid === node)) {
+  if (!existing.nodes.some((one) => one.uuid === node)) {
     return refuse("node_not_in_replicaset", { node, replicaset: uuid });
   }
-  const nodes = known.nodes.map((one) => (one.uuid === node ? { uuid: node, off: false } : one));
-  state.replicaSets.set(uuid, { ...known, master: node, nodes });
+  const nodes = existing.nodes.map((one) => (one.uuid === node ? { uuid: node, off: false } : one));
+  state.replicaSets.set(uuid, { ...existing, master: node, nodes });
   return done([set(uuid)]);
 });
 
@@ -100,11 +100,11 @@ const switchMaster = ruleSince(2, { uuid: Uuid, node: NodeName }, (state, comman
 const addNode = ruleSince(2, { uuid: Uuid, node: NodeName, ...Role }, (state, command) => {
   const { uuid, master, off } = command;
   const node = uuidOf(state, command.node);
-  const known = state.replicaSets.get(uuid);
-  if (known === undefined) return refuse("replicaset_not_found", { replicaset: uuid });
-  const isIn = known.nodes.some((one) => one.uuid === node);
-  const nodes = isIn ? known.nodes : [...known.nodes, { uuid: node, off: false }];
-  const chosen = master === true ? node : known.master;
+  const existing = state.replicaSets.get(uuid);
+  if (existing === undefined) return refuse("replicaset_not_found", { replicaset: uuid });
+  const isIn = existing.nodes.some((one) => one.uuid === node);
+  const nodes = isIn ? existing.nodes : [...existing.nodes, { uuid: node, off: false }];
+  const chosen = master === true ? node : existing.master;
   return put(state, {
     uuid,
     nodes: nodes.map((one) => ({
@@ -119,8 +119,8 @@ const addNode = ruleSince(2, { uuid: Uuid, node: NodeName, ...Role }, (state, co
  * Validates and stores a replica set. Errors follow the Orchestrator API reference's order: a missing node precedes
  * errors about the primary.
  */
-function put(state: RegistryState, { uuid, nodes, ...given }: Whole): Outcome<NoAnswer> {
-  const { promise, name, copies, port, read_port: reads } = given;
+function put(state: RegistryState, { uuid, nodes, ...given }: SetFields): Outcome<EmptyResult> {
+  const { promise, name, copies, port, read_port: requestedReadPort } = given;
   if (nodes.length === 0) return refuse("replicaset_empty", {});
   if (nodes.length > REPLICA_SET_NODES_MAX) {
     return refuse("limit_reached", { what: "nodes in a replica set", limit: REPLICA_SET_NODES_MAX });
@@ -131,23 +131,23 @@ function put(state: RegistryState, { uuid, nodes, ...given }: Whole): Outcome<No
     const replicaset = setOfNode(state, node)?.uuid ?? uuid;
     if (replicaset !== uuid) return refuse("node_in_use", { node, replicaset });
   }
-  if (new Set(nodes.map((node) => node.uuid)).size < nodes.length) return wrong("a node is named twice");
-  const masters = nodes.filter(({ master = false }) => master);
-  const [master] = masters;
-  if (master === undefined || masters.length > 1) return wrong("exactly one node must be the master");
-  if (master.off === true) return wrong("the master cannot be off");
+  if (new Set(nodes.map((node) => node.uuid)).size < nodes.length) return invalidSet("a node is named twice");
+  const primaries = nodes.filter(({ master = false }) => master);
+  const [primary] = primaries;
+  if (primary === undefined || primaries.length > 1) return invalidSet("exactly one node must be the master");
+  if (primary.off === true) return invalidSet("the master cannot be off");
   const before = state.replicaSets.get(uuid);
-  const called = name ?? before?.name;
-  const kept = copies ?? before?.copies;
-  const open = port ?? before?.port;
+  const newName = name ?? before?.name;
+  const newCopies = copies ?? before?.copies;
+  const newPort = port ?? before?.port;
   const others = [...state.replicaSets.values()].filter((one) => one.uuid !== uuid);
-  if (name !== undefined && others.some((one) => one.name === called))
+  if (name !== undefined && others.some((one) => one.name === newName))
     return refuse("bad_request", { field: "name", rule: "is that of another replica set" });
-  const readPort = reads === undefined ? before?.readPort : (reads ?? undefined);
+  const readPort = requestedReadPort === undefined ? before?.readPort : (requestedReadPort ?? undefined);
   const taken = others.flatMap((one) => [one.port, one.readPort]);
   if (port !== undefined && taken.includes(port))
     return refuse("bad_request", { field: "port", rule: "is that of another replica set" });
-  if (typeof reads === "number" && [...taken, open].includes(reads))
+  if (typeof requestedReadPort === "number" && [...taken, newPort].includes(requestedReadPort))
     return refuse("bad_request", { field: "read_port", rule: "is that of a replica set" });
   if (
     given.uid !== undefined &&
@@ -158,12 +158,12 @@ function put(state: RegistryState, { uuid, nodes, ...given }: Whole): Outcome<No
   const changed: ReplicaSet = {
     uuid,
     ...(uid === undefined ? {} : { uid }),
-    master: master.uuid,
+    master: primary.uuid,
     nodes: nodes.map((node) => ({ uuid: node.uuid, off: node.off ?? false })),
     ...((promise ?? before?.promise) === "safe" ? { promise: "safe" } : {}),
-    ...(called === undefined ? {} : { name: called }),
-    ...(kept === undefined ? {} : { copies: kept }),
-    ...(open === undefined ? {} : { port: open }),
+    ...(newName === undefined ? {} : { name: newName }),
+    ...(newCopies === undefined ? {} : { copies: newCopies }),
+    ...(newPort === undefined ? {} : { port: newPort }),
     ...(readPort === undefined ? {} : { readPort }),
   };
   state.replicaSets.set(uuid, changed);
@@ -172,10 +172,10 @@ function put(state: RegistryState, { uuid, nodes, ...given }: Whole): Outcome<No
 
 /** Resolves a node name to its UUID. An unknown name is returned unchanged, for the error message. */
 function uuidOf(state: RegistryState, node: string): string {
-  return state.nodes.has(node) ? node : (nodeCalled(state, node)?.uuid ?? node);
+  return state.nodes.has(node) ? node : (findNodeByName(state, node)?.uuid ?? node);
 }
 
-function wrong(rule: string): Refused {
+function invalidSet(rule: string): Refused {
   return refuse("bad_request", { field: "replicaset", rule });
 }
 
@@ -188,6 +188,6 @@ export const replicaSetRules = {
   "replicaset.update": updateSet,
   "replicaset.reserve_uid": reserveUid,
   "replicaset.delete": deleteSet,
-  "replicaset.set_master": switchMaster,
+  "replicaset.set_master": switchPrimary,
   "replicaset.add_node": addNode,
 };

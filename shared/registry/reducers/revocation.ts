@@ -2,11 +2,11 @@ import { Type } from "typebox";
 
 import { byText } from "#shared/lib/order.ts";
 import { epochMs } from "#shared/lib/time.ts";
-import { madeBy, ORIGINS_SINCE } from "#shared/registry/queries/made-by.ts";
+import { objectsCreatedBy, ORIGINS_SINCE } from "#shared/registry/queries/made-by.ts";
 import { tokensById } from "#shared/registry/queries/tokens.ts";
 import { Count, UserName } from "#shared/registry/records/fields.ts";
 import { PasswordVerifier, type User } from "#shared/registry/records/user.ts";
-import { endTokens } from "#shared/registry/reducers/login-token.ts";
+import { deleteLoginTokens } from "#shared/registry/reducers/login-token.ts";
 import { done, refuse, type Touched } from "#shared/registry/reducers/outcome.ts";
 import { ruleSince } from "#shared/registry/reducers/rule.ts";
 
@@ -24,12 +24,12 @@ const revoke = ruleSince(
     verifier: Type.Optional(PasswordVerifier),
   },
   (state, { name, since, verifier }, { index, at }) => {
-    const { users, changed, receivers, tokens } = madeBy(state, name, epochMs(since));
-    const known = state.users.get(name);
-    if (known !== undefined && verifier === undefined)
+    const { users, changed, receivers, tokens } = objectsCreatedBy(state, name, epochMs(since));
+    const existing = state.users.get(name);
+    if (existing !== undefined && verifier === undefined)
       return refuse("bad_request", { field: "password", rule: "is needed: the former one ends" });
-    const gone = new Set([...users, ...changed].map((user) => user.name));
-    if (![...state.users.values()].some((user) => user.role === "admin" && !gone.has(user.name)))
+    const revoked = new Set([...users, ...changed].map((user) => user.name));
+    if (![...state.users.values()].some((user) => user.role === "admin" && !revoked.has(user.name)))
       return refuse("change_refused", {
         what: `take back what ${name} has made`,
         reason: "no administrator would be left; make one first",
@@ -40,9 +40,9 @@ const revoke = ruleSince(
       state.users.set(user.name, user);
       touched.push({ topic: "users", op: "set", id: user.name });
     };
-    if (known !== undefined && verifier !== undefined) set({ ...known, verifier, passwordAt: at });
+    if (existing !== undefined && verifier !== undefined) set({ ...existing, verifier, passwordAt: at });
     for (const user of changed)
-      set({ ...user, role: "viewer", verifier: shut(user.verifier, index), passwordAt: at });
+      set({ ...user, role: "viewer", verifier: lockedVerifier(user.verifier, index), passwordAt: at });
     for (const user of users) {
       state.users.delete(user.name);
       touched.push({ topic: "users", op: "delete", id: user.name });
@@ -52,18 +52,20 @@ const revoke = ruleSince(
       touched.push({ topic: "receivers", op: "delete", id: key });
     }
     // Also delete the unused join tokens of deleted and demoted users.
-    const open = tokensById(state).filter(({ usedBy, createdBy }) => usedBy === null && gone.has(createdBy));
-    for (const { id } of new Set([...tokens, ...open])) {
+    const unused = tokensById(state).filter(
+      ({ usedBy, createdBy }) => usedBy === null && revoked.has(createdBy),
+    );
+    for (const { id } of new Set([...tokens, ...unused])) {
       state.tokens.delete(id);
       touched.push({ topic: "tokens", op: "delete", id });
     }
-    const logins = [...state.loginTokens.values()].filter(({ user }) => user === name || gone.has(user));
-    return done([...touched, ...endTokens(state.loginTokens, logins)]);
+    const logins = [...state.loginTokens.values()].filter(({ user }) => user === name || revoked.has(user));
+    return done([...touched, ...deleteLoginTokens(state.loginTokens, logins)]);
   },
 );
 
 /** Returns a verifier that matches no password and invalidates existing logins. */
-function shut(verifier: PasswordVerifier, index: number): PasswordVerifier {
+function lockedVerifier(verifier: PasswordVerifier, index: number): PasswordVerifier {
   return { ...verifier, salt: `shut${index}`, stored_key: "", server_key: "" };
 }
 

@@ -2,10 +2,10 @@ import { Type, type Static, type TObject, type TProperties, type TSchema } from 
 
 import type { EpochMs } from "#shared/lib/time.ts";
 import type { Outcome } from "#shared/registry/reducers/outcome.ts";
-import type { Answer, RegistryState } from "#shared/registry/state.ts";
+import type { ResultValue, RegistryState } from "#shared/registry/state.ts";
 
 /** The log position and time at which a command is applied; a reducer's only clock. */
-export interface Moment {
+export interface EntryContext {
   readonly index: number;
   readonly at: EpochMs;
   /** The requesting user; see `Envelope`. */
@@ -16,10 +16,14 @@ export interface Moment {
  * Validates a command, then changes the state in place. A reducer must be deterministic (no reliance on `Map` order,
  * which differs after a snapshot), leave the state untouched on rejection, and replace records rather than mutate them.
  */
-export type Reducer<C, A = Answer> = (state: RegistryState, command: C, moment: Moment) => Outcome<A>;
+export type Reducer<C, A = ResultValue> = (
+  state: RegistryState,
+  command: C,
+  moment: EntryContext,
+) => Outcome<A>;
 
 /** Definition of a command type: its body schema and its reducer. */
-export interface Rule<S extends TObject = TObject, A extends Answer = Answer> {
+export interface Rule<S extends TObject = TObject, A extends ResultValue = ResultValue> {
   readonly body: S;
   readonly reduce: Reducer<Static<S>, A>;
   /** The rules level that introduced the command. */
@@ -27,7 +31,7 @@ export interface Rule<S extends TObject = TObject, A extends Answer = Answer> {
 }
 
 /** Defines a command available at every rules level. `submit` returns the reducer's result. */
-export function rule<P extends TProperties, A extends Answer>(
+export function rule<P extends TProperties, A extends ResultValue>(
   properties: P,
   reduce: Reducer<Static<TObject<P>>, A>,
 ): Rule<TObject<P>, A> {
@@ -35,7 +39,7 @@ export function rule<P extends TProperties, A extends Answer>(
 }
 
 /** Defines a command introduced at rules level `since`. */
-export function ruleSince<P extends TProperties, A extends Answer>(
+export function ruleSince<P extends TProperties, A extends ResultValue>(
   since: number,
   properties: P,
   reduce: Reducer<Static<TObject<P>>, A>,
@@ -54,7 +58,9 @@ export function newSince<S extends TSchema>(level: number, field: S): S {
 }
 
 /** Returns a command's `newSince` fields with their levels. Only top-level fields can be gated. */
-export function laterFields({ properties }: TObject): readonly (readonly [field: string, level: number])[] {
+export function levelGatedFields({
+  properties,
+}: TObject): readonly (readonly [field: string, level: number])[] {
   return Object.entries(properties).flatMap(([field, schema]) => {
     const level = (schema as { readonly [SINCE]?: number })[SINCE];
     return level === undefined ? [] : [[field, level] as const];

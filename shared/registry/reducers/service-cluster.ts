@@ -4,16 +4,20 @@ import { canonicalJson } from "#shared/lib/order.ts";
 import {
   MEMBERS_MAX,
   SERVICE_CLUSTER_TEXT_CHARS_MAX,
-  SERVICE_CLUSTERS_AT_ONCE_MAX,
+  SERVICE_CLUSTERS_PER_COMMAND_MAX,
   SERVICE_CLUSTERS_MAX,
 } from "#shared/registry/limits.ts";
-import { isMarked, serviceClusterCalled, UNTOUCHED } from "#shared/registry/queries/service-clusters.ts";
+import {
+  hasOperatorSettings,
+  findServiceCluster,
+  SERVICE_CLUSTER_DEFAULTS,
+} from "#shared/registry/queries/service-clusters.ts";
 import { Count } from "#shared/registry/records/fields.ts";
 import type { ServiceCluster } from "#shared/registry/records/service-cluster.ts";
 import {
   done,
   refuse,
-  type NoAnswer,
+  type EmptyResult,
   type Outcome,
   type Touched,
 } from "#shared/registry/reducers/outcome.ts";
@@ -32,28 +36,38 @@ const report = ruleSince(
   {
     clusters: Type.Array(
       Type.Object({ name: Name, binary: Name, hosts: Type.Array(Count, { maxItems: MEMBERS_MAX }) }),
-      { maxItems: SERVICE_CLUSTERS_AT_ONCE_MAX },
+      { maxItems: SERVICE_CLUSTERS_PER_COMMAND_MAX },
     ),
   },
   (state, { clusters }, { at }) => {
     const added = clusters.filter(
-      ({ name, binary }) => serviceClusterCalled(state, name, binary) === undefined,
+      ({ name, binary }) => findServiceCluster(state, name, binary) === undefined,
     );
     if (state.serviceClusters.size + added.length > SERVICE_CLUSTERS_MAX) {
       return refuse("limit_reached", { what: "clusters of services", limit: SERVICE_CLUSTERS_MAX });
     }
     const touched: Touched[] = [];
-    for (const { name, binary, hosts: said } of clusters) {
-      const hosts = [...new Set(said)].toSorted((a, b) => a - b);
-      const known = serviceClusterCalled(state, name, binary);
-      if (hosts.length === 0 && (known === undefined || !isMarked(known))) {
-        if (known !== undefined) touched.push(remove(state, known.id));
-      } else if (known === undefined) {
+    for (const { name, binary, hosts: reported } of clusters) {
+      const hosts = [...new Set(reported)].toSorted((a, b) => a - b);
+      const existing = findServiceCluster(state, name, binary);
+      if (hosts.length === 0 && (existing === undefined || !hasOperatorSettings(existing))) {
+        if (existing !== undefined) touched.push(remove(state, existing.id));
+      } else if (existing === undefined) {
         const id = state.nextServiceClusterId;
         state.nextServiceClusterId += 1;
-        touched.push(put(state, { ...UNTOUCHED, id, name, binary, hosts, createdAt: at, changedAt: null }));
-      } else if (canonicalJson(known.hosts) !== canonicalJson(hosts)) {
-        touched.push(put(state, { ...known, hosts }));
+        touched.push(
+          put(state, {
+            ...SERVICE_CLUSTER_DEFAULTS,
+            id,
+            name,
+            binary,
+            hosts,
+            createdAt: at,
+            changedAt: null,
+          }),
+        );
+      } else if (canonicalJson(existing.hosts) !== canonicalJson(hosts)) {
+        touched.push(put(state, { ...existing, hosts }));
       }
     }
     return done(touched);
@@ -95,11 +109,11 @@ export const serviceClusterRules = {
 };
 
 /** Updates a service cluster; a no-op if only `changedAt` differs. */
-function change(state: RegistryState, id: number, changed: Partial<ServiceCluster>): Outcome<NoAnswer> {
-  const known = state.serviceClusters.get(id);
-  if (known === undefined) return refuse("service_cluster_not_found", { cluster: String(id) });
-  const next = { ...known, ...changed };
-  if (canonicalJson({ ...next, changedAt: known.changedAt }) === canonicalJson(known)) return done([]);
+function change(state: RegistryState, id: number, changed: Partial<ServiceCluster>): Outcome<EmptyResult> {
+  const existing = state.serviceClusters.get(id);
+  if (existing === undefined) return refuse("service_cluster_not_found", { cluster: String(id) });
+  const next = { ...existing, ...changed };
+  if (canonicalJson({ ...next, changedAt: existing.changedAt }) === canonicalJson(existing)) return done([]);
   return done([put(state, next)]);
 }
 

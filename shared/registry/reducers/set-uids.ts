@@ -23,7 +23,7 @@ export function withUids(state: RegistryState, sets: readonly ReplicaSet[]): Rep
 }
 
 /** Assigns uids to existing replica sets when the cluster reaches the level that introduces them. */
-export function numberSets(state: RegistryState): readonly Touched[] {
+export function backfillSetUids(state: RegistryState): readonly Touched[] {
   if (state.level !== SINCE) return [];
   for (const set of withUids(state, replicaSetsByUuid(state))) state.replicaSets.set(set.uuid, set);
   return [...state.replicaSets.keys()].map((id) => ({ topic: "replicaSets", op: "set", id }));

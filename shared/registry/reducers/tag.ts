@@ -2,30 +2,30 @@ import { Type, type Static } from "typebox";
 
 import { byText } from "#shared/lib/order.ts";
 import { REFUSAL_NAMES_MAX, TAG_CHARS_MAX, TAGS_MAX } from "#shared/registry/limits.ts";
-import { groupAt } from "#shared/registry/queries/groups.ts";
+import { groupByUuid } from "#shared/registry/queries/groups.ts";
 import { done, refuse, type Outcome, type Refused } from "#shared/registry/reducers/outcome.ts";
-import { ruleSince, type Moment } from "#shared/registry/reducers/rule.ts";
+import { ruleSince, type EntryContext } from "#shared/registry/reducers/rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /** The schema is loose so that the reducer validates tags, and a job can fail with that error. */
 const Tags = Type.Array(Type.String({ maxLength: 4096 }), { maxItems: TAGS_MAX });
 
 /** Kinds of taggable object. All but the cluster are identified by `id`. */
-const Of = Type.Enum(["cluster", "group", "member", "instance", "network"]);
-const Tagged = { of: Of, id: Type.String({ maxLength: 128 }) };
+const TargetKind = Type.Enum(["cluster", "group", "member", "instance", "network"]);
+const Tagged = { of: TargetKind, id: Type.String({ maxLength: 128 }) };
 
 /** Ganeti's tag syntax. */
 const TAG = /^[\w.+*/:@-]+$/;
 
 /** Adds tags, ignoring those already present. */
 const addTags = ruleSince(2, { ...Tagged, tags: Tags }, (state, { of, id, tags }, moment) =>
-  change(state, { of, id }, moment, (known) => {
+  change(state, { of, id }, moment, (existing) => {
     for (const tag of tags) {
       const rule = tag.length > TAG_CHARS_MAX ? "length" : TAG.test(tag) ? null : "characters";
-      const shown = tag.slice(0, TAG_CHARS_MAX);
-      if (rule !== null) return refuse("tag_refused", { tag: shown, rule, limit: TAG_CHARS_MAX });
+      const truncated = tag.slice(0, TAG_CHARS_MAX);
+      if (rule !== null) return refuse("tag_refused", { tag: truncated, rule, limit: TAG_CHARS_MAX });
     }
-    const all = new Set([...known, ...tags]);
+    const all = new Set([...existing, ...tags]);
     if (all.size > TAGS_MAX) return refuse("tag_refused", { tag: "", rule: "number", limit: TAGS_MAX });
     return [...all];
   }),
@@ -33,11 +33,11 @@ const addTags = ruleSince(2, { ...Tagged, tags: Tags }, (state, { of, id, tags }
 
 /** Removes tags; rejected if any is missing. */
 const removeTags = ruleSince(2, { ...Tagged, tags: Tags }, (state, { of, id, tags }, moment) =>
-  change(state, { of, id }, moment, (known) => {
-    const missing = [...new Set(tags)].filter((tag) => !known.includes(tag)).toSorted(byText);
-    const shown = missing.slice(0, REFUSAL_NAMES_MAX).map((tag) => tag.slice(0, TAG_CHARS_MAX));
-    if (missing.length > 0) return refuse("tags_not_found", { tags: shown });
-    return known.filter((tag) => !tags.includes(tag));
+  change(state, { of, id }, moment, (existing) => {
+    const missing = [...new Set(tags)].filter((tag) => !existing.includes(tag)).toSorted(byText);
+    const truncated = missing.slice(0, REFUSAL_NAMES_MAX).map((tag) => tag.slice(0, TAG_CHARS_MAX));
+    if (missing.length > 0) return refuse("tags_not_found", { tags: truncated });
+    return existing.filter((tag) => !tags.includes(tag));
   }),
 );
 
@@ -45,12 +45,12 @@ export const tagRules = { "tags.add": addTags, "tags.remove": removeTags };
 
 function change(
   state: RegistryState,
-  { of, id }: { readonly of: Static<typeof Of>; readonly id: string },
-  { at }: Moment,
-  next: (known: readonly string[]) => string[] | Refused,
+  { of, id }: { readonly of: Static<typeof TargetKind>; readonly id: string },
+  { at }: EntryContext,
+  next: (existing: readonly string[]) => string[] | Refused,
 ): Outcome<Readonly<Record<string, never>>> {
   const { cluster } = state;
-  const group = of === "group" ? groupAt(state, id) : undefined;
+  const group = of === "group" ? groupByUuid(state, id) : undefined;
   const member = of === "member" ? state.members.get(id) : undefined;
   const instance = of === "instance" ? state.instances.get(id) : undefined;
   if (cluster === null) return refuse("not_in_cluster", {});
@@ -66,14 +66,17 @@ function change(
   if (tags.join(" ") === before.join(" ")) return done([]);
   if (group !== undefined) state.groups.set(id, { ...group, tags, changedAt: at });
   else if (network !== undefined) state.networks.set(id, { ...network, tags, changedAt: at });
-  else if (member !== undefined) state.members.set(id, tagged(member, tags));
+  else if (member !== undefined) state.members.set(id, withTags(member, tags));
   else if (instance !== undefined) state.instances.set(id, { ...instance, tags, changedAt: at });
-  else state.cluster = tagged(cluster, tags);
+  else state.cluster = withTags(cluster, tags);
   const topic = of === "cluster" ? of : (`${of}s` as const);
   return done([{ topic, op: "set", id: of === "cluster" ? "" : id }]);
 }
 
 /** Omits an empty `tags` field, matching records that predate tags. */
-function tagged<R extends { readonly tags?: string[] }>({ tags: _before, ...others }: R, tags: string[]): R {
+function withTags<R extends { readonly tags?: string[] }>(
+  { tags: _before, ...others }: R,
+  tags: string[],
+): R {
   return (tags.length === 0 ? others : { ...others, tags }) as R;
 }

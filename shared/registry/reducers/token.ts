@@ -2,7 +2,7 @@ import { Type } from "typebox";
 
 import { epochMs, type EpochMs } from "#shared/lib/time.ts";
 import {
-  TOKEN_KEPT_MS,
+  TOKEN_RETENTION_MS,
   TOKEN_NOTE_CHARS_MAX,
   TOKEN_TTL_MS_MAX,
   TOKENS_MAX,
@@ -28,7 +28,7 @@ const NewToken = {
 const createToken = rule(NewToken, (state, command, { at }) => {
   const { id, keys, note, created_by: createdBy, ttl_ms } = command;
   if (state.tokens.has(id)) return refuse("bad_request", { field: "id", rule: "is in use" });
-  const old = tokensById(state).filter((token) => isForgettable(token, at));
+  const old = tokensById(state).filter((token) => isPastRetention(token, at));
   if (state.tokens.size - old.length >= TOKENS_MAX) {
     return refuse("limit_reached", { what: "join tokens", limit: TOKENS_MAX });
   }
@@ -55,8 +55,8 @@ const revokeToken = rule({ id: TokenId }, (state, { id }) => {
   return done([{ topic: "tokens", op: "delete", id }]);
 });
 
-function isForgettable({ expiresAt, usedAt }: JoinToken, at: EpochMs): boolean {
-  return Math.min(expiresAt, usedAt ?? expiresAt) + TOKEN_KEPT_MS <= at;
+function isPastRetention({ expiresAt, usedAt }: JoinToken, at: EpochMs): boolean {
+  return Math.min(expiresAt, usedAt ?? expiresAt) + TOKEN_RETENTION_MS <= at;
 }
 
 export const tokenRules = {

@@ -1,7 +1,7 @@
 import { Type } from "typebox";
 
 import { canonicalJson } from "#shared/lib/order.ts";
-import { looksLike } from "#shared/lib/same-name.ts";
+import { areEquivalentNames } from "#shared/lib/same-name.ts";
 import { USER_NAME_CHARS_MAX, USERS_MAX } from "#shared/registry/limits.ts";
 import { originOf, ORIGINS_SINCE } from "#shared/registry/queries/made-by.ts";
 import { tokensById } from "#shared/registry/queries/tokens.ts";
@@ -36,7 +36,7 @@ const createUser = rule(NewUser, (state, command, { at, by }) => {
   const same =
     state.level < 2
       ? state.users.get(name)
-      : [...state.users.values()].find((one) => looksLike(one.name, name));
+      : [...state.users.values()].find((one) => areEquivalentNames(one.name, name));
   if (same !== undefined) return refuse("user_exists", { name: same.name });
   if (state.users.size >= USERS_MAX) return refuse("limit_reached", { what: "users", limit: USERS_MAX });
   const uid = state.nextUserUid;
@@ -58,36 +58,37 @@ const createUser = rule(NewUser, (state, command, { at, by }) => {
 /** Updates the given fields of a user; a no-op if nothing differs. The last administrator cannot be demoted. */
 const updateUser = rule(Update, (state, command, { at, by }) => {
   const { name, role, verifier, display_name, email_alerts } = command;
-  const known = state.users.get(name);
-  if (known === undefined) return refuse("user_not_found", { name });
+  const existing = state.users.get(name);
+  if (existing === undefined) return refuse("user_not_found", { name });
   if (role !== undefined && role !== "admin" && isLastAdmin(state, name))
     return refuseLast(role === "viewer" ? "make a viewer of" : "make an operator of", name);
-  const isRaised = UserRole.enum.indexOf(role ?? known.role) < UserRole.enum.indexOf(known.role);
-  const isGiven = verifier !== undefined || isRaised;
+  const isRaised = UserRole.enum.indexOf(role ?? existing.role) < UserRole.enum.indexOf(existing.role);
+  const grantsAccess = verifier !== undefined || isRaised;
   const changed: User = {
-    ...known,
-    ...(isGiven && by !== name && state.level >= ORIGINS_SINCE ? { from: originOf(state, by, at) } : {}),
-    role: role ?? known.role,
-    verifier: verifier ?? known.verifier,
-    passwordAt: verifier === undefined ? known.passwordAt : at,
-    displayName: display_name ?? known.displayName,
-    emailAlerts: email_alerts ?? known.emailAlerts,
+    ...existing,
+    ...(grantsAccess && by !== name && state.level >= ORIGINS_SINCE ? { from: originOf(state, by, at) } : {}),
+    role: role ?? existing.role,
+    verifier: verifier ?? existing.verifier,
+    passwordAt: verifier === undefined ? existing.passwordAt : at,
+    displayName: display_name ?? existing.displayName,
+    emailAlerts: email_alerts ?? existing.emailAlerts,
   };
-  if (canonicalJson(changed) === canonicalJson(known)) return done([], { uid: known.uid });
+  if (canonicalJson(changed) === canonicalJson(existing)) return done([], { uid: existing.uid });
   state.users.set(name, changed);
-  const gone = known.role === "admin" && changed.role !== "admin" ? endPermits(state, name) : [];
-  return done([set(name), ...gone], { uid: known.uid });
+  const gone =
+    existing.role === "admin" && changed.role !== "admin" ? revokeUnusedJoinTokens(state, name) : [];
+  return done([set(name), ...gone], { uid: existing.uid });
 });
 
 const deleteUser = rule({ name: UserName }, (state, { name }) => {
   if (!state.users.has(name)) return refuse("user_not_found", { name });
   if (isLastAdmin(state, name)) return refuseLast("delete", name);
   state.users.delete(name);
-  return done([{ topic: "users", op: "delete", id: name }, ...endPermits(state, name)]);
+  return done([{ topic: "users", op: "delete", id: name }, ...revokeUnusedJoinTokens(state, name)]);
 });
 
 /** Deletes the unused join tokens of a user who is no longer an administrator. */
-function endPermits(state: RegistryState, name: string): Touched[] {
+function revokeUnusedJoinTokens(state: RegistryState, name: string): Touched[] {
   const unused = tokensById(state).filter(({ createdBy, usedBy }) => createdBy === name && usedBy === null);
   for (const { id } of unused) state.tokens.delete(id);
   return unused.map(({ id }) => ({ topic: "tokens", op: "delete", id }));

@@ -59,13 +59,13 @@ const setWeights = rule({ weights: Weights }, (state, { weights }) => {
   const ids = new Set(Object.entries(weights).flatMap(([from, row]) => [from, ...Object.keys(row)]));
   const unknown = [...ids].filter((id) => !isZone(state, id)).toSorted(byText);
   if (unknown.length > 0) {
-    return refuse("zones_weights_error", { reason: `these zones do not exist: ${listed(unknown)}` });
+    return refuse("zones_weights_error", { reason: `these zones do not exist: ${formatIds(unknown)}` });
   }
-  const selfish = Object.keys(weights)
+  const nonzeroSelfWeights = Object.keys(weights)
     .filter((id) => (weights[id]?.[id] ?? 0) !== 0)
     .toSorted(byText);
-  if (selfish.length > 0) {
-    const reason = `the weight of a zone to itself must be absent or 0: ${listed(selfish)}`;
+  if (nonzeroSelfWeights.length > 0) {
+    const reason = `the weight of a zone to itself must be absent or 0: ${formatIds(nonzeroSelfWeights)}`;
     return refuse("zones_weights_error", { reason });
   }
   state.weights = weights;
@@ -82,7 +82,7 @@ function isZone(state: RegistryState, id: string): boolean {
   return /^[1-9]\d{0,15}$/.test(id) && state.zones.has(Number(id));
 }
 
-function listed(ids: readonly string[]): string {
+function formatIds(ids: readonly string[]): string {
   const named = ids.slice(0, REFUSAL_NAMES_MAX).map((id) => JSON.stringify(id.slice(0, REFUSAL_NAMES_MAX)));
   return named.join(", ") + (ids.length > named.length ? ", …" : "");
 }

@@ -2,35 +2,35 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
 import { ADMIN, FakeApi, VIEWER } from "#test/support/fake-api.ts";
 
-import { Volume } from "./volume.ts";
+import { CinderFixture } from "./volume.ts";
 
 // Cinder API cases that the recordings lack: permissions, other clients' tokens, ambiguous cluster names and malformed
 // filters.
 
-let volume: Volume;
+let volume: CinderFixture;
 beforeAll(async () => {
-  volume = await Volume.seeded();
+  volume = await CinderFixture.seeded();
   await volume.addViewer();
 });
 afterAll(async () => {
   await volume[Symbol.asyncDispose]();
 });
 
-interface Said {
+interface ClusterListBody {
   readonly clusters?: readonly { readonly name: string }[];
   readonly [fault: string]: unknown;
 }
 
-async function names(query: string, version = "volume 3.70"): Promise<readonly string[] | Said> {
-  const said = (await volume.ask(`/v3/clusters?${query}`, { version })).json<Said>();
-  return said.clusters?.map(({ name }) => name) ?? said;
+async function names(query: string, version = "volume 3.70"): Promise<readonly string[] | ClusterListBody> {
+  const listBody = (await volume.request(`/v3/clusters?${query}`, { version })).json<ClusterListBody>();
+  return listBody.clusters?.map(({ name }) => name) ?? listBody;
 }
 
 describe("authorization", () => {
   test("a viewer can read but not write", async () => {
-    expect((await volume.ask("/v3/clusters", { headers: VIEWER })).statusCode).toBe(200);
+    expect((await volume.request("/v3/clusters", { headers: VIEWER })).statusCode).toBe(200);
     const body = { name: "cluster2" };
-    const refused = await volume.ask("/v3/clusters/enable", { method: "PUT", body, headers: VIEWER });
+    const refused = await volume.request("/v3/clusters/enable", { method: "PUT", body, headers: VIEWER });
     expect([refused.statusCode, refused.json()]).toEqual([
       403,
       { forbidden: { code: 403, message: "this needs the right to write" } },
@@ -43,8 +43,8 @@ describe("authorization", () => {
     ["a wrong password", { authorization: "Basic eDp5" }],
   ])("%s gets 401 with the supported auth type", async (_form, given) => {
     const headers = { "openstack-api-version": "volume 3.7", ...given };
-    const answer = await volume.app.inject({ url: "/v3/P/clusters", headers });
-    expect([answer.statusCode, answer.json()]).toEqual([
+    const response = await volume.app.inject({ url: "/v3/P/clusters", headers });
+    expect([response.statusCode, response.json()]).toEqual([
       401,
       {
         unauthorized: { code: 401, message: expect.stringContaining("--os-auth-type http_basic") as string },
@@ -56,9 +56,11 @@ describe("authorization", () => {
 test.each(["volumev3 3.7", "block-storage 3.7", "compute 2.1, Block-Store 3.7"])(
   "accepts a catalog service type in the version header: %s",
   async (version) => {
-    const answer = await volume.ask("/v3/clusters/cluster2", { version });
-    expect([answer.statusCode, answer.headers["openstack-api-version"]]).toEqual([200, "volume 3.7"]);
-    expect((await volume.ask("/", { version })).json()).toMatchObject({ versions: [{ version: "3.70" }] });
+    const response = await volume.request("/v3/clusters/cluster2", { version });
+    expect([response.statusCode, response.headers["openstack-api-version"]]).toEqual([200, "volume 3.7"]);
+    expect((await volume.request("/", { version })).json()).toMatchObject({
+      versions: [{ version: "3.70" }],
+    });
   },
 );
 
@@ -66,12 +68,12 @@ describe("cluster name resolution", () => {
   test("rejects an ambiguous name without a backend", async () => {
     const more = ["web@a", "web@b"].map((name) => ({ name, binary: "nginx", hosts: [1] }));
     await volume.registry.submit({ type: "servicecluster.report", clusters: more }, { by: "agent" });
-    const { statusCode, body } = await volume.ask("/v3/clusters/web");
+    const { statusCode, body } = await volume.request("/v3/clusters/web");
     expect([statusCode, body]).toEqual([
       400,
       expect.stringContaining("web@a (nginx), web@b (nginx)") as string,
     ]);
-    expect((await volume.ask("/v3/clusters/web@a")).json()).toMatchObject({ cluster: { name: "web@a" } });
+    expect((await volume.request("/v3/clusters/web@a")).json()).toMatchObject({ cluster: { name: "web@a" } });
   });
 
   test("the binary defaults to cinder-volume if a name has several", async () => {
@@ -80,7 +82,7 @@ describe("cluster name resolution", () => {
       ["?binary=", "cinder-volume"],
       ["?binary=cinder-backup", "cinder-backup"],
     ]) {
-      expect((await volume.ask(`/v3/clusters/cluster2${query}`)).json()).toMatchObject({
+      expect((await volume.request(`/v3/clusters/cluster2${query}`)).json()).toMatchObject({
         cluster: { binary },
       });
     }
@@ -88,13 +90,15 @@ describe("cluster name resolution", () => {
 
   test("binary=cinder-volume matches a cluster's only binary", async () => {
     const path = "/v3/clusters/web@a?binary=cinder-volume";
-    expect((await volume.ask(path)).json()).toMatchObject({ cluster: { name: "web@a", binary: "nginx" } });
-    const several = await volume.ask("/v3/clusters/web?binary=cinder-volume");
+    expect((await volume.request(path)).json()).toMatchObject({
+      cluster: { name: "web@a", binary: "nginx" },
+    });
+    const several = await volume.request("/v3/clusters/web?binary=cinder-volume");
     expect([several.statusCode, several.body]).toEqual([400, expect.stringContaining("web@b (nginx)")]);
   });
 
   test("the error for a wrong binary names the right one", async () => {
-    const { body } = await volume.ask("/v3/clusters/web@a?binary=apache");
+    const { body } = await volume.request("/v3/clusters/web@a?binary=apache");
     expect(body).toContain("could not be found. There is one of the binary nginx.");
   });
 });
@@ -126,11 +130,11 @@ describe("filters", () => {
 });
 
 describe("os-services", () => {
-  const told = async (query: string, version = "volume 3.49") =>
-    (await volume.ask(`/v3/P/os-services?${query}`, { version })).json<{ services: object[] }>().services;
+  const listServices = async (query: string, version = "volume 3.49") =>
+    (await volume.request(`/v3/P/os-services?${query}`, { version })).json<{ services: object[] }>().services;
 
   test("reports which host of a cluster is down", async () => {
-    const [first, second, ...others] = await told("binary=cinder-volume&host=");
+    const [first, second, ...others] = await listServices("binary=cinder-volume&host=");
     const own = { binary: "cinder-volume", cluster: "mycluster@lvm", status: "enabled", zone: "default" };
     const replication = { replication_status: "not-capable", active_backend_id: null, frozen: false };
     const times = { disabled_reason: null, updated_at: expect.stringMatching(/^\d{4}-.*\.\d{6}$/) as string };
@@ -152,14 +156,14 @@ describe("os-services", () => {
     ["host=host", []],
     ["binary=cinder-backup", ["host-2"]],
   ])("filters by %s", async (query, hosts) => {
-    expect(await told(query)).toMatchObject(hosts.map((host) => ({ host })));
+    expect(await listServices(query)).toMatchObject(hosts.map((host) => ({ host })));
   });
 
   test("omits fields of later versions and refuses to disable a single service", async () => {
-    const [service] = await told("", "volume 3.0");
+    const [service] = await listServices("", "volume 3.0");
     expect(Object.keys(service ?? {})).not.toContain("cluster");
     const body = { host: "host-1.example@lvm", binary: "cinder-volume" };
-    const refused = await volume.ask("/v3/P/os-services/disable", { method: "PUT", body });
+    const refused = await volume.request("/v3/P/os-services/disable", { method: "PUT", body });
     expect([refused.statusCode, refused.json()]).toEqual([
       400,
       { badRequest: { code: 400, message: expect.stringContaining("with its cluster") as string } },
@@ -169,16 +173,16 @@ describe("os-services", () => {
 
 test("disabling a cluster shows in later reads", async () => {
   const body = { name: "cluster2", binary: "cinder-backup", disabled_reason: " new disks " };
-  await volume.ask("/v3/clusters/disable", { method: "PUT", body });
-  const { cluster } = (await volume.ask("/v3/clusters/cluster2?binary=cinder-backup")).json();
+  await volume.request("/v3/clusters/disable", { method: "PUT", body });
+  const { cluster } = (await volume.request("/v3/clusters/cluster2?binary=cinder-backup")).json();
   expect(cluster).toMatchObject({ status: "disabled", disabled_reason: "new disks" });
   expect(await names("disabled=true&binary=cinder-backup")).toEqual(["cluster2"]);
 });
 
 test("without a quorum, rejects writes but serves lists", async () => {
   volume.registry.quorum = false;
-  const refused = await volume.ask("/v3/clusters/enable", { method: "PUT", body: { name: "cluster2" } });
-  const list = await volume.ask("/v3/clusters");
+  const refused = await volume.request("/v3/clusters/enable", { method: "PUT", body: { name: "cluster2" } });
+  const list = await volume.request("/v3/clusters");
   volume.registry.quorum = true;
   expect([refused.statusCode, refused.headers["retry-after"], Object.keys(refused.json())]).toEqual([
     503,
@@ -189,15 +193,15 @@ test("without a quorum, rejects writes but serves lists", async () => {
 });
 
 test("x-openstack-request-id is derived from x-request-id", async () => {
-  const answer = await volume.ask("/v3/clusters/nope");
-  expect(answer.headers["x-openstack-request-id"]).toBe(`req-${String(answer.headers["x-request-id"])}`);
+  const response = await volume.request("/v3/clusters/nope");
+  expect(response.headers["x-openstack-request-id"]).toBe(`req-${String(response.headers["x-request-id"])}`);
 });
 
 describe("versions", () => {
   const documentOf = async (api: FakeApi, url: string, headers: Record<string, string>) => {
-    const answer = await api.app.inject({ url, headers });
-    const [version] = answer.json<{ versions: { links: { rel: string; href: string }[] }[] }>().versions;
-    return [answer.statusCode, version?.links.find(({ rel }) => rel === "self")?.href];
+    const response = await api.app.inject({ url, headers });
+    const [version] = response.json<{ versions: { links: { rel: string; href: string }[] }[] }>().versions;
+    return [response.statusCode, version?.links.find(({ rel }) => rel === "self")?.href];
   };
 
   test("need no login or cluster, and link to the requested host", async () => {
@@ -216,8 +220,8 @@ describe("versions", () => {
 
   test("other routes return 503 outside a cluster", async () => {
     await using outside = new FakeApi();
-    const answer = await outside.app.inject({ url: "/v3/clusters", headers: ADMIN });
-    expect([answer.statusCode, answer.json()]).toEqual([
+    const response = await outside.app.inject({ url: "/v3/clusters", headers: ADMIN });
+    expect([response.statusCode, response.json()]).toEqual([
       503,
       { serviceUnavailable: { code: 503, message: "this agent is not a member of a cluster yet" } },
     ]);
@@ -226,8 +230,8 @@ describe("versions", () => {
 
 test("serves routes under /volume too, and explains an endpoint that lacks /v3", async () => {
   for (const url of ["/volume/v3/clusters", "/volume/v3/P/clusters"]) {
-    expect((await volume.ask(url)).statusCode).toBe(200);
+    expect((await volume.request(url)).statusCode).toBe(200);
   }
-  const lost = await volume.ask("/clusters/detail");
+  const lost = await volume.request("/clusters/detail");
   expect([lost.statusCode, lost.body]).toEqual([404, expect.stringContaining("must end with /v3") as string]);
 });

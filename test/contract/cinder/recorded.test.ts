@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
 import recorded from "./recorded.json" with { type: "json" };
-import { Volume } from "./volume.ts";
+import { CinderFixture } from "./volume.ts";
 
 // Checks that responses match a real cinder-api 21.3.1, except as listed in docs/api/cinder.md. Recorded requests are
 // replayed in order, since some are writes, against an agent with the same clusters. Whole responses are compared, with
@@ -19,38 +19,40 @@ interface Recorded {
 }
 
 /** Expected cluster names and binaries for the cases under "Differences" in docs/api/cinder.md. */
-const DIFFERENT: ReadonlyMap<string, { readonly status: number; readonly names: readonly string[] }> =
-  new Map([
-    // Cinder finds `mycluster@lvm` first.
-    ["GET /v3/PROJECT/clusters/mycluster", { status: 200, names: ["mycluster cinder-volume"] }],
-    // Cinder returns `cinder-volume` regardless of the requested binary.
-    [
-      "GET /v3/PROJECT/clusters/cluster2?binary=cinder-backup",
-      { status: 200, names: ["cluster2 cinder-backup"] },
-    ],
-    ["GET /v3/clusters/cluster2?binary=cinder-backup", { status: 200, names: ["cluster2 cinder-backup"] }],
-    // Cinder compares these filters as strings and finds nothing.
-    ["GET /v3/PROJECT/clusters?num_hosts=2", { status: 200, names: ["mycluster@lvm cinder-volume"] }],
-    [
-      "GET /v3/PROJECT/clusters?num_down_hosts=1",
-      {
-        status: 200,
-        names: ["mycluster@lvm cinder-volume", "cluster2 cinder-volume", "cluster2 cinder-backup"],
-      },
-    ],
-    ["GET /v3/PROJECT/clusters?frozen=true", { status: 200, names: ["cluster2 cinder-volume"] }],
-    [
-      "GET /v3/clusters/detail?is_up=false&binary=cinder-volume&num_hosts=1&disabled=true&num_down_hosts=1&name=cluster2",
-      { status: 200, names: ["cluster2 cinder-volume"] },
-    ],
-  ]);
+const INTENDED_DIFFERENCES: ReadonlyMap<
+  string,
+  { readonly status: number; readonly names: readonly string[] }
+> = new Map([
+  // Cinder finds `mycluster@lvm` first.
+  ["GET /v3/PROJECT/clusters/mycluster", { status: 200, names: ["mycluster cinder-volume"] }],
+  // Cinder returns `cinder-volume` regardless of the requested binary.
+  [
+    "GET /v3/PROJECT/clusters/cluster2?binary=cinder-backup",
+    { status: 200, names: ["cluster2 cinder-backup"] },
+  ],
+  ["GET /v3/clusters/cluster2?binary=cinder-backup", { status: 200, names: ["cluster2 cinder-backup"] }],
+  // Cinder compares these filters as strings and finds nothing.
+  ["GET /v3/PROJECT/clusters?num_hosts=2", { status: 200, names: ["mycluster@lvm cinder-volume"] }],
+  [
+    "GET /v3/PROJECT/clusters?num_down_hosts=1",
+    {
+      status: 200,
+      names: ["mycluster@lvm cinder-volume", "cluster2 cinder-volume", "cluster2 cinder-backup"],
+    },
+  ],
+  ["GET /v3/PROJECT/clusters?frozen=true", { status: 200, names: ["cluster2 cinder-volume"] }],
+  [
+    "GET /v3/clusters/detail?is_up=false&binary=cinder-volume&num_hosts=1&disabled=true&num_down_hosts=1&name=cluster2",
+    { status: 200, names: ["cluster2 cinder-volume"] },
+  ],
+]);
 
 /** Cinder's error when the token's project differs from the path's. Muster accepts any project. */
-const OF_ANOTHER_PROJECT = "Malformed request url";
+const PROJECT_MISMATCH_MESSAGE = "Malformed request url";
 
-let volume: Volume;
+let volume: CinderFixture;
 beforeAll(async () => {
-  volume = await Volume.seeded();
+  volume = await CinderFixture.seeded();
 });
 afterAll(async () => {
   await volume[Symbol.asyncDispose]();
@@ -58,13 +60,14 @@ afterAll(async () => {
 
 const all = recorded as readonly Recorded[];
 const alike = all.filter(
-  ({ request, status, answer }) =>
-    !JSON.stringify(answer).includes(OF_ANOTHER_PROJECT) && (status >= 400 || !DIFFERENT.has(request)),
+  ({ request, status, answer: response }) =>
+    !JSON.stringify(response).includes(PROJECT_MISMATCH_MESSAGE) &&
+    (status >= 400 || !INTENDED_DIFFERENCES.has(request)),
 );
 
 async function replay({ request, version, body }: Recorded) {
   const [method, url = ""] = request.split(" ");
-  return volume.ask(url, { method: method as "GET", version: version ?? null, body });
+  return volume.request(url, { method: method as "GET", version: version ?? null, body });
 }
 
 function titleOf({ request, version, body }: Recorded): string {
@@ -72,18 +75,20 @@ function titleOf({ request, version, body }: Recorded): string {
 }
 
 describe("intended differences from Cinder", () => {
-  test.each([...DIFFERENT])("%s", async (request, { status, names }) => {
+  test.each([...INTENDED_DIFFERENCES])("%s", async (request, { status, names }) => {
     const one = all.find((one) => one.request === request && one.status === status);
     if (one === undefined) throw new Error("never recorded");
-    const answer = await replay(one);
-    const { clusters, cluster } = answer.json<{ clusters?: Named[]; cluster?: Named }>();
+    const response = await replay(one);
+    const { clusters, cluster } = response.json<{ clusters?: Named[]; cluster?: Named }>();
     const found = (clusters ?? [cluster]).map((one) => `${one?.name} ${one?.binary}`);
-    expect([answer.statusCode, found]).toEqual([status, names]);
-    expect(masked(answer.json())).not.toEqual(one.answer);
+    expect([response.statusCode, found]).toEqual([status, names]);
+    expect(masked(response.json())).not.toEqual(one.answer);
   });
 
   test("any project is accepted", async () => {
-    const one = all.find(({ answer }) => JSON.stringify(answer).includes(OF_ANOTHER_PROJECT));
+    const one = all.find(({ answer: response }) =>
+      JSON.stringify(response).includes(PROJECT_MISMATCH_MESSAGE),
+    );
     if (one === undefined) throw new Error("never recorded");
     expect([one.status, (await replay(one)).statusCode]).toEqual([400, 200]);
   });
@@ -91,18 +96,18 @@ describe("intended differences from Cinder", () => {
 
 describe("responds as recorded", () => {
   test.each(alike.map((one) => [titleOf(one), one] as const))("%s", async (_title, one) => {
-    const answer = await replay(one);
-    expect({ status: answer.statusCode, answer: masked(answer.json()) }).toEqual({
+    const response = await replay(one);
+    expect({ status: response.statusCode, answer: masked(response.json()) }).toEqual({
       status: one.status,
       answer: one.answer,
     });
-    expect([answer.headers["openstack-api-version"], answer.headers["vary"]]).toEqual([
+    expect([response.headers["openstack-api-version"], response.headers["vary"]]).toEqual([
       one.answered_version ?? undefined,
       one.vary ?? undefined,
     ]);
-    expect(answer.headers["x-openstack-request-id"]).toMatch(/^req-[0-9a-f-]{36}$/);
-    expect(answer.headers["x-compute-request-id"]).toBe(answer.headers["x-openstack-request-id"]);
-    expect(answer.headers["content-type"]).toMatch(/^application\/json/);
+    expect(response.headers["x-openstack-request-id"]).toMatch(/^req-[0-9a-f-]{36}$/);
+    expect(response.headers["x-compute-request-id"]).toBe(response.headers["x-openstack-request-id"]);
+    expect(response.headers["content-type"]).toMatch(/^application\/json/);
   });
 });
 

@@ -3,7 +3,7 @@ import type { LightMyRequestResponse } from "fastify";
 import type { ServiceReport } from "#shared/model/services.ts";
 import { ADMIN, FakeApi, seedFacts, SELF_PEER } from "#test/support/fake-api.ts";
 
-interface Ask {
+interface RequestOptions {
   readonly method?: "GET" | "PUT" | "POST" | "DELETE" | "PATCH";
   /** Value of the `OpenStack-API-Version` header; null omits it. */
   readonly version?: string | null;
@@ -15,9 +15,9 @@ interface Ask {
  * An agent seeded with the service clusters of the recorded cinder-api: `mycluster@lvm` on two hosts, one of them down;
  * `cluster2` with two binaries on the down host; `mycluster` with no hosts.
  */
-export class Volume extends FakeApi {
-  static async seeded(): Promise<Volume> {
-    const volume = new Volume();
+export class CinderFixture extends FakeApi {
+  static async seeded(): Promise<CinderFixture> {
+    const volume = new CinderFixture();
     await volume.createCluster();
     const other = await volume.addMember();
     await volume.#command({ type: "level.raise", to: 2 });
@@ -42,24 +42,24 @@ export class Volume extends FakeApi {
     }
     const gone = { name: "mycluster", binary: "cinder-volume", hosts: [] };
     await volume.#command({ type: "servicecluster.report", clusters: [gone] });
-    volume.hears(SELF_PEER, [service("mycluster@lvm")]);
-    volume.hears(other, [
+    volume.reportServices(SELF_PEER, [service("mycluster@lvm")]);
+    volume.reportServices(other, [
       service("mycluster@lvm"),
       service("cluster2"),
       service("cluster2", "cinder-backup"),
     ]);
-    volume.membership.find(other, "dead");
+    volume.membership.setLiveness(other, "dead");
     return volume;
   }
 
   /** Simulates a gossip report of a host's services. */
-  hears(peer: string, services: readonly ServiceReport[]): void {
+  reportServices(peer: string, services: readonly ServiceReport[]): void {
     const { name, apiUrls, meshAddrs } = this.agent;
-    this.membership.hear({ peer, name, facts: seedFacts(), apiUrls, meshAddrs, services });
+    this.membership.receive({ peer, name, facts: seedFacts(), apiUrls, meshAddrs, services });
   }
 
-  ask(url: string, ask: Ask = {}): Promise<LightMyRequestResponse> {
-    const { method = "GET", version = "volume 3.7", body, headers } = ask;
+  request(url: string, options: RequestOptions = {}): Promise<LightMyRequestResponse> {
+    const { method = "GET", version = "volume 3.7", body, headers } = options;
     return this.app.inject({
       method,
       url,

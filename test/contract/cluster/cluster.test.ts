@@ -3,15 +3,15 @@ import { afterEach, describe, expect, test } from "vitest";
 import { Prng } from "#shared/lib/prng.ts";
 import type { Command } from "#shared/registry/commands.ts";
 import { nodesByUuid } from "#shared/registry/queries/nodes.ts";
-import { Replicas, type Host } from "#test/unit/agent/registry/replicas.ts";
+import { RegistryCluster, type Host } from "#test/unit/agent/registry/replicas.ts";
 
-import { Follower } from "./follower.ts";
-import { Served } from "./served.ts";
+import { EventStreamClient } from "./follower.ts";
+import { AgentServer } from "./served.ts";
 
 // Multi-agent tests with real API servers and registry nodes; network, disks and time are simulated.
 
 /** Limits low enough that a few dozen writes trigger a snapshot and log compaction. */
-const EAGER = { snapshotEntries: 20, logTailEntries: 5 };
+const FREQUENT_SNAPSHOTS = { snapshotEntries: 20, logTailEntries: 5 };
 
 /**
  * Generous limit in virtual time: consecutive crashes can cost the leader and the quorum, and only eventual recovery
@@ -24,17 +24,17 @@ afterEach(async () => {
   for (const close of closing.splice(0).toReversed()) await close();
 });
 
-function serve(replicas: Replicas, host: Host): Served {
-  const served = new Served(replicas, host);
-  closing.push(() => served.cutOff());
+function serve(replicas: RegistryCluster, host: Host): AgentServer {
+  const served = new AgentServer(replicas, host);
+  closing.push(() => served.close());
   return served;
 }
 
 describe("If-Match", () => {
   test("exactly one of two concurrent writes with the same ETag succeeds", async () => {
-    const replicas = await Replicas.form(4);
+    const replicas = await RegistryCluster.form(4);
     const agents = replicas.hosts.map((host) => serve(replicas, host));
-    await replicas.zone(replicas.host(1), "z");
+    await replicas.createZone(replicas.host(1), "z");
     for (let round = 0; round < 24; round += 1) {
       await replicas.settled();
       const [one, other] = [agents[round % 4], agents[(round + 1 + (round % 3)) % 4]];
@@ -42,11 +42,11 @@ describe("If-Match", () => {
       const { headers } = await one.call("GET", "/api/v1/zone/1");
       const rival = await other.call("GET", "/api/v1/zone/1");
       expect(rival.headers.etag).toBe(headers.etag);
-      const put = (at: Served, name: string) =>
+      const put = (at: AgentServer, name: string) =>
         at.call("PUT", "/api/v1/zone/1", { "if-match": headers.etag }, { name });
-      const answers = await Promise.all([put(one, `a${round}`), put(other, `b${round}`)]);
-      expect(answers.map(({ statusCode }) => statusCode).toSorted((a, b) => a - b)).toEqual([200, 412]);
-      const winner = answers[0]?.statusCode === 200 ? `a${round}` : `b${round}`;
+      const responses = await Promise.all([put(one, `a${round}`), put(other, `b${round}`)]);
+      expect(responses.map(({ statusCode }) => statusCode).toSorted((a, b) => a - b)).toEqual([200, 412]);
+      const winner = responses[0]?.statusCode === 200 ? `a${round}` : `b${round}`;
       expect(replicas.leader?.replica.state.zones.get(1)?.name).toBe(winner);
     }
   });
@@ -54,9 +54,9 @@ describe("If-Match", () => {
 
 describe("a write without a leader", () => {
   test("waits for an election if a quorum is reachable, and otherwise fails immediately", async () => {
-    const replicas = await Replicas.form(3);
+    const replicas = await RegistryCluster.form(3);
     const agents = new Map(replicas.hosts.map((host) => [host, serve(replicas, host)]));
-    const orphaned = async (): Promise<Served> => {
+    const orphaned = async (): Promise<AgentServer> => {
       const { leader } = replicas;
       if (leader === null) throw new Error("nobody leads");
       await replicas.kill(leader);
@@ -66,7 +66,7 @@ describe("a write without a leader", () => {
       await replicas.clock.until(() => agent.host.replica.status().leader === null, 10_000);
       return agent;
     };
-    const write = (agent: Served) => agent.call("POST", "/api/v1/zone", {}, { name: "z" });
+    const write = (agent: AgentServer) => agent.call("POST", "/api/v1/zone", {}, { name: "z" });
 
     const waited = await write(await orphaned());
     expect([waited.statusCode, waited.json().data]).toEqual([200, { id: 1, name: "z" }]);
@@ -81,20 +81,20 @@ describe("a write without a leader", () => {
 
 describe("a blocking read", () => {
   test("wakes on snapshot installation and returns an index that skips no change", async () => {
-    const replicas = await Replicas.form(4, EAGER);
+    const replicas = await RegistryCluster.form(4, FREQUENT_SNAPSHOTS);
     const learner = replicas.host(4);
     const agent = serve(replicas, learner);
-    await replicas.zone(replicas.host(1), "z");
+    await replicas.createZone(replicas.host(1), "z");
     await replicas.settled();
     const { index } = learner.replica.state;
     const others = replicas.hosts.slice(0, 3).map(({ peer }) => peer);
     replicas.mesh.cut([learner.peer], others);
     const waiting = agent.call("GET", `/api/v1/zone?index=${index}&wait=5m`);
-    for (let n = 0; n < 60; n += 1) await replicas.zone(replicas.host(1), `n${n}`);
+    for (let n = 0; n < 60; n += 1) await replicas.createZone(replicas.host(1), `n${n}`);
     replicas.mesh.heal();
-    const answer = await waiting;
+    const response = await waiting;
     expect(learner.log.matching("installed a snapshot").length).toBeGreaterThan(0);
-    const shown = Number(answer.headers["x-muster-index"]);
+    const shown = Number(response.headers["x-muster-index"]);
     expect(shown).toBeGreaterThan(index);
     await replicas.settled();
     const rest = await agent.call("GET", `/api/v1/zone?index=${shown}&wait=1s`);
@@ -104,7 +104,7 @@ describe("a blocking read", () => {
 
 describe("an event stream client", () => {
   /** Returns a random command that creates, updates or deletes a record. */
-  function draw(random: Prng, zones: number): Command {
+  function randomCommand(random: Prng, zones: number): Command {
     const id = 1 + random.below(zones + 1);
     const uuid = `uuid-${1 + random.below(4)}`;
     const kinds: readonly Command[] = [
@@ -123,34 +123,34 @@ describe("an event stream client", () => {
     "stays in sync through agent crashes, lagging agents and snapshots (seed %i)",
     async (seed) => {
       const random = new Prng(seed);
-      const replicas = await Replicas.form(5, EAGER);
+      const replicas = await RegistryCluster.form(5, FREQUENT_SNAPSHOTS);
       const changed = new Set<number>();
-      const hear = ({ replica }: Host): Disposable =>
+      const trackChanges = ({ replica }: Host): Disposable =>
         replica.onChange(([first]) => {
           if (first !== undefined) changed.add(first.index);
         });
-      const agents = new Map<Host, Served>();
+      const agents = new Map<Host, AgentServer>();
       const open = async (host: Host): Promise<void> => {
         const served = serve(replicas, host);
         await served.listen();
         agents.set(host, served);
-        hear(host);
+        trackChanges(host);
       };
       for (const host of replicas.hosts) await open(host);
-      const agentOf = (host: Host): Served => {
+      const agentOf = (host: Host): AgentServer => {
         const served = agents.get(host);
         if (served === undefined) throw new Error(`${host.peer} is not served`);
         return served;
       };
 
       let at = replicas.host(1 + random.below(5));
-      const follower = new Follower(agentOf(at));
+      const follower = new EventStreamClient(agentOf(at));
       const stop = new AbortController();
       const running = follower.run(stop.signal);
       const writes = async (count: number): Promise<void> => {
         for (let n = 0; n < count; n += 1) {
           const writer = replicas.anyUp(at);
-          await replicas.write(writer, draw(random, writer.replica.state.zones.size));
+          await replicas.write(writer, randomCommand(random, writer.replica.state.zones.size));
         }
       };
       const move = (to: Host): void => {
@@ -168,7 +168,7 @@ describe("an event stream client", () => {
             // The client's agent crashes and later restarts; the client resumes on another agent.
             const dead = at;
             move(replicas.anyUp(dead));
-            await agentOf(dead).cutOff();
+            await agentOf(dead).close();
             await replicas.kill(dead);
             await writes(random.below(40));
             await replicas.restart(dead);
@@ -188,7 +188,7 @@ describe("an event stream client", () => {
           case 2: {
             // The client pauses, then resumes on an agent that has restarted and lost its event history.
             follower.pause();
-            await agentOf(victim).cutOff();
+            await agentOf(victim).close();
             await replicas.kill(victim);
             await writes(1 + random.below(30));
             await replicas.restart(victim);
@@ -228,9 +228,9 @@ describe("an event stream client", () => {
   );
 
   /** Asserts that between two resets every change was delivered exactly once and in order. */
-  function expectNoGap({ told }: Follower, changed: ReadonlySet<number>): void {
+  function expectNoGap({ received }: EventStreamClient, changed: ReadonlySet<number>): void {
     let position = 0;
-    for (const { event, index } of told) {
+    for (const { event, index } of received) {
       if (event === "reset") position = index;
       if (event === "start") expect(index).toBe(position);
       if (event !== "changes") continue;
@@ -239,7 +239,7 @@ describe("an event stream client", () => {
         expect([missed, changed.has(missed)]).toEqual([missed, false]);
       position = index;
     }
-    expect(told.filter(({ event }) => event === "reset").length).toBeGreaterThan(0);
-    expect(told.filter(({ event }) => event === "changes").length).toBeGreaterThan(0);
+    expect(received.filter(({ event }) => event === "reset").length).toBeGreaterThan(0);
+    expect(received.filter(({ event }) => event === "changes").length).toBeGreaterThan(0);
   }
 });

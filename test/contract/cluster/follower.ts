@@ -1,6 +1,6 @@
 import type { IncomingMessage } from "node:http";
 
-import type { Served } from "./served.ts";
+import type { AgentServer } from "./served.ts";
 
 interface SentEvent {
   readonly event: "start" | "changes" | "reset";
@@ -12,39 +12,39 @@ interface SentEvent {
 }
 
 /** An event that the client has processed; `reset` marks every full reload. */
-export type Told = { readonly event: SentEvent["event"]; readonly index: number };
+export type ReceivedEvent = { readonly event: SentEvent["event"]; readonly index: number };
 
 /**
  * An event stream client that follows the documented protocol. It caches zones, weights and nodes, rereads the records
  * that events report as changed, and resumes on any agent from its last event id.
  */
-export class Follower {
+export class EventStreamClient {
   readonly zones = new Map<string, unknown>();
   readonly nodes = new Map<string, unknown>();
   weights: unknown = null;
-  readonly told: Told[] = [];
+  readonly received: ReceivedEvent[] = [];
   #lastId: string | null = null;
-  #at: Served | null;
+  #agent: AgentServer | null;
   #response: IncomingMessage | null = null;
 
-  constructor(at: Served) {
-    this.#at = at;
+  constructor(at: AgentServer) {
+    this.#agent = at;
   }
 
   /** Index of the newest event. */
   get index(): number {
-    return this.told.at(-1)?.index ?? 0;
+    return this.received.at(-1)?.index ?? 0;
   }
 
   /** Reconnects the event stream to the given agent. */
-  moveTo(at: Served): void {
-    this.#at = at;
+  moveTo(at: AgentServer): void {
+    this.#agent = at;
     this.#response?.destroy();
   }
 
   /** Disconnects the event stream until the next `moveTo`. */
   pause(): void {
-    this.#at = null;
+    this.#agent = null;
     this.#response?.destroy();
   }
 
@@ -52,14 +52,14 @@ export class Follower {
   async run(signal: AbortSignal): Promise<void> {
     signal.addEventListener("abort", () => this.#response?.destroy());
     while (!signal.aborted) {
-      const at = this.#at;
+      const at = this.#agent;
       await new Promise((resolve) => setImmediate(resolve));
       if (at === null) continue;
       try {
         this.#response = await at.stream(this.#lastId);
         for await (const event of events(this.#response)) {
-          if (signal.aborted || at !== this.#at) break;
-          await this.#take(at, event);
+          if (signal.aborted || at !== this.#agent) break;
+          await this.#applyEvent(at, event);
         }
       } catch {
         // The connection was refused or dropped; the loop reconnects.
@@ -67,17 +67,17 @@ export class Follower {
     }
   }
 
-  async #take(at: Served, { event, id, data }: SentEvent): Promise<void> {
+  async #applyEvent(at: AgentServer, { event, id, data }: SentEvent): Promise<void> {
     const { index } = data;
     const first = this.#lastId === null;
     if (event === "reset" || first) await this.#readAll(at, index);
     for (const change of data.changes ?? []) await this.#read(at, change, index);
     // Store the event id only after applying the event, so that an interrupted event is redelivered.
     this.#lastId = id;
-    this.told.push({ event: first ? "reset" : event, index });
+    this.received.push({ event: first ? "reset" : event, index });
   }
 
-  async #readAll(at: Served, index: number): Promise<void> {
+  async #readAll(at: AgentServer, index: number): Promise<void> {
     const [zones, nodes, weights] = [
       await this.#get(at, "/api/v1/zone", index),
       await this.#get(at, "/api/v1/registry/node", index),
@@ -91,7 +91,7 @@ export class Follower {
   }
 
   async #read(
-    at: Served,
+    at: AgentServer,
     { topic, id }: { readonly topic: string; readonly id: string },
     index: number,
   ): Promise<void> {
@@ -112,7 +112,7 @@ export class Follower {
   }
 
   /** Returns the response's `data`, or null on 404. Throws on any other error status. */
-  async #get(at: Served, path: string, index: number): Promise<unknown> {
+  async #get(at: AgentServer, path: string, index: number): Promise<unknown> {
     const { statusCode, body } = await at.call("GET", `${path}?min_index=${index}`);
     if (statusCode === 404) return null;
     if (statusCode !== 200) throw new Error(`${path}: ${statusCode}`);

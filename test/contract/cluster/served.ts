@@ -1,4 +1,4 @@
-import { GuessLine } from "#agent/credentials/guess-line.ts";
+import { QueuedLoginThrottle } from "#agent/credentials/guess-line.ts";
 import { joinProofs } from "#agent/credentials/join-proofs.ts";
 import { once } from "node:events";
 import { request as httpRequest, type IncomingMessage } from "node:http";
@@ -6,18 +6,18 @@ import { request as httpRequest, type IncomingMessage } from "node:http";
 import type { InjectOptions, LightMyRequestResponse } from "fastify";
 import { Listeners } from "#agent/api/listeners.ts";
 import { epochMs } from "#shared/lib/time.ts";
-import { CalledApi } from "#test/support/called-api.ts";
-import { CLEAR_LOGINS } from "#test/support/clear-logins.ts";
+import { TestRestApi } from "#test/support/called-api.ts";
+import { PLAINTEXT_LOGINS } from "#test/support/clear-logins.ts";
 import { seedFacts } from "#test/support/fake-api.ts";
 import { FakeBootstrap } from "#test/support/fake-bootstrap.ts";
 import { FakeInventory } from "#test/support/fake-inventory.ts";
 import { FakeMembership } from "#test/support/fake-membership.ts";
-import { NO_INQUIRIES } from "#test/support/no-inquiries.ts";
+import { DIAGNOSTICS_STUB } from "#test/support/no-inquiries.ts";
 import { NO_SERVICES } from "#test/support/no-services.ts";
 import { FakePasswords } from "#test/support/fake-passwords.ts";
 import { basic } from "#test/support/http.ts";
 import { commandsOver } from "#test/support/local-registry.ts";
-import type { Host, Replicas } from "#test/unit/agent/registry/replicas.ts";
+import type { Host, RegistryCluster } from "#test/unit/agent/registry/replicas.ts";
 
 const AUTHORIZATION = basic("admin@example.com:any");
 
@@ -29,14 +29,14 @@ class AnyPassword extends FakePasswords {
 }
 
 /** The real API server on a real registry node. Both have the same lifetime, as in an agent process. */
-export class Served {
+export class AgentServer {
   readonly host: Host;
-  readonly app: CalledApi;
+  readonly app: TestRestApi;
   readonly membership: FakeMembership;
   readonly #listeners: Listeners;
-  readonly #replicas: Replicas;
+  readonly #replicas: RegistryCluster;
 
-  constructor(replicas: Replicas, host: Host) {
+  constructor(replicas: RegistryCluster, host: Host) {
     this.host = host;
     this.#replicas = replicas;
     const { replica, log, peer } = host;
@@ -68,10 +68,10 @@ export class Served {
       membership: this.membership,
       agent,
       status: () => replica.status(),
-      logins: CLEAR_LOGINS,
+      logins: PLAINTEXT_LOGINS,
       split: () => null,
     };
-    this.app = new CalledApi(
+    this.app = new TestRestApi(
       {
         registry: replica,
         commands: commandsOver(replica),
@@ -79,15 +79,15 @@ export class Served {
         bootstrap,
         passwords: new AnyPassword(),
         tokens: joinProofs().tokens,
-        guesses: new GuessLine({ clock }),
+        guesses: new QueuedLoginThrottle({ clock }),
         clock,
         log,
         services: NO_SERVICES,
         issues: { list: () => [] },
-        inquiries: NO_INQUIRIES,
+        inquiries: DIAGNOSTICS_STUB,
         incarnation: () => 1,
         packBackup: () => Promise.reject(new Error("nobody asks for a backup here")),
-        metrics: { contentType: "text/plain", render: async () => "", answered: () => undefined },
+        metrics: { contentType: "text/plain", render: async () => "", recordRequest: () => undefined },
       },
       { bootstrapAllowFrom: [] },
     );
@@ -104,7 +104,7 @@ export class Served {
   }
 
   /** Closes the listeners and drops open connections without draining. */
-  async cutOff(): Promise<void> {
+  async close(): Promise<void> {
     await this.#replicas.wait(this.#listeners.close(0));
   }
 

@@ -5,7 +5,7 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { jobCommand } from "#shared/jobs/wish.ts";
 import { basic } from "#test/support/fake-api.ts";
 
-import { GanetiCluster, type Recording, type Said } from "./recorded.ts";
+import { GanetiCluster, type Recording, type GanetiResponse } from "./recorded.ts";
 
 // Ganeti API behaviour that the recordings do not cover. See docs/api/ganeti.md.
 
@@ -17,16 +17,21 @@ afterEach(async () => {
   await cluster[Symbol.asyncDispose]();
 });
 
-function ask(method: Recording["method"], path: string, body?: unknown, user = "writer"): Promise<Said> {
-  return cluster.ask({ method, path, user, body });
+function send(
+  method: Recording["method"],
+  path: string,
+  body?: unknown,
+  user = "writer",
+): Promise<GanetiResponse> {
+  return cluster.request({ method, path, user, body });
 }
 
 /** Fetches the job whose id a write request returned. */
 async function job(
-  said: Said,
+  reply: GanetiResponse,
 ): Promise<{ status: string; opresult: unknown[]; oplog: unknown[][][]; id: number }> {
-  expect(said.status, said.text).toBe(200);
-  return (await ask("GET", `/2/jobs/${String(said.answer)}`)).answer as never;
+  expect(reply.status, reply.text).toBe(200);
+  return (await send("GET", `/2/jobs/${String(reply.answer)}`)).answer as never;
 }
 
 const NEW_INSTANCE = {
@@ -50,13 +55,13 @@ describe("authentication", () => {
   });
 
   test("other APIs reject users from the users file", async () => {
-    expect((await ask("GET", "/version")).status).toBe(200);
-    expect((await ask("GET", "/api/v1/zone")).status).toBe(401);
+    expect((await send("GET", "/version")).status).toBe(200);
+    expect((await send("GET", "/api/v1/zone")).status).toBe(401);
   });
 
   test("removal from the users file takes effect immediately", async () => {
     writeFileSync(cluster.usersFile, "somebody else");
-    expect((await ask("GET", "/version")).status).toBe(401);
+    expect((await send("GET", "/version")).status).toBe(401);
   });
 
   test("repeated failed logins delay even the correct password", async () => {
@@ -66,38 +71,39 @@ describe("authentication", () => {
         .inject({ url: "/version", headers: basic(user, password), remoteAddress })
         .then(({ statusCode }) => statusCode);
     /** Advances virtual time until the response arrives. */
-    const inTime = async (answer: Promise<number>): Promise<number> => {
+    const advanceUntilSettled = async (response: Promise<number>): Promise<number> => {
       const over = new AbortController();
-      void answer.finally(() => over.abort());
+      void response.finally(() => over.abort());
       while (!over.signal.aborted) {
         await new Promise((resolve) => setImmediate(resolve));
         await api.clock.advance(100);
       }
-      return answer;
+      return response;
     };
-    for (let i = 0; i < 32; i += 1) expect(await inTime(login("writer", `guess ${i}`))).toBe(401);
-    let isAnswered = false;
+    for (let i = 0; i < 32; i += 1)
+      expect(await advanceUntilSettled(login("writer", `guess ${i}`))).toBe(401);
+    let hasResponded = false;
     const right = login("writer", "pw").finally(() => {
-      isAnswered = true;
+      hasResponded = true;
     });
     // The login delay does not affect other clients.
     expect(await login("reader", "pw", "10.0.0.2")).toBe(200);
     expect(await login("reader", "pw", "10.0.0.2")).toBe(200);
-    expect(isAnswered).toBe(false);
-    expect(await inTime(right)).toBe(200);
+    expect(hasResponded).toBe(false);
+    expect(await advanceUntilSettled(right)).toBe(200);
   });
 });
 
 describe("nodes", () => {
   test("a dead node reports null sizes and keeps its role", async () => {
-    cluster.api.membership.find("12D3KooWnode2", "dead");
-    const { answer } = await ask("GET", "/2/nodes/node2");
-    expect(answer).toMatchObject({ offline: false, role: "C", mtotal: null, dfree: null, csockets: null });
+    cluster.api.membership.setLiveness("12D3KooWnode2", "dead");
+    const { answer: response } = await send("GET", "/2/nodes/node2");
+    expect(response).toMatchObject({ offline: false, role: "C", mtotal: null, dfree: null, csockets: null });
   });
 
   test("the node list returns 304 until membership changes", async () => {
     const url = "/2/nodes?bulk=1";
-    const first = await ask("GET", url);
+    const first = await send("GET", url);
     const again = (tag: unknown) =>
       cluster.api.app.inject({
         url,
@@ -107,22 +113,22 @@ describe("nodes", () => {
         },
       });
     expect((await again(first.headers["etag"])).statusCode).toBe(304);
-    cluster.api.membership.find("12D3KooWnode3", "dead");
+    cluster.api.membership.setLiveness("12D3KooWnode3", "dead");
     const changed = await again(first.headers["etag"]);
     expect(changed.statusCode).toBe(200);
     expect(changed.json()).toMatchObject([{ mtotal: 24137 }, {}, { name: "node3.gnt.test", mtotal: null }]);
   });
 
   test("an offline node must be alive to come back online", async () => {
-    await ask("PUT", "/2/nodes/node3/role", "offline");
-    cluster.api.membership.find("12D3KooWnode3", "dead");
-    const refused = await job(await ask("PUT", "/2/nodes/node3/role", "regular"));
+    await send("PUT", "/2/nodes/node3/role", "offline");
+    cluster.api.membership.setLiveness("12D3KooWnode3", "dead");
+    const refused = await job(await send("PUT", "/2/nodes/node3/role", "regular"));
     expect(refused).toMatchObject({
       status: "error",
       opresult: [["OpPrereqError", [expect.any(String), "wrong_state"]]],
     });
-    cluster.api.membership.find("12D3KooWnode3", "alive");
-    const back = await job(await ask("PUT", "/2/nodes/node3/role", "regular"));
+    cluster.api.membership.setLiveness("12D3KooWnode3", "alive");
+    const back = await job(await send("PUT", "/2/nodes/node3/role", "regular"));
     expect(back.opresult).toEqual([
       [
         ["master_candidate", "True"],
@@ -134,19 +140,19 @@ describe("nodes", () => {
 
 describe("groups", () => {
   test("ungrouped hosts are in `default`, which can be modified like any group", async () => {
-    const before = (await ask("GET", "/2/groups/default")).answer as { uuid: string };
+    const before = (await send("GET", "/2/groups/default")).answer as { uuid: string };
     const ipolicy = { "vcpu-ratio": 2 };
-    await job(await ask("PUT", "/2/groups/default/modify", { ipolicy, alloc_policy: "last_resort" }));
-    await job(await ask("PUT", "/2/groups/default/rename", { new_name: "hall" }));
-    const after = (await ask("GET", "/2/groups/hall")).answer;
+    await job(await send("PUT", "/2/groups/default/modify", { ipolicy, alloc_policy: "last_resort" }));
+    await job(await send("PUT", "/2/groups/default/rename", { new_name: "hall" }));
+    const after = (await send("GET", "/2/groups/hall")).answer;
     expect(after).toMatchObject({
       uuid: before.uuid,
       node_cnt: 3,
       alloc_policy: "last_resort",
       custom_ipolicy: ipolicy,
     });
-    expect((await ask("GET", "/2/groups/default")).status).toBe(404);
-    const { opresult } = await job(await ask("DELETE", "/2/groups/hall"));
+    expect((await send("GET", "/2/groups/default")).status).toBe(404);
+    const { opresult } = await job(await send("DELETE", "/2/groups/hall"));
     expect(JSON.stringify(opresult)).toContain("not empty");
   });
 
@@ -159,18 +165,18 @@ describe("groups", () => {
       "nic-count": 1,
       "spindle-use": 1,
     };
-    const bad = await job(await ask("PUT", "/2/modify", { ipolicy: { std } }));
+    const bad = await job(await send("PUT", "/2/modify", { ipolicy: { std } }));
     expect(bad.opresult).toEqual([
       ["OpPrereqError", [expect.stringContaining("std is within none"), "wrong_input"]],
     ]);
     await job(
-      await ask("PUT", "/2/modify", { ipolicy: { "spindle-ratio": 8 }, ndparams: { spindle_count: 4 } }),
+      await send("PUT", "/2/modify", { ipolicy: { "spindle-ratio": 8 }, ndparams: { spindle_count: 4 } }),
     );
-    expect((await ask("GET", "/2/info")).answer).toMatchObject({ ipolicy: { "spindle-ratio": 8 } });
-    expect((await ask("GET", "/2/nodes/node1")).answer).toMatchObject({ ndparams: { spindle_count: 4 } });
-    await job(await ask("PUT", "/2/modify", { ipolicy: { "spindle-ratio": "default" } }));
-    expect((await ask("GET", "/2/info")).answer).toMatchObject({ ipolicy: { "spindle-ratio": 32 } });
-    expect((await ask("PUT", "/2/modify", { ipolicy: { colour: 1 } })).status).toBe(400);
+    expect((await send("GET", "/2/info")).answer).toMatchObject({ ipolicy: { "spindle-ratio": 8 } });
+    expect((await send("GET", "/2/nodes/node1")).answer).toMatchObject({ ndparams: { spindle_count: 4 } });
+    await job(await send("PUT", "/2/modify", { ipolicy: { "spindle-ratio": "default" } }));
+    expect((await send("GET", "/2/info")).answer).toMatchObject({ ipolicy: { "spindle-ratio": 32 } });
+    expect((await send("PUT", "/2/modify", { ipolicy: { colour: 1 } })).status).toBe(400);
   });
 });
 
@@ -179,13 +185,13 @@ test("redistribute-config detects a corrupt registry copy", async () => {
   const [peer, member] = [...state.members].at(-1) ?? [];
   if (peer === undefined || member === undefined) throw new Error("there are members");
   state.members.set(peer, { ...member, rack_id: "flipped" });
-  const { answer } = await cluster.job((await ask("PUT", "/2/redistribute-config")).answer);
-  expect(answer).toMatchObject({ status: "error" });
-  expect(JSON.stringify(answer)).toContain(`members/${peer} is not what was written`);
+  const { answer: response } = await cluster.job((await send("PUT", "/2/redistribute-config")).answer);
+  expect(response).toMatchObject({ status: "error" });
+  expect(JSON.stringify(response)).toContain(`members/${peer} is not what was written`);
 });
 
 describe("jobs", () => {
-  const wait = (id: number, body: unknown) => ask("GET", `/2/jobs/${id}/wait`, body);
+  const wait = (id: number, body: unknown) => send("GET", `/2/jobs/${id}/wait`, body);
 
   test.each<[Recording["method"], string, unknown?]>([
     ["PUT", "/2/tags?tag=x"],
@@ -198,17 +204,17 @@ describe("jobs", () => {
     ["DELETE", "/2/instances/web"],
   ])("a dry run changes nothing and is marked in the job log: %s %s", async (method, path, body) => {
     const { state } = cluster.api.registry;
-    await cluster.job((await ask("POST", "/2/instances", NEW_INSTANCE)).answer);
-    const world = () => {
+    await cluster.job((await send("POST", "/2/instances", NEW_INSTANCE)).answer);
+    const snapshot = () => {
       const { cluster: own, members, instances, groups } = state;
       return structuredClone([own, members, instances, groups]);
     };
-    const before = world();
+    const before = snapshot();
     const { status, oplog } = await job(
-      await ask(method, `${path}${path.includes("?") ? "&" : "?"}dry-run=1`, body),
+      await send(method, `${path}${path.includes("?") ? "&" : "?"}dry-run=1`, body),
     );
     expect([status, JSON.stringify(oplog)]).toEqual(["success", expect.stringContaining("dry-run")]);
-    expect(world()).toEqual(before);
+    expect(snapshot()).toEqual(before);
   });
 
   test("the job log reports step durations, each line once", async () => {
@@ -220,8 +226,8 @@ describe("jobs", () => {
     const id = Number(result.ok && result.value.id);
     const wait = async (serial: number): Promise<unknown[][]> => {
       const body = { fields: ["id"], previous_job_info: [id], previous_log_serial: serial };
-      const { answer } = await ask("GET", `/2/jobs/${id}/wait`, body);
-      return (answer as { log_entries: unknown[][] }).log_entries;
+      const { answer: response } = await send("GET", `/2/jobs/${id}/wait`, body);
+      return (response as { log_entries: unknown[][] }).log_entries;
     };
     expect((await wait(0)).map(([serial, , , text]) => [serial, text])).toEqual([[1, "a"]]);
     await registry.submit({ type: "job.expire", id, turn: 1 }, { by: "agent" });
@@ -234,7 +240,7 @@ describe("jobs", () => {
 
   test("wait returns immediately for a finished job, and null for a running one until it is canceled", async () => {
     const { registry, clock } = cluster.api;
-    const ended = await job(await ask("PUT", "/2/tags?tag=x"));
+    const ended = await job(await send("PUT", "/2/tags?tag=x"));
     expect((await wait(ended.id, { fields: ["status"], previous_job_info: ["success"] })).answer).toEqual({
       job_info: ["success"],
       log_entries: [],
@@ -256,10 +262,10 @@ describe("jobs", () => {
     await new Promise((resolve) => setTimeout(resolve, 50));
     await clock.advance(11_000);
     expect((await silent).answer).toBeNull();
-    const news = wait(id, seen);
-    expect((await ask("DELETE", `/2/jobs/${id}`)).answer).toEqual([true, "Job successfully cancelled"]);
-    expect((await news).answer).toMatchObject({ job_info: ["canceled"] });
-    expect((await ask("DELETE", `/2/jobs/${id}`)).answer).toEqual([false, `Job ${id} not found in queue`]);
+    const pendingUpdate = wait(id, seen);
+    expect((await send("DELETE", `/2/jobs/${id}`)).answer).toEqual([true, "Job successfully cancelled"]);
+    expect((await pendingUpdate).answer).toMatchObject({ job_info: ["canceled"] });
+    expect((await send("DELETE", `/2/jobs/${id}`)).answer).toEqual([false, `Job ${id} not found in queue`]);
     expect((await wait(999, seen)).status).toBe(404);
   });
 
@@ -268,8 +274,8 @@ describe("jobs", () => {
     [{ fields: "status" }, "The 'fields' parameter should be a list"],
     [{ fields: [], previous_log_serial: "x" }, "The 'previous_log_serial' parameter should be a number"],
   ])("rejects the wait body %j", async (body, message) => {
-    const { status, answer } = await wait(1, body);
-    expect([status, answer]).toEqual([
+    const { status, answer: response } = await wait(1, body);
+    expect([status, response]).toEqual([
       400,
       expect.objectContaining({ message: message.replaceAll("'", "&#x27;") }),
     ]);

@@ -73,15 +73,15 @@ let cluster: GanetiCluster;
 beforeAll(async () => {
   cluster = await GanetiCluster.start();
   const nics = [{}];
-  const wish = { __version__: 1, mode: "create", instance_name: "web", os_type: "dummy+one", nics };
+  const spec = { __version__: 1, mode: "create", instance_name: "web", os_type: "dummy+one", nics };
   const disks = [{ size: "2G" }];
-  const made = await ask("POST", "/2/instances", { ...wish, disk_template: "file", disks });
+  const made = await send("POST", "/2/instances", { ...spec, disk_template: "file", disks });
   await cluster.job(made.answer);
 });
 afterAll(() => cluster[Symbol.asyncDispose]());
 
-const ask = (method: Recording["method"], path: string, body?: unknown) =>
-  cluster.ask({ method, path, user: "writer", body });
+const send = (method: Recording["method"], path: string, body?: unknown) =>
+  cluster.request({ method, path, user: "writer", body });
 
 const QUERY = "/2/query/instance?fields=name,pnode,snodes,beparams,oper_state,hvparams";
 
@@ -97,9 +97,9 @@ test.each<[path: string, type: TSchema]>([
   ["/2/jobs/1", Type.Intersect([Job, Type.Object({ oplog: Type.Array(Type.Array(Line)) })])],
   [QUERY, Type.Object({ fields: Type.Array(Anything), data: Type.Array(Type.Array(Pair), { minItems: 1 }) })],
 ])("GET %s matches the clients' types", async (path, type) => {
-  const { status, answer } = await ask("GET", path);
+  const { status, answer: response } = await send("GET", path);
   expect(status).toBe(200);
-  expect([...Value.Errors(type, answer)]).toEqual([]);
+  expect([...Value.Errors(type, response)]).toEqual([]);
 });
 
 test("instance actions accept a null or missing body", async () => {
@@ -111,9 +111,9 @@ test("instance actions accept a null or missing body", async () => {
     ["PUT", "failover"],
   ] as const)
     for (const body of [null, undefined]) {
-      const { text, answer } = await ask(method, `/2/instances/web/${order}`, body);
+      const { text, answer: response } = await send(method, `/2/instances/web/${order}`, body);
       expect(text, order).toMatch(/^\d+\n$/);
-      expect((await cluster.job(answer)).answer, order).toMatchObject({ status: "success" });
+      expect((await cluster.job(response)).answer, order).toMatchObject({ status: "success" });
     }
 });
 
@@ -124,10 +124,10 @@ test("the console of a process instance is an SSH command", async () => {
   const report = membership.view(instance?.host ?? "").report;
   if (instance === undefined || host === undefined || report?.instances === undefined) throw new Error();
   registry.state.instances.set(instance.uuid, { ...instance, kind: "process" });
-  membership.hear({ ...report, instances: { ...report.instances, output: "/var/lib/muster/instances" } });
-  const { answer } = await ask("GET", "/2/instances/web/console");
+  membership.receive({ ...report, instances: { ...report.instances, output: "/var/lib/muster/instances" } });
+  const { answer: response } = await send("GET", "/2/instances/web/console");
   const file = `/var/lib/muster/instances/${instance.uuid}/output.log`;
-  expect(answer).toEqual({
+  expect(response).toEqual({
     instance: "web",
     kind: "ssh",
     host: host.addr,
@@ -136,13 +136,13 @@ test("the console of a process instance is an SSH command", async () => {
   });
 });
 
-const read = async (path: string) => (await ask("GET", path)).answer as Readonly<Record<string, object>>;
+const read = async (path: string) => (await send("GET", path)).answer as Readonly<Record<string, object>>;
 
 describe("writing back values from a GET", () => {
   const job = async (method: Recording["method"], path: string, body: unknown) => {
-    const { text, answer } = await ask(method, path, body);
+    const { text, answer: response } = await send(method, path, body);
     expect(text, path).toMatch(/^\d+\n$/);
-    return (await cluster.job(answer)).answer;
+    return (await cluster.job(response)).answer;
   };
   const node = "/2/nodes/node2.gnt.test";
 
@@ -154,7 +154,7 @@ describe("writing back values from a GET", () => {
     expect(await job("PUT", "/2/modify", changed)).toMatchObject({ status: "success" });
     expect((await read("/2/info"))["ndparams"]).toEqual({ ...ndparams, cpu_speed: 2 });
 
-    const other = await ask("PUT", "/2/modify", { ...same, enabled_hypervisors: ["kvm"] });
+    const other = await send("PUT", "/2/modify", { ...same, enabled_hypervisors: ["kvm"] });
     expect([other.status, other.text]).toEqual([400, expect.stringContaining("enabled_hypervisors")]);
   });
 
@@ -176,7 +176,7 @@ describe("writing back values from a GET", () => {
     ["powered", { powered: false, drained: false }],
     ["ssh_port", { ndparams: { ssh_port: 2222 } }],
   ])("rejects a change to a node's read-only %s", async (key, body) => {
-    const { status, text } = await ask("POST", `${node}/modify`, body);
+    const { status, text } = await send("POST", `${node}/modify`, body);
     expect([status, text]).toEqual([400, expect.stringContaining(key)]);
   });
 });
@@ -189,25 +189,27 @@ test("treats null as unset, including in nested parameters", async () => {
     disks: [{ size: "1G" }],
     nics: [{}],
   };
-  const wish = { __version__: 1, mode: "create", name: "frugal", os: "dummy+one", beparams, ...rest };
-  const creation = await cluster.job((await ask("POST", "/2/instances", wish)).answer);
+  const spec = { __version__: 1, mode: "create", name: "frugal", os: "dummy+one", beparams, ...rest };
+  const creation = await cluster.job((await send("POST", "/2/instances", spec)).answer);
   expect(creation.answer).toMatchObject({ opresult: [["node1.gnt.test"]] });
   expect(await read("/2/instances/frugal")).toMatchObject({
     beparams: { memory: 256, minmem: 256, vcpus: 1 },
     custom_osparams: {},
   });
   const change = { beparams: { memory: null, vcpus: 2 }, hvparams: { kernel_path: null } };
-  const { answer } = await cluster.job((await ask("PUT", "/2/instances/frugal/modify", change)).answer);
-  expect(answer).toMatchObject({ opresult: [[["be/vcpus", 2]]] });
+  const { answer: response } = await cluster.job(
+    (await send("PUT", "/2/instances/frugal/modify", change)).answer,
+  );
+  expect(response).toMatchObject({ opresult: [[["be/vcpus", 2]]] });
 });
 
 test("accepts whitespace around field names, and as many fields as Ganeti has", async () => {
   const { fields: named } = await read("/2/query/node?fields=name,%20role%09,name%20");
   expect(named).toMatchObject([{ name: "name" }, { name: "role" }, { name: "name" }]);
   const fields = Array.from({ length: 292 }, (_, i) => `hv/${i}`);
-  const all = await ask("PUT", "/2/query/instance", { fields });
+  const all = await send("PUT", "/2/query/instance", { fields });
   expect(all.answer).toMatchObject({ fields: fields.map((name) => ({ name })) });
-  const storage = await ask(
+  const storage = await send(
     "GET",
     "/2/nodes/node1.gnt.test/storage?storage_type=file&output_fields=name,%20size",
   );

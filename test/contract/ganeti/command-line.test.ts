@@ -1,26 +1,26 @@
 import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { instanceCommands } from "#agent/cli/instances.ts";
-import { CommandLine } from "#test/support/command-line.ts";
+import { CliRunner } from "#test/support/command-line.ts";
 
 import { GanetiCluster } from "./recorded.ts";
 
 let cluster: GanetiCluster;
-let line: CommandLine;
+let cli: CliRunner;
 beforeEach(async () => {
   cluster = await GanetiCluster.start();
-  line = await CommandLine.over(cluster.api, instanceCommands);
+  cli = await CliRunner.start(cluster.api, instanceCommands);
 });
 afterEach(async () => {
-  await line[Symbol.asyncDispose]();
+  await cli[Symbol.asyncDispose]();
   await cluster[Symbol.asyncDispose]();
 });
 
-const instances = (...argv: readonly string[]): Promise<string> => line.run("instances", ...argv);
+const instances = (...argv: readonly string[]): Promise<string> => cli.run("instances", ...argv);
 
 test("creates, stops, starts, moves and deletes an instance", async () => {
   expect(await instances()).toContain("there is no instance yet");
-  const wish = [
+  const spec = [
     "--system",
     "dummy+one",
     "--memory",
@@ -32,7 +32,7 @@ test("creates, stops, starts, moves and deletes an instance", async () => {
     "--param",
     "A=b=c",
   ];
-  expect(await instances("create", "web", ...wish)).toBe("the instance web is made on node2.gnt.test");
+  expect(await instances("create", "web", ...spec)).toBe("the instance web is made on node2.gnt.test");
   // Like an older agent, the fixture reports no resource usage for instances.
   expect((await instances("list")).split("\n").map((row) => row.split(/ {2,}/))).toEqual([
     ["INSTANCE", "STATUS", "HOST", "SYSTEM", "MEMORY", "VCPUS", "ADDRESS", "USED", "CPU"],
@@ -50,26 +50,30 @@ test("shows why an instance is down", async () => {
   const { membership, registry } = cluster.api;
   const peer = [...registry.state.members.values()].find(({ name }) => name.startsWith("node2"))?.peer ?? "";
   const { report } = membership.view(peer);
-  const { instances: told } = report ?? {};
-  if (report === null || told === undefined) throw new Error("node2 has said nothing");
+  const { instances: reported } = report ?? {};
+  if (report === null || reported === undefined) throw new Error("node2 has said nothing");
   const end = { why: "it ended with exit code 78", code: 78, at: 1_700_000_000_000, said: "I try\nno file" };
-  const down = told.instances.map((one) => ({ ...one, state: "failed" as const, end }));
-  membership.hear({ ...report, instances: { ...told, instances: down } });
+  const down = reported.instances.map((one) => ({ ...one, state: "failed" as const, end }));
+  membership.receive({ ...report, instances: { ...reported, instances: down } });
   expect(await instances("show", "web")).toMatch(
     /status +ERROR_down[^]*last end +2023-11-14T22:13:20.000Z it ended with exit code 78\n +I try\n +no file/,
   );
-  const { answer } = await cluster.ask({ method: "GET", path: "/2/instances/web", user: "writer" });
-  expect(answer).toMatchObject({
+  const { answer: response } = await cluster.request({
+    method: "GET",
+    path: "/2/instances/web",
+    user: "writer",
+  });
+  expect(response).toMatchObject({
     last_end: { reason: end.why, exit_code: 78, time: 1_700_000_000, output: ["I try", "no file"] },
   });
 });
 
 test("an instance on a dead host can be recreated elsewhere or deleted with --force", async () => {
-  const wish = ["--system", "dummy+one", "--disk", "1G", "--disk-template", "file", "--on", "node3"];
-  for (const name of ["lost", "kept"]) await instances("create", name, ...wish);
+  const spec = ["--system", "dummy+one", "--disk", "1G", "--disk-template", "file", "--on", "node3"];
+  for (const name of ["lost", "kept"]) await instances("create", name, ...spec);
   await expect(instances("remake", "kept")).rejects.toThrow("none of its disks is lost");
   const dead = [...cluster.api.registry.state.members.values()].find(({ name }) => name.startsWith("node3"));
-  cluster.api.membership.find(String(dead?.peer), "dead");
+  cluster.api.membership.setLiveness(String(dead?.peer), "dead");
   await expect(instances("delete", "lost")).rejects.toThrow("node3.gnt.test does not answer; --force");
   expect(await instances("delete", "lost", "--force")).toBe("the instance lost is deleted");
   expect(await instances("remake", "kept", "--to", "node2")).toBe("the instance kept is on node2.gnt.test");

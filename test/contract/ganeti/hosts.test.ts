@@ -5,7 +5,7 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { ADMIN, FakeApi } from "#test/support/fake-api.ts";
 
-import { GanetiCluster, type Recording, type Said } from "./recorded.ts";
+import { GanetiCluster, type Recording, type GanetiResponse } from "./recorded.ts";
 
 // Tests adding and removing hosts, and their LVM volumes. See docs/api/ganeti.md.
 
@@ -17,22 +17,22 @@ afterEach(async () => {
   await cluster[Symbol.asyncDispose]();
 });
 
-const ask = (method: Recording["method"], path: string, body?: unknown): Promise<Said> =>
-  cluster.ask({ method, path, user: "writer", body });
+const send = (method: Recording["method"], path: string, body?: unknown): Promise<GanetiResponse> =>
+  cluster.request({ method, path, user: "writer", body });
 
-async function job(said: Said): Promise<Record<string, unknown>> {
-  expect(said.status, said.text).toBe(200);
-  return (await cluster.job(said.answer)).answer as never;
+async function job(reply: GanetiResponse): Promise<Record<string, unknown>> {
+  expect(reply.status, reply.text).toBe(200);
+  return (await cluster.job(reply.answer)).answer as never;
 }
 
 describe("nodes", () => {
   test("DELETE removes a node permanently", async () => {
-    expect(await job(await ask("DELETE", "/2/nodes/node3"))).toMatchObject({
+    expect(await job(await send("DELETE", "/2/nodes/node3"))).toMatchObject({
       status: "success",
       summary: ["NODE_REMOVE(node3.gnt.test)"],
     });
-    expect((await ask("GET", "/2/nodes/node3")).status).toBe(404);
-    expect((await ask("DELETE", "/2/nodes/node3")).status).toBe(404);
+    expect((await send("GET", "/2/nodes/node3")).status).toBe(404);
+    expect((await send("DELETE", "/2/nodes/node3")).status).toBe(404);
   });
 
   test("POST with a token joins a cluster if the client may bootstrap the host", async () => {
@@ -40,8 +40,8 @@ describe("nodes", () => {
     const join = (remoteAddress: string) =>
       api.app.inject({ method: "POST", url: "/2/nodes", payload: { token: "muster-join" }, remoteAddress });
     expect((await join("10.0.0.9")).statusCode).toBe(403);
-    const said = await join("127.0.0.1");
-    expect([said.statusCode, said.json()]).toEqual([
+    const reply = await join("127.0.0.1");
+    expect([reply.statusCode, reply.json()]).toEqual([
       200,
       { id: api.agent.name, name: api.agent.name, uri: `/2/nodes/${api.agent.name}` },
     ]);
@@ -50,13 +50,13 @@ describe("nodes", () => {
 
   test("a node with instances cannot be removed until it is evacuated", async () => {
     const body = { mode: "create", name: "web", os: "dummy+one", disks: [], nics: [{}], pnode: "node3" };
-    await job(await ask("POST", "/2/instances", { __version__: 1, ...body }));
-    const refused = await ask("DELETE", "/2/nodes/node3");
+    await job(await send("POST", "/2/instances", { __version__: 1, ...body }));
+    const refused = await send("DELETE", "/2/nodes/node3");
     expect([refused.status, refused.text]).toEqual([409, expect.stringContaining("evacuate it first")]);
-    const moved = await job(await ask("POST", "/2/nodes/node3/evacuate", { mode: "all" }));
+    const moved = await job(await send("POST", "/2/nodes/node3/evacuate", { mode: "all" }));
     const [{ jobs }] = moved["opresult"] as [{ jobs: [boolean, number][] }];
     for (const [, id] of jobs) await cluster.job(id);
-    expect((await ask("DELETE", "/2/nodes/node3")).status).toBe(200);
+    expect((await send("DELETE", "/2/nodes/node3")).status).toBe(200);
   });
 
   const asAdministrator = (payload: object) =>
@@ -70,13 +70,13 @@ describe("nodes", () => {
 
   test("only cluster administrators can create join tokens, not users from the users file", async () => {
     for (const user of ["reader", "readopt"])
-      expect((await cluster.ask({ method: "POST", path: "/2/nodes", user })).status).toBe(403);
-    const refused = await ask("POST", "/2/nodes");
+      expect((await cluster.request({ method: "POST", path: "/2/nodes", user })).status).toBe(403);
+    const refused = await send("POST", "/2/nodes");
     expect([refused.status, refused.text]).toEqual([
       403,
       expect.stringContaining("an administrator of the cluster"),
     ]);
-    expect((await cluster.ask({ method: "POST", path: "/2/nodes", user: null })).status).toBe(401);
+    expect((await cluster.request({ method: "POST", path: "/2/nodes", user: null })).status).toBe(401);
     expect(cluster.api.registry.state.tokens.size).toBe(0);
     const made = await asAdministrator({ note: "for host-5" });
     expect([made.statusCode, made.json()]).toEqual([
@@ -86,8 +86,8 @@ describe("nodes", () => {
   });
 
   test("a host in a cluster does not join another", async () => {
-    const said = await asAdministrator({ token: "muster-join" });
-    expect([said.statusCode, said.json()]).toEqual([
+    const reply = await asAdministrator({ token: "muster-join" });
+    expect([reply.statusCode, reply.json()]).toEqual([
       409,
       expect.objectContaining({ message: expect.any(String) }),
     ]);
@@ -96,8 +96,8 @@ describe("nodes", () => {
 
 describe("web management clients", () => {
   test("/2/info reports the emulated Ganeti version and each hypervisor's parameters", async () => {
-    const { answer } = await ask("GET", "/2/info");
-    const info = answer as { enabled_hypervisors: string[]; default_hypervisor: string; hvparams: object };
+    const { answer: response } = await send("GET", "/2/info");
+    const info = response as { enabled_hypervisors: string[]; default_hypervisor: string; hvparams: object };
     expect(info).toMatchObject({ software_version: "3.0.2", vcs_version: expect.stringContaining("muster") });
     expect(Object.keys(info.hvparams)).toEqual(info.enabled_hypervisors);
     expect(info.hvparams).toHaveProperty(info.default_hypervisor);
@@ -108,7 +108,7 @@ describe("web management clients", () => {
     await registry.submit({ type: "level.raise", to: 3 }, { by: "agent" });
     const peer =
       [...registry.state.members.values()].find(({ name }) => name === "node3.gnt.test")?.peer ?? "";
-    const timeOf = async (path: string) => ((await ask("GET", path)).answer as { mtime: number }).mtime;
+    const timeOf = async (path: string) => ((await send("GET", path)).answer as { mtime: number }).mtime;
     const newer = async (path: string, change: () => Promise<unknown>) => {
       const before = await timeOf(path);
       cluster.api.clock.jumpWall(1000);
@@ -116,24 +116,24 @@ describe("web management clients", () => {
       expect(await timeOf(path)).toBeGreaterThan(before);
     };
     const node = "/2/nodes/node3";
-    await newer(node, async () => job(await ask("PUT", `${node}/tags?tag=ssd`)));
-    await newer(node, async () => job(await ask("PUT", `${node}/role`, "drained")));
+    await newer(node, async () => job(await send("PUT", `${node}/tags?tag=ssd`)));
+    await newer(node, async () => job(await send("PUT", `${node}/role`, "drained")));
     await newer(node, () =>
       registry.submit({ type: "member.set_failed", peer, failed: true }, { by: "agent" }),
     );
     await newer(node, () =>
       registry.submit({ type: "member.set_failed", peer, failed: false }, { by: "agent" }),
     );
-    await newer("/2/info", async () => job(await ask("PUT", "/2/tags?tag=prod")));
-    await newer("/2/info", async () => job(await ask("PUT", "/2/modify", { candidate_pool_size: 3 })));
+    await newer("/2/info", async () => job(await send("PUT", "/2/tags?tag=prod")));
+    await newer("/2/info", async () => job(await send("PUT", "/2/modify", { candidate_pool_size: 3 })));
   });
 });
 
 describe("volumes", () => {
   /** Installs a fake lvm2 program for all hosts. Returns the file in which it records its arguments. */
-  function install(program: string, prints: string): string {
-    const calls = join(cluster.folder, `${program}.calls`);
-    const path = join(cluster.folder, program);
+  function installFakeProgram(program: string, prints: string): string {
+    const calls = join(cluster.directory, `${program}.calls`);
+    const path = join(cluster.directory, program);
     const print = `while IFS= read -r line; do echo "$line"; done < ${path}.out`;
     writeFileSync(`${path}.out`, `${prints}\n`);
     writeFileSync(path, `#!/bin/sh\necho "$*" >> ${calls}\n${print}\n`);
@@ -148,9 +148,9 @@ describe("volumes", () => {
       pv_free: String(512 * 1024 ** 2),
       pv_attr: n === 0 ? "u--" : "a--",
     }));
-    install("pvs", JSON.stringify({ report: [{ pv }] }));
+    installFakeProgram("pvs", JSON.stringify({ report: [{ pv }] }));
     const fields = "output_fields=node,type,name,size,used,free,allocatable";
-    const { opresult } = await job(await ask("GET", `/2/nodes/node2/storage?storage_type=lvm-pv&${fields}`));
+    const { opresult } = await job(await send("GET", `/2/nodes/node2/storage?storage_type=lvm-pv&${fields}`));
     const [rows = []] = opresult as unknown[][];
     expect(rows).toHaveLength(40);
     expect(rows.slice(0, 2)).toEqual([
@@ -160,12 +160,12 @@ describe("volumes", () => {
   });
 
   test("modify runs pvchange and repair runs vgreduce", async () => {
-    const changes = install("pvchange", "");
-    const repairs = install("vgreduce", "");
+    const changes = installFakeProgram("pvchange", "");
+    const repairs = installFakeProgram("vgreduce", "");
     const url = "/2/nodes/node2/storage";
     const off = `${url}/modify?storage_type=lvm-pv&name=/dev/sdb&allocatable=0`;
-    expect(await job(await ask("PUT", off))).toMatchObject({ status: "success", opresult: [null] });
-    await job(await ask("PUT", `${url}/repair?storage_type=lvm-vg&name=xenvg`));
+    expect(await job(await send("PUT", off))).toMatchObject({ status: "success", opresult: [null] });
+    await job(await send("PUT", `${url}/repair?storage_type=lvm-vg&name=xenvg`));
     expect(readFileSync(changes, "utf8")).toBe("--allocatable n -- /dev/sdb\n");
     expect(readFileSync(repairs, "utf8")).toBe("--removemissing -- xenvg\n");
   });

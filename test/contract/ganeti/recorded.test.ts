@@ -2,7 +2,7 @@ import { readFileSync } from "node:fs";
 
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
-import { GanetiCluster, isLike, RECORDINGS, type Recording } from "./recorded.ts";
+import { GanetiCluster, matchesRecording, RECORDINGS, type Recording } from "./recorded.ts";
 
 // Replays requests recorded from Ganeti 3.0.2 and expects the same responses, except for the differences listed in
 // docs/api/ganeti.md.
@@ -10,74 +10,86 @@ import { GanetiCluster, isLike, RECORDINGS, type Recording } from "./recorded.ts
 const PAGE = readFileSync(new URL("../../../docs/api/ganeti.md", import.meta.url), "utf8");
 
 /** Muster's expected response where it deliberately differs from Ganeti's. */
-interface Chosen {
+interface Difference {
   readonly status: number;
   /** Substring expected in the response or the job result. */
-  readonly says?: string;
+  readonly contains?: string;
   /** Query string appended to the request so that it does not affect later recordings. */
-  readonly asked?: string;
+  readonly query?: string;
   /** Text that identifies the request in the docs. Defaults to its method and path. */
   readonly as?: string;
   /** Request that reverts a change Ganeti did not make, so that later responses still match. */
   readonly undo?: string | readonly [method: Recording["method"], path: string, body: unknown];
 }
 
-const SORRY = { status: 404, says: "Not Found" };
+const NOT_FOUND = { status: 404, contains: "Not Found" };
 
 /** Keyed by recording name. */
-const CHOSEN: Readonly<Record<string, Chosen>> = {
-  root: { status: 200, says: '"uri": "/version"' },
-  "root-2": { status: 200, says: '"uri": "/2/nodes"' },
+const INTENDED_DIFFERENCES: Readonly<Record<string, Difference>> = {
+  root: { status: 200, contains: '"uri": "/version"' },
+  "root-2": { status: 200, contains: '"uri": "/2/nodes"' },
   "trailing-slash-404": { status: 200 },
-  "group-uri-encoded": { status: 200, says: '"name": "default"' },
+  "group-uri-encoded": { status: 200, contains: '"name": "default"' },
   "head-501": { status: 200, as: "HEAD" },
   "ctype-charset-415": { status: 200, as: "application/json; charset=utf-8", undo: "/2/groups/g" },
   "basic-empty-400": { status: 401, as: "Authorization: Basic" },
 
   "modify-cluster-nobody": { status: 200 },
   "tags-put-body-ignored": { status: 200, as: "PUT /2/tags", undo: "/2/tags?tag=gamma" },
-  "tags-delete-none": { status: 400, says: "Missing the required" },
-  "tags-put-empty": { status: 400, says: "Missing the required", as: "PUT /2/tags" },
+  "tags-delete-none": { status: 400, contains: "Missing the required" },
+  "tags-put-empty": { status: 400, contains: "Missing the required", as: "PUT /2/tags" },
 
-  "group-create-badname": { status: 400, says: "The name of a group", as: "POST /2/groups" },
-  "group-delete-nonempty": { status: 200, says: "nodes: node3.gnt.test", as: "DELETE /2/groups/G" },
-  "group-delete-default-last": { status: 200, says: "nodes: node1.gnt.test", as: "DELETE /2/groups/G" },
-  "group-tags-get-404": { ...SORRY, as: "of something unknown" },
-  "node-tags-404": { ...SORRY, as: "of something unknown" },
-  "role-get-unknown": { ...SORRY, as: "of something unknown" },
+  "group-create-badname": { status: 400, contains: "The name of a group", as: "POST /2/groups" },
+  "group-delete-nonempty": { status: 200, contains: "nodes: node3.gnt.test", as: "DELETE /2/groups/G" },
+  "group-delete-default-last": { status: 200, contains: "nodes: node1.gnt.test", as: "DELETE /2/groups/G" },
+  "group-tags-get-404": { ...NOT_FOUND, as: "of something unknown" },
+  "node-tags-404": { ...NOT_FOUND, as: "of something unknown" },
+  "role-get-unknown": { ...NOT_FOUND, as: "of something unknown" },
   "node-get-lock": { status: 200, as: "?lock=1" },
-  "node-delete-501": { status: 200, asked: "?dry-run=1", as: "DELETE /2/nodes/N" },
-  "node-add-501": { status: 403, says: "administrator of the cluster", as: "POST /2/nodes" },
-  "role-put-set-master": { status: 200, asked: "?dry-run=1", as: '"master"' },
-  "node-modify": { status: 400, says: "at least one modification", as: "POST /2/nodes/N/modify" },
-  "node-modify-nothing": { status: 400, says: "at least one modification", as: "POST /2/nodes/N/modify" },
+  "node-delete-501": { status: 200, query: "?dry-run=1", as: "DELETE /2/nodes/N" },
+  "node-add-501": { status: 403, contains: "administrator of the cluster", as: "POST /2/nodes" },
+  "role-put-set-master": { status: 200, query: "?dry-run=1", as: '"master"' },
+  "node-modify": { status: 400, contains: "at least one modification", as: "POST /2/nodes/N/modify" },
+  "node-modify-nothing": { status: 400, contains: "at least one modification", as: "POST /2/nodes/N/modify" },
 
-  "storage-lvm-vg": { status: 200, says: "lvm2 is not installed there", as: "storage_type=lvm-vg" },
-  "storage-lvm-pv": { status: 200, says: "lvm2 is not installed there", as: "storage_type=lvm-vg" },
-  "storage-bad-field": { status: 400, says: "Unknown output fields", as: "GET /2/nodes/N/storage" },
-  "storage-modify-file": { status: 400, says: "can not be modified", as: "PUT /2/nodes/N/storage/modify" },
-  "storage-repair-vg": { status: 200, says: "lvm2 is not installed there", as: "storage_type=lvm-vg" },
-  "storage-repair-file": { status: 400, says: "can not be repaired", as: "PUT /2/nodes/N/storage/modify" },
+  "storage-lvm-vg": { status: 200, contains: "lvm2 is not installed there", as: "storage_type=lvm-vg" },
+  "storage-lvm-pv": { status: 200, contains: "lvm2 is not installed there", as: "storage_type=lvm-vg" },
+  "storage-bad-field": { status: 400, contains: "Unknown output fields", as: "GET /2/nodes/N/storage" },
+  "storage-modify-file": {
+    status: 400,
+    contains: "can not be modified",
+    as: "PUT /2/nodes/N/storage/modify",
+  },
+  "storage-repair-vg": { status: 200, contains: "lvm2 is not installed there", as: "storage_type=lvm-vg" },
+  "storage-repair-file": {
+    status: 400,
+    contains: "can not be repaired",
+    as: "PUT /2/nodes/N/storage/modify",
+  },
 
-  "inst-create-badmem": { status: 400, says: "(value lots) is not valid", as: "sizes" },
-  "inst-create-hugemem": { status: 200, says: "allows no instances with the memory-size", as: "why no node" },
-  "inst-create-bados": { status: 200, says: "does not offer nope", as: "why no node" },
+  "inst-create-badmem": { status: 400, contains: "(value lots) is not valid", as: "sizes" },
+  "inst-create-hugemem": {
+    status: 200,
+    contains: "allows no instances with the memory-size",
+    as: "why no node",
+  },
+  "inst-create-bados": { status: 200, contains: "does not offer nope", as: "why no node" },
   "inst-create-template-disabled": {
     status: 200,
-    says: "Disk template 'drbd' is not enabled",
+    contains: "Disk template 'drbd' is not enabled",
     as: "classes",
   },
   "inst-create-unresolvable": { status: 200, as: "name_check", undo: "/2/instances/unit.gnt.test" },
   "inst-info-reader": { status: 403, as: "GET /2/instances/I/info" },
-  "inst-modify-badosparam": { status: 200, says: "os/zzz", as: "osparams" },
-  "inst-modify-badhvparam": { status: 200, says: "Unknown parameter 'zzz'", as: "classes" },
+  "inst-modify-badosparam": { status: 200, contains: "os/zzz", as: "osparams" },
+  "inst-modify-badhvparam": { status: 200, contains: "Unknown parameter 'zzz'", as: "classes" },
   "inst-modify-nobody": { status: 200, as: "/modify` without a body" },
-  "inst-disk-grow-badindex": { status: 200, says: "Invalid disk index: 9", as: "classes" },
-  "inst-tags-get-404": { ...SORRY, as: "of something unknown" },
-  "inst-replace-disks-query": { status: 200, says: "strange layout", as: "classes" },
-  "inst-replace-disks-newsec": { status: 200, says: "strange layout", as: "classes" },
-  "inst-replace-disks-newsec-none": { status: 200, says: "strange layout", as: "classes" },
-  "inst-recreate-disks": { status: 200, says: '"status": "success"', as: "/recreate-disks" },
+  "inst-disk-grow-badindex": { status: 200, contains: "Invalid disk index: 9", as: "classes" },
+  "inst-tags-get-404": { ...NOT_FOUND, as: "of something unknown" },
+  "inst-replace-disks-query": { status: 200, contains: "strange layout", as: "classes" },
+  "inst-replace-disks-newsec": { status: 200, contains: "strange layout", as: "classes" },
+  "inst-replace-disks-newsec-none": { status: 200, contains: "strange layout", as: "classes" },
+  "inst-recreate-disks": { status: 200, contains: '"status": "success"', as: "/recreate-disks" },
   "inst-failover-nullbody": {
     status: 200,
     as: "template `file`",
@@ -94,30 +106,30 @@ const CHOSEN: Readonly<Record<string, Chosen>> = {
   },
   "node-evacuate-query-oldstyle": { status: 200, as: "POST /2/nodes/N/evacuate" },
   "node-evacuate-all": { status: 200, as: "POST /2/nodes/N/evacuate" },
-  "query-fields-instance": { status: 200, says: "be/maxmem", as: "hv/" },
-  "query-instance": { status: 200, says: "ma1.gnt.test", as: "hail" },
-  "query-group": { status: 200, says: "dep2", as: "POST /2/groups" },
+  "query-fields-instance": { status: 200, contains: "be/maxmem", as: "hv/" },
+  "query-instance": { status: 200, contains: "ma1.gnt.test", as: "hail" },
+  "query-group": { status: 200, contains: "dep2", as: "POST /2/groups" },
 
-  "job-get-404": { ...SORRY, as: "GET /2/jobs/J" },
-  "job-get-zero": { ...SORRY, as: "GET /2/jobs/J" },
-  "job-depends": { status: 400, says: "Relative job ids", as: "depends" },
-  "job-depends-abs": { status: 200, says: "on which it depends, is not known", as: "depends" },
+  "job-get-404": { ...NOT_FOUND, as: "GET /2/jobs/J" },
+  "job-get-zero": { ...NOT_FOUND, as: "GET /2/jobs/J" },
+  "job-depends": { status: 400, contains: "Relative job ids", as: "depends" },
+  "job-depends-abs": { status: 200, contains: "on which it depends, is not known", as: "depends" },
 
   "network-rename-404": {
     status: 200,
     as: "PUT /2/networks/X/rename",
     undo: ["PUT", "/2/networks/net9/rename", { new_name: "net1" }],
   },
-  "filter-delete-404": { ...SORRY, as: "DELETE /2/filters/UUID" },
+  "filter-delete-404": { ...NOT_FOUND, as: "DELETE /2/filters/UUID" },
 
-  "query-fields-cluster": { ...SORRY, as: "/2/query/R" },
-  "query-fields-os": { ...SORRY, as: "/2/query/R" },
-  "query-fields-extstorage": { ...SORRY, as: "/2/query/R" },
-  "query-fields-nope": { ...SORRY, as: "/2/query/R" },
-  "query-os": { ...SORRY, as: "/2/query/R" },
-  "query-cluster": { ...SORRY, as: "/2/query/R" },
-  "query-nope": { ...SORRY, as: "/2/query/R" },
-  "query-node-put-badfilter": { status: 400, says: "Unknown filter operand", as: "/2/query/R" },
+  "query-fields-cluster": { ...NOT_FOUND, as: "/2/query/R" },
+  "query-fields-os": { ...NOT_FOUND, as: "/2/query/R" },
+  "query-fields-extstorage": { ...NOT_FOUND, as: "/2/query/R" },
+  "query-fields-nope": { ...NOT_FOUND, as: "/2/query/R" },
+  "query-os": { ...NOT_FOUND, as: "/2/query/R" },
+  "query-cluster": { ...NOT_FOUND, as: "/2/query/R" },
+  "query-nope": { ...NOT_FOUND, as: "/2/query/R" },
+  "query-node-put-badfilter": { status: 400, contains: "Unknown filter operand", as: "/2/query/R" },
 };
 
 let cluster: GanetiCluster;
@@ -128,15 +140,15 @@ afterAll(async () => {
   await cluster[Symbol.asyncDispose]();
 });
 
-const ask = (method: Recording["method"], path: string, body?: unknown) =>
-  cluster.ask({ method, path, user: "writer", body });
+const send = (method: Recording["method"], path: string, body?: unknown) =>
+  cluster.request({ method, path, user: "writer", body });
 
 /** Earlier responses by recording name, substituted for path placeholders such as `{filter-create}`. */
-const answers = new Map<string, unknown>();
+const responses = new Map<string, unknown>();
 
 test("every intended difference is documented", () => {
   const names = new Set(RECORDINGS.map(({ name }) => name));
-  for (const [name, { as }] of Object.entries(CHOSEN)) {
+  for (const [name, { as }] of Object.entries(INTENDED_DIFFERENCES)) {
     expect(names, name).toContain(name);
     const request = RECORDINGS.find((one) => one.name === name);
     expect(PAGE, name).toContain(as ?? `${request?.method} ${request?.path.split("?")[0]}`);
@@ -148,28 +160,34 @@ describe("replay of recorded requests", () => {
   test.each(RECORDINGS.map((one, place) => [place, one.name, one] as const))(
     "%i %s",
     async (_place, name, one) => {
-      const chosen = CHOSEN[name];
-      const path = one.path.replace(/\{(.+)\}/, (_, before: string) => String(answers.get(before)));
-      const said = await cluster.ask({ ...one, path: `${path}${chosen?.asked ?? ""}` });
-      answers.set(name, said.answer);
-      expect([said.status, said.text]).toEqual([chosen?.status ?? one.status, said.text]);
-      if (one.method !== "HEAD") expect(said.text).toMatch(/\n$/);
-      expect(said.headers["content-type"]).toBe("application/json");
-      const isJob = said.status === 200 && one.job !== undefined;
-      const job = isJob ? await cluster.job(said.answer) : null;
-      if (chosen === undefined) {
-        expect(isLike(said.answer, one.answer), `${said.text}\nis not ${JSON.stringify(one.answer)}`).toBe(
-          true,
-        );
+      const difference = INTENDED_DIFFERENCES[name];
+      const path = one.path.replace(/\{(.+)\}/, (_, before: string) => String(responses.get(before)));
+      const reply = await cluster.request({ ...one, path: `${path}${difference?.query ?? ""}` });
+      responses.set(name, reply.answer);
+      expect([reply.status, reply.text]).toEqual([difference?.status ?? one.status, reply.text]);
+      if (one.method !== "HEAD") expect(reply.text).toMatch(/\n$/);
+      expect(reply.headers["content-type"]).toBe("application/json");
+      const isJob = reply.status === 200 && one.job !== undefined;
+      const job = isJob ? await cluster.job(reply.answer) : null;
+      if (difference === undefined) {
+        expect(
+          matchesRecording(reply.answer, one.answer),
+          `${reply.text}\nis not ${JSON.stringify(one.answer)}`,
+        ).toBe(true);
         if (job !== null)
-          expect(isLike(job.answer, one.job), `${job.text}\nis not ${JSON.stringify(one.job)}`).toBe(true);
+          expect(
+            matchesRecording(job.answer, one.job),
+            `${job.text}\nis not ${JSON.stringify(one.job)}`,
+          ).toBe(true);
       } else {
-        expect((job ?? said).text).toContain(chosen.says ?? "");
-        const same = isLike(said.answer, one.answer) && (job === null || isLike(job.answer, one.job));
-        expect(same && said.status === one.status, "no difference any more").toBe(false);
-        const { undo } = chosen;
+        expect((job ?? reply).text).toContain(difference.contains ?? "");
+        const same =
+          matchesRecording(reply.answer, one.answer) &&
+          (job === null || matchesRecording(job.answer, one.job));
+        expect(same && reply.status === one.status, "no difference any more").toBe(false);
+        const { undo } = difference;
         if (undo === undefined) return;
-        const undone = typeof undo === "string" ? ask("DELETE", undo) : ask(...undo);
+        const undone = typeof undo === "string" ? send("DELETE", undo) : send(...undo);
         expect((await undone).status).toBe(200);
       }
     },

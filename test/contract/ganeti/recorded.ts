@@ -4,18 +4,18 @@ import { join } from "node:path";
 
 import type { InjectOptions } from "fastify";
 
-import { checkCopy } from "#agent/jobs/check-copy.ts";
+import { registryCheckHandler } from "#agent/jobs/check-copy.ts";
 import { HostTasks } from "#agent/jobs/host-tasks.ts";
-import { lvmWorks } from "#agent/jobs/lvm.ts";
+import { lvmTaskHandlers } from "#agent/jobs/lvm.ts";
 import type { RestApiDeps } from "#agent/api/rest-api.ts";
 import { GanetiUsers } from "#agent/credentials/ganeti-users.ts";
 import type { HostReport } from "#agent/ports/membership.ts";
 import { basic, FakeApi, seedFacts } from "#test/support/fake-api.ts";
 import type { HostFacts } from "#shared/model/hardware.ts";
-import { LEVEL_KNOWN } from "#shared/registry/level.ts";
-import { nextMove } from "#shared/registry/queries/jobs.ts";
-import { InstanceHost } from "#test/support/instance-host.ts";
-import { planAtOnce } from "#test/support/plan-at-once.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/level.ts";
+import { nextJobTransition } from "#shared/registry/queries/jobs.ts";
+import { FakeInstanceHost } from "#test/support/instance-host.ts";
+import { startPlanner } from "#test/support/plan-at-once.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 
 /** A request to a real three-node Ganeti 3.0.2 and its response. `<…>` matches any value of that type. */
@@ -63,7 +63,7 @@ lower {ha1}5E8BAD43F47E6C85FED2CA463098A1B3
 /** Instance operating systems that the test hosts offer. */
 const SYSTEMS = ["dummy+one", "dummy+two"].map((name) => ({ name, kind: "fake" as const }));
 
-export interface Said {
+export interface GanetiResponse {
   readonly status: number;
   readonly text: string;
   readonly answer: unknown;
@@ -73,8 +73,8 @@ export interface Said {
 /** The real API server on a cluster like the recorded one: three live nodes, the first being leader. */
 export class GanetiCluster implements AsyncDisposable {
   /** Temporary directory, which is also the hosts' search path for lvm2 programs. */
-  readonly folder = mkdtempSync(join(tmpdir(), "muster-ganeti-"));
-  readonly usersFile = join(this.folder, "users");
+  readonly directory = mkdtempSync(join(tmpdir(), "muster-ganeti-"));
+  readonly usersFile = join(this.directory, "users");
   readonly log = new RecordingLog();
   readonly api: FakeApi;
 
@@ -97,71 +97,85 @@ export class GanetiCluster implements AsyncDisposable {
     }
     for (const { peer, name, uid, api_urls, mesh_addrs } of registry.state.members.values()) {
       await registry.submit({ type: "member.configure", peer, addr: `10.77.0.${uid}` }, { by: "agent" });
-      const said = {
+      const baseReport = {
         peer,
         name,
-        facts: roomyFacts(uid === 3 ? 4 : 2),
+        facts: factsWithCapacity(uid === 3 ? 4 : 2),
         apiUrls: api_urls,
         meshAddrs: mesh_addrs,
       };
       // Dead hosts send no reports.
-      const hear = (report: HostReport): void => {
-        if (membership.view(report.peer).liveness !== "dead") membership.hear(report);
+      const onReport = (report: HostReport): void => {
+        if (membership.view(report.peer).liveness !== "dead") membership.receive(report);
       };
-      const instances = new InstanceHost({ registry, hear }, said, SYSTEMS);
+      const instances = new FakeInstanceHost({ registry, onReport }, baseReport, SYSTEMS);
       const { clock } = api;
-      const works = [checkCopy({ registry }), ...lvmWorks({ paths: [cluster.folder] }), ...instances.works];
+      const works = [
+        registryCheckHandler({ registry }),
+        ...lvmTaskHandlers({ paths: [cluster.directory] }),
+        ...instances.works,
+      ];
       const host = new HostTasks({ registry, clock, log: cluster.log }, { self: peer, works });
       host.start();
       cluster.#hosts.push(host);
     }
-    for (let to = 2; to <= LEVEL_KNOWN; to += 1)
+    for (let to = 2; to <= SUPPORTED_LEVEL; to += 1)
       await registry.submit({ type: "level.raise", to }, { by: "agent" });
     // Emulate the leader by planning and advancing jobs.
-    planAtOnce(api);
+    startPlanner(api);
     registry.onChange(() => {
-      if (nextMove(registry.state) !== null) void registry.submit({ type: "job.advance" }, { by: "agent" });
+      if (nextJobTransition(registry.state) !== null)
+        void registry.submit({ type: "job.advance" }, { by: "agent" });
     });
     return cluster;
   }
 
   /** Sends a request as a Ganeti client would. The content type defaults to JSON. */
-  async ask({ method, path, user, ...sent }: Omit<Recording, "name" | "status" | "answer">): Promise<Said> {
+  async request({
+    method,
+    path,
+    user,
+    ...sent
+  }: Omit<Recording, "name" | "status" | "answer">): Promise<GanetiResponse> {
     const payload = sent.raw ?? (sent.body === undefined ? undefined : JSON.stringify(sent.body));
     const type = sent.type === undefined ? "application/json" : sent.type;
     const isWrong = user?.endsWith(" (wrong password)") === true;
     const login = user === null ? {} : basic(user.replace(" (wrong password)", ""), isWrong ? "no" : "pw");
-    const answer = await this.api.app.inject({
+    const response = await this.api.app.inject({
       method,
       url: path,
       headers: { ...login, ...(type === null ? {} : { "content-type": type }) },
       remoteAddress: "10.0.0.1",
       ...(payload === undefined ? {} : { payload }),
     });
-    const { payload: text, headers, statusCode: status } = answer;
+    const { payload: text, headers, statusCode: status } = response;
     return { status, text, headers, answer: text === "" ? null : (JSON.parse(text) as unknown) };
   }
 
   /** Waits for a job to finish and returns it. */
-  async job(id: unknown): Promise<Said> {
-    const wish = { method: "GET", path: `/2/jobs/${String(id)}/wait`, user: "writer" } as const;
-    const isOver = (said: Said): boolean => !/running|waiting|queued/.test(said.text);
+  async job(id: unknown): Promise<GanetiResponse> {
+    const waitRequest = { method: "GET", path: `/2/jobs/${String(id)}/wait`, user: "writer" } as const;
+    const isOver = (reply: GanetiResponse): boolean => !/running|waiting|queued/.test(reply.text);
     for (let seen: unknown = null; ;) {
-      const said = await this.ask({ ...wish, body: { fields: ["status"], previous_job_info: seen } });
-      if (isOver(said)) return this.ask({ method: "GET", path: `/2/jobs/${String(id)}`, user: "writer" });
-      seen = (said.answer as { readonly job_info: unknown }).job_info;
+      const reply = await this.request({
+        ...waitRequest,
+        body: { fields: ["status"], previous_job_info: seen },
+      });
+      if (isOver(reply))
+        return this.request({ method: "GET", path: `/2/jobs/${String(id)}`, user: "writer" });
+      seen = (reply.answer as { readonly job_info: unknown }).job_info;
     }
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
     for (const host of this.#hosts) await host[Symbol.asyncDispose]();
     await this.api[Symbol.asyncDispose]();
-    rmSync(this.folder, { recursive: true });
+    rmSync(this.directory, { recursive: true });
   }
 }
 
 /** Returns host facts with capacity for a few instances. As in the recording, node 3 gets the most. */
-function roomyFacts(cores: number): HostFacts {
+function factsWithCapacity(cores: number): HostFacts {
   const { live, static: fixed, ...facts } = seedFacts();
   const storage = live.storage.map((one) => ({ ...one, free: one.size }));
   return {
@@ -172,7 +186,7 @@ function roomyFacts(cores: number): HostFacts {
 }
 
 /** Returns whether a response matches a recording, in which `<…>` matches any value of that type. */
-export function isLike(found: unknown, recorded: unknown): boolean {
+export function matchesRecording(found: unknown, recorded: unknown): boolean {
   if (recorded === "<any>") return found !== undefined;
   if (recorded === "<number>") return typeof found === "number";
   if (typeof recorded === "string" && recorded.includes("<uuid>")) {
@@ -185,5 +199,7 @@ export function isLike(found: unknown, recorded: unknown): boolean {
   const keys = Object.keys(recorded);
   const own = found as Readonly<Record<string, unknown>>;
   if (Array.isArray(recorded) && Object.keys(own).length !== keys.length) return false;
-  return keys.every((key) => isLike(own[key], (recorded as Readonly<Record<string, unknown>>)[key]));
+  return keys.every((key) =>
+    matchesRecording(own[key], (recorded as Readonly<Record<string, unknown>>)[key]),
+  );
 }

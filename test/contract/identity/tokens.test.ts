@@ -47,15 +47,15 @@ const statusOf = async (token: string, path = CLUSTERS): Promise<number> =>
   (await call("GET", path, { "x-auth-token": token })).statusCode;
 
 test("a password login returns a token and a catalog that points to this agent", async () => {
-  const answer = await logIn(identityOf("admin", "secret"));
-  expect(answer.statusCode).toBe(201);
-  const { token } = answer.json<{ token: { catalog: { type: string; endpoints: { url: string }[] }[] } }>();
+  const response = await logIn(identityOf("admin", "secret"));
+  expect(response.statusCode).toBe(201);
+  const { token } = response.json<{ token: { catalog: { type: string; endpoints: { url: string }[] }[] } }>();
   expect(token).toMatchObject({
     user: { name: "admin" },
     roles: [{ name: "admin" }],
     expires_at: expect.stringMatching(/^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{6}Z$/),
   });
-  const own = String(answer.headers["x-subject-token"]);
+  const own = String(response.headers["x-subject-token"]);
   const urls = Object.fromEntries(
     token.catalog.map(({ type, endpoints }) => [type, endpoints[0]?.url ?? ""]),
   );
@@ -136,7 +136,7 @@ test("revocation, expiry and a password change invalidate a token", async () => 
   const own = await call("GET", "/v3/auth/tokens", { "x-auth-token": first, "x-subject-token": first });
   api.clock.jumpWall(1_000_000);
   const renewed = await logIn({ methods: ["token"], token: { id: first } });
-  const [until, then] = [own, renewed].map((answer) => Date.parse(answer.json().token.expires_at));
+  const [until, then] = [own, renewed].map((response) => Date.parse(response.json().token.expires_at));
   expect(then).toBeLessThanOrEqual(until ?? 0);
   api.clock.jumpWall(2_700_000);
   const late = String(renewed.headers["x-subject-token"]);
@@ -152,8 +152,8 @@ test("revocation, expiry and a password change invalidate a token", async () => 
 
 describe("a derived token", () => {
   const renewed = async (id: string): Promise<string> => {
-    const answer = await logIn({ methods: ["token"], token: { id } });
-    return String(answer.headers["x-subject-token"]);
+    const response = await logIn({ methods: ["token"], token: { id } });
+    return String(response.headers["x-subject-token"]);
   };
   const revoke = (token: string) => call("DELETE", "/v3/auth/tokens", { ...ADMIN, "x-subject-token": token });
 
@@ -221,9 +221,9 @@ test("failed logins get Identity-format errors and are throttled", async () => {
   // After ten failed attempts, including the two above, each failure delays the next attempt. A valid token is never
   // delayed.
   for (let n = 0; n < 9; n += 1) expect(await statusOf(guess)).toBe(401);
-  let hasAnswer = false;
-  const late = statusOf(guess).finally(() => (hasAnswer = true));
-  expect([await statusOf(text), hasAnswer]).toEqual([200, false]);
+  let hasResponse = false;
+  const late = statusOf(guess).finally(() => (hasResponse = true));
+  expect([await statusOf(text), hasResponse]).toEqual([200, false]);
   await api.clock.advance(2000);
   expect(await late).toBe(401);
 });
@@ -240,12 +240,12 @@ test("token secrets appear in neither the log nor the registry", async () => {
 test("the Identity API is disabled by default", async () => {
   await using other = new FakeApi();
   await other.createCluster();
-  const answer = await other.app.inject({
+  const response = await other.app.inject({
     method: "POST",
     url: "/v3/auth/tokens",
     headers: ADMIN,
     payload: {},
   });
-  expect(answer.statusCode).toBe(404);
+  expect(response.statusCode).toBe(404);
   expect((await other.app.inject("/v3")).json()).not.toHaveProperty("version");
 });

@@ -91,7 +91,7 @@ describe("members", () => {
       { name: "host-1.example", uid: 1, role: "leader", status: "active", liveness: "alive", cores: 2 },
       { name: "host-2", uid: 2, peer, role: "learner", status: "joining", liveness: "unknown", cores: null },
     ]);
-    api.membership.hear({ peer, name: "host-2", facts: seedFacts(), apiUrls: [], meshAddrs: [] });
+    api.membership.receive({ peer, name: "host-2", facts: seedFacts(), apiUrls: [], meshAddrs: [] });
     const heard = (await get("members")).json().members[1];
     expect(heard).toMatchObject({ liveness: "alive", cores: 2, total_memory: 25_309_478_912 });
   });
@@ -118,9 +118,9 @@ describe("members", () => {
     async (name) => {
       const peer = await api.addMember();
       const url = `/muster/v1/members/${name}`;
-      const answer = await api.app.inject({ method: "DELETE", url, headers: ADMIN });
-      expect([answer.statusCode, answer.body]).toEqual([204, ""]);
-      expect(answer.headers["x-muster-index"]).toBe("3");
+      const response = await api.app.inject({ method: "DELETE", url, headers: ADMIN });
+      expect([response.statusCode, response.body]).toEqual([204, ""]);
+      expect(response.headers["x-muster-index"]).toBe("3");
       expect(api.registry.state.tombstones.has(peer)).toBe(true);
       expect((await get("members")).json().members).toHaveLength(1);
     },

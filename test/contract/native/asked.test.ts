@@ -43,8 +43,8 @@ test("rejects removal by a number that is one host's name and another's uid", as
   const member = api.registry.state.members.get(peer);
   if (member === undefined) throw new Error("no member");
   api.registry.state.members.set(peer, { ...member, name: "1" });
-  const answer = await send("DELETE", "members/1?force=true");
-  expect([answer.statusCode, api.removals]).toEqual([400, []]);
+  const response = await send("DELETE", "members/1?force=true");
+  expect([response.statusCode, api.removals]).toEqual([400, []]);
   expect((await send("GET", "hosts/2")).json()).toMatchObject({ peer });
 });
 
@@ -54,7 +54,7 @@ test("finds a host case-insensitively and by its current hostname", async () => 
   expect((await send("GET", "hosts/HOST-2.")).json()).toMatchObject({ peer });
   const facts = seedFacts();
   facts.static.os.hostname = "web-7";
-  api.membership.hear({ peer, name: "host-2", facts, apiUrls: [], meshAddrs: [] });
+  api.membership.receive({ peer, name: "host-2", facts, apiUrls: [], meshAddrs: [] });
   expect((await send("GET", "hosts/web-7")).json()).toMatchObject({ peer, name: "host-2" });
 });
 

@@ -4,10 +4,10 @@ import { AUDIT_WINDOW_MS } from "#agent/audit/events.ts";
 import { auditCommand } from "#agent/cli/audit.ts";
 import type { AuditEntry } from "#shared/contract/audit.ts";
 import { AUDIT_ENTRIES_MAX, AUDIT_EVENT_ENTRIES_MAX } from "#shared/registry/limits.ts";
-import { recovered } from "#shared/registry/recovery.ts";
+import { recoverState } from "#shared/registry/recovery.ts";
 import { applyEntry } from "#shared/registry/reduce.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
-import { CommandLine } from "#test/support/command-line.ts";
+import { CliRunner } from "#test/support/command-line.ts";
 import { ADMIN, basic, FakeApi, SELF_PEER, VIEWER } from "#test/support/fake-api.ts";
 import { RegistryLog } from "#test/support/registry-log.ts";
 
@@ -69,8 +69,8 @@ test("entries contain no password, token or receiver id", async () => {
     { type: "elasticcluster.create", ...cluster, profile, metadata: {}, config: {}, by: "admin" },
     { by: "agent" },
   );
-  const wish = { name: "hook", type: "webhook", cluster_id: "farm", action: "CLUSTER_CHECK" };
-  const { receiver } = (await call("POST", "/v1/receivers", { receiver: wish })).json();
+  const request = { name: "hook", type: "webhook", cluster_id: "farm", action: "CLUSTER_CHECK" };
+  const { receiver } = (await call("POST", "/v1/receivers", { receiver: request })).json();
   const triggered = call("POST", `/v1/webhooks/${receiver.id}/trigger?V=2`, {}, {});
   // The webhook response waits briefly for the leader's planner, which does not run in this test.
   await vi.waitFor(() => expect(api.registry.state.jobs.size).toBe(1), { timeout: 60_000 });
@@ -98,7 +98,7 @@ test("retains the newest entries across snapshots and a recovery", async () => {
   const member = state.members.get(SELF_PEER);
   if (member === undefined) throw new Error("this host is no member");
   api.registry.replace(
-    recovered(decodeState(encodeState(state)), { member, uid: null, at: state.at, incarnation: 2 }),
+    recoverState(decodeState(encodeState(state)), { member, uid: null, at: state.at, incarnation: 2 }),
   );
   await rename(5);
   const ids = (await entries("limit=9999")).map(({ id }) => id);
@@ -118,16 +118,16 @@ test("a heavy writer evicts its own entries first, identically after a restart",
   rename("ann", 3);
   rename("script", AUDIT_ENTRIES_MAX + 9);
   expect([counted("ann"), counted("script")]).toEqual([3, AUDIT_ENTRIES_MAX - 3]);
-  const [anew, known] = [decodeState(encodeState(log.state)), log.entries.length];
+  const [restored, known] = [decodeState(encodeState(log.state)), log.entries.length];
   rename("ann", AUDIT_ENTRIES_MAX);
   expect([counted("ann"), counted("script")]).toEqual([AUDIT_ENTRIES_MAX / 2, AUDIT_ENTRIES_MAX / 2]);
-  for (const entry of log.entries.slice(known)) applyEntry(anew, entry);
-  expect(encodeState(anew)).toBe(encodeState(log.state));
+  for (const entry of log.entries.slice(known)) applyEntry(restored, entry);
+  expect(encodeState(restored)).toBe(encodeState(log.state));
 });
 
 test("the audit command filters entries", async () => {
   for (const name of ["hall 1", "cellar", "hall 2", "hall 3"]) await call("POST", "/api/v1/zone", { name });
-  await using line = await CommandLine.over(api, auditCommand);
+  await using line = await CliRunner.start(api, auditCommand);
   const rows = (
     await line.run("audit", "hall", "--by", "admin", "--limit", "2", "--since", "2020-01-01")
   ).split("\n");

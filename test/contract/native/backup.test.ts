@@ -25,8 +25,8 @@ const get = (query = "", headers: Record<string, string> = ADMIN, method: "GET" 
 
 /** Returns the status code of a GET over the Unix socket. */
 async function statusOnSocket(path: string): Promise<number | undefined> {
-  const folder = await mkdtemp(join(tmpdir(), "muster-backup-"));
-  const socketPath = join(folder, "s");
+  const directory = await mkdtemp(join(tmpdir(), "muster-backup-"));
+  const socketPath = join(directory, "s");
   const deps = { app: api.app, clock: new SystemClock(), log: api.log };
   const listen = [{ type: "unix", path: socketPath }] as const;
   const listeners = new Listeners(deps, { listen, tls: null, hostAddresses: () => [] });
@@ -39,7 +39,7 @@ async function statusOnSocket(path: string): Promise<number | undefined> {
     return response.statusCode;
   } finally {
     await listeners.close(0);
-    await rm(folder, { recursive: true });
+    await rm(directory, { recursive: true });
   }
 }
 
@@ -116,9 +116,9 @@ describe("GET backup", () => {
 
   test("waits for min_index", async () => {
     await api.createCluster();
-    const asked = get("?min_index=2");
+    const pending = get("?min_index=2");
     await api.registry.submit({ type: "zone.create", name: "zone 1" }, { by: "admin" });
-    expect(unpackBackup((await asked).rawPayload).state.zones.size).toBe(1);
+    expect(unpackBackup((await pending).rawPayload).state.zones.size).toBe(1);
   });
 });
 

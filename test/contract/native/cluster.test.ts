@@ -17,7 +17,7 @@ afterEach(async () => {
 
 type Method = "GET" | "POST" | "PATCH" | "DELETE";
 
-function ask(method: Method, path: string, payload?: object, headers: Record<string, string> = ADMIN) {
+function send(method: Method, path: string, payload?: object, headers: Record<string, string> = ADMIN) {
   const body = payload === undefined ? {} : { payload };
   return api.app.inject({
     method,
@@ -31,13 +31,13 @@ function ask(method: Method, path: string, payload?: object, headers: Record<str
 async function addActive(): Promise<string> {
   const peer = await api.addMember();
   await api.registry.submit({ type: "member.activate", peer }, { by: "agent" });
-  api.membership.hear({ peer, name: "host-2", facts: seedFacts(), apiUrls: [], meshAddrs: [] });
+  api.membership.receive({ peer, name: "host-2", facts: seedFacts(), apiUrls: [], meshAddrs: [] });
   return peer;
 }
 
 describe("the cluster and its settings", () => {
   test("GET returns the cluster with its default settings", async () => {
-    const body = (await ask("GET", "cluster")).json();
+    const body = (await send("GET", "cluster")).json();
     expect(Value.Check(Cluster, body)).toBe(true);
     expect(body).toMatchObject({
       id: "22222222-2222-4222-8222-222222222222",
@@ -60,11 +60,11 @@ describe("the cluster and its settings", () => {
     const { cluster } = registry.state;
     if (cluster === null) throw new Error("there is a cluster");
     registry.replace({ ...registry.state, cluster: { ...cluster, incarnation: 3, recoveredAt: SEED_TIME } });
-    const told = { incarnation: 3, recovered_at_ms: SEED_TIME };
-    expect((await ask("GET", "cluster")).json()).toMatchObject(told);
-    const status = (await ask("GET", "status")).json();
+    const expected = { incarnation: 3, recovered_at_ms: SEED_TIME };
+    expect((await send("GET", "cluster")).json()).toMatchObject(expected);
+    const status = (await send("GET", "status")).json();
     expect(Value.Check(AgentStatus, status)).toBe(true);
-    expect(status.cluster).toMatchObject(told);
+    expect(status.cluster).toMatchObject(expected);
   });
 
   test("a failed recovery keeps the membership and shows its error in the status", async () => {
@@ -75,7 +75,7 @@ describe("the cluster and its settings", () => {
       ...state,
       recovery: { failure, attempt: 2, startedAt: SEED_TIME, endedAt: SEED_TIME },
     };
-    expect((await ask("GET", "status")).json().bootstrap).toMatchObject({
+    expect((await send("GET", "status")).json().bootstrap).toMatchObject({
       state: "completed",
       error_code: "config_error",
       error_details: { message: "a leader answers" },
@@ -83,7 +83,7 @@ describe("the cluster and its settings", () => {
   });
 
   test("PATCH updates the given settings and returns all of them", async () => {
-    const one = await ask("PATCH", "cluster", { settings: { candidate_pool_size: 3 } });
+    const one = await send("PATCH", "cluster", { settings: { candidate_pool_size: 3 } });
     const rest = {
       failed_after_ms: 60_000,
       repair_policy: "replace",
@@ -92,9 +92,9 @@ describe("the cluster and its settings", () => {
     };
     expect(one.json().settings).toEqual({ candidate_pool_size: 3, ...rest });
     const changes = { failed_after_ms: 5000, repair_policy: "open" };
-    const two = await ask("PATCH", "cluster", { settings: changes });
+    const two = await send("PATCH", "cluster", { settings: changes });
     expect(two.json().settings).toEqual({ ...rest, candidate_pool_size: 3, ...changes });
-    expect((await ask("GET", "cluster")).json()).toEqual(two.json());
+    expect((await send("GET", "cluster")).json()).toEqual(two.json());
   });
 
   test.each([
@@ -106,14 +106,14 @@ describe("the cluster and its settings", () => {
     [{ settings: { pool: 3 } }, "settings.pool"],
     [{ name: "other" }, "name"],
   ])("PATCH %j is refused and names the field", async (body, field) => {
-    const answer = await ask("PATCH", "cluster", body);
-    expect([answer.statusCode, answer.json().error.facts.field]).toEqual([400, field]);
+    const response = await send("PATCH", "cluster", body);
+    expect([response.statusCode, response.json().error.facts.field]).toEqual([400, field]);
   });
 
   test("PATCH with a stale ETag returns 412", async () => {
-    const { headers } = await ask("GET", "cluster");
-    await ask("PATCH", "cluster", { settings: { candidate_pool_size: 3 } });
-    const late = await ask(
+    const { headers } = await send("GET", "cluster");
+    await send("PATCH", "cluster", { settings: { candidate_pool_size: 3 } });
+    const late = await send(
       "PATCH",
       "cluster",
       { settings: { candidate_pool_size: 5 } },
@@ -123,12 +123,12 @@ describe("the cluster and its settings", () => {
   });
 
   test("adding a member does not change the ETag", async () => {
-    const before = await ask("GET", "cluster");
+    const before = await send("GET", "cluster");
     await addActive();
-    const { headers } = await ask("GET", "cluster");
+    const { headers } = await send("GET", "cluster");
     expect(headers["etag"]).toBe(before.headers["etag"]);
     const match = { ...ADMIN, "if-match": String(headers["etag"]) };
-    expect((await ask("PATCH", "cluster", { settings: { candidate_pool_size: 5 } }, match)).statusCode).toBe(
+    expect((await send("PATCH", "cluster", { settings: { candidate_pool_size: 5 } }, match)).statusCode).toBe(
       200,
     );
   });
@@ -138,18 +138,18 @@ describe("leadership transfer", () => {
   test.each([[undefined], [{}], [{ to: "host-1.example" }], [{ to: SELF_PEER }], [{ to: "1" }]])(
     "POST leader %j returns the current leader",
     async (body) => {
-      const answer = await ask("POST", "leader", body);
-      expect(answer.statusCode).toBe(200);
-      expect(Value.Check(Leader, answer.json())).toBe(true);
-      expect(answer.json()).toEqual({ leader: "host-1.example", leader_peer: SELF_PEER });
+      const response = await send("POST", "leader", body);
+      expect(response.statusCode).toBe(200);
+      expect(Value.Check(Leader, response.json())).toBe(true);
+      expect(response.json()).toEqual({ leader: "host-1.example", leader_peer: SELF_PEER });
     },
   );
 
   test("returns 404 for an unknown target and 409 for a non-voter", async () => {
-    const unknown = await ask("POST", "leader", { to: "host-9" });
+    const unknown = await send("POST", "leader", { to: "host-9" });
     expect([unknown.statusCode, unknown.json().error.code]).toEqual([404, "member_not_found"]);
     await addActive();
-    const learner = await ask("POST", "leader", { to: "host-2" });
+    const learner = await send("POST", "leader", { to: "host-2" });
     expect([learner.statusCode, learner.json().error]).toEqual([
       409,
       expect.objectContaining({
@@ -160,14 +160,14 @@ describe("leadership transfer", () => {
   });
 
   test("rejects If-Match, since leadership has no version", async () => {
-    const answer = await ask("POST", "leader", {}, { ...ADMIN, "if-match": '"e4c1a2b3-1-42"' });
-    expect([answer.statusCode, answer.json().error.facts.field]).toEqual([400, "If-Match"]);
+    const response = await send("POST", "leader", {}, { ...ADMIN, "if-match": '"e4c1a2b3-1-42"' });
+    expect([response.statusCode, response.json().error.facts.field]).toEqual([400, "If-Match"]);
   });
 
   test.each(["leader", "leave"])("POST %s requires an administrator and a quorum", async (path) => {
-    expect((await ask("POST", path, undefined, {})).statusCode).toBe(401);
+    expect((await send("POST", path, undefined, {})).statusCode).toBe(401);
     api.registry.quorum = false;
-    expect((await ask("POST", path)).statusCode).toBe(503);
+    expect((await send("POST", path)).statusCode).toBe(503);
     expect(api.leaves).toHaveLength(0);
   });
 });
@@ -178,10 +178,10 @@ describe("leaving and removal", () => {
     api.onLeave = () => {
       api.bootstrap.state = { name: "idle", reason, retired: SELF_PEER };
     };
-    const answer = await ask("POST", "leave");
-    expect(answer.statusCode).toBe(200);
-    expect(Value.Check(Left, answer.json())).toBe(true);
-    expect(answer.json()).toEqual({ cluster: "my.cluster", state: "idle", reason });
+    const response = await send("POST", "leave");
+    expect(response.statusCode).toBe(200);
+    expect(Value.Check(Left, response.json())).toBe(true);
+    expect(response.json()).toEqual({ cluster: "my.cluster", state: "idle", reason });
     expect(api.leaves).toMatchObject([{ by: { name: "admin" } }]);
   });
 
@@ -191,18 +191,18 @@ describe("leaving and removal", () => {
     ["?force=false", false],
   ])("DELETE members/host-2%s", async (query, force) => {
     const peer = await api.addMember();
-    expect((await ask("DELETE", `members/host-2${query}`)).statusCode).toBe(204);
+    expect((await send("DELETE", `members/host-2${query}`)).statusCode).toBe(204);
     expect(api.removals).toEqual([{ peer, force }]);
   });
 
   test("both APIs report an idle reason only for a former member", async () => {
     api.bootstrap.state = { name: "idle" };
-    const fresh = (await ask("GET", "/v1/bootstrap", undefined, {})).json();
+    const fresh = (await send("GET", "/v1/bootstrap", undefined, {})).json();
     expect(fresh.bootstrap_status).toEqual({ state: "idle" });
     api.bootstrap.state = { name: "idle", reason: "this host left its cluster", retired: "p" };
-    const left = (await ask("GET", "/v1/bootstrap", undefined, {})).json();
+    const left = (await send("GET", "/v1/bootstrap", undefined, {})).json();
     expect(left.bootstrap_status).toEqual({ state: "idle", reason: "this host left its cluster" });
-    const status = (await ask("GET", "status", undefined, {})).json();
+    const status = (await send("GET", "status", undefined, {})).json();
     expect(status.bootstrap).toMatchObject({ state: "idle", reason: "this host left its cluster" });
   });
 });
@@ -210,22 +210,22 @@ describe("leaving and removal", () => {
 describe("roles and failure", () => {
   test("a live active member is a standby; a failed one is a learner and is reported as failed", async () => {
     const peer = await addActive();
-    expect((await ask("GET", "members")).json().members[1]).toMatchObject({
+    expect((await send("GET", "members")).json().members[1]).toMatchObject({
       role: "standby",
       failed_since_ms: null,
     });
-    expect((await ask("GET", "status")).json().registry.standbys).toEqual(["host-2"]);
+    expect((await send("GET", "status")).json().registry.standbys).toEqual(["host-2"]);
 
     await api.registry.submit({ type: "member.set_failed", peer, failed: true }, { by: "agent" });
     const at = api.registry.state.members.get(peer)?.failedAt;
     expect(at).toBeGreaterThan(SEED_TIME);
-    const members = (await ask("GET", "members")).json();
+    const members = (await send("GET", "members")).json();
     expect(Value.Check(MemberList, members)).toBe(true);
     expect(members.members[1]).toMatchObject({ role: "learner", failed_since_ms: at });
-    const hosts = (await ask("GET", "hosts")).json();
+    const hosts = (await send("GET", "hosts")).json();
     expect(Value.Check(HostList, hosts)).toBe(true);
     expect(hosts.hosts[1]).toMatchObject({ name: "host-2", failed_since_ms: at });
-    const status = (await ask("GET", "status")).json();
+    const status = (await send("GET", "status")).json();
     expect(Value.Check(AgentStatus, status)).toBe(true);
     expect(status.cluster.failed).toEqual(["host-2"]);
     expect(status.agent).toMatchObject({ role: "leader", failed_since_ms: null });
@@ -233,7 +233,7 @@ describe("roles and failure", () => {
 
   test("candidate_pool_size limits the standbys", async () => {
     await addActive();
-    await ask("PATCH", "cluster", { settings: { candidate_pool_size: 1 } });
-    expect((await ask("GET", "members")).json().members[1].role).toBe("learner");
+    await send("PATCH", "cluster", { settings: { candidate_pool_size: 1 } });
+    expect((await send("GET", "members")).json().members[1].role).toBe("learner");
   });
 });

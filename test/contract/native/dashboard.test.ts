@@ -2,7 +2,7 @@ import { gunzipSync } from "node:zlib";
 
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { GUESSES_WAITING_MAX, SESSIONS_MAX } from "#shared/lib/limits.ts";
+import { QUEUED_LOGINS_MAX, SESSIONS_MAX } from "#shared/lib/limits.ts";
 import { ADMIN, FakeApi } from "#test/support/fake-api.ts";
 
 const SESSION = "/muster/v1/session";
@@ -26,10 +26,10 @@ const asAdmin = (method: "PUT" | "DELETE", payload?: object) =>
   api.app.inject({ method, url: "/v1/users/eve", headers: ADMIN, ...(payload && { payload }) });
 
 async function logIn(username = "admin", password = "secret") {
-  const answer = await post({}, SESSION, { username, password });
-  expect(answer.statusCode, answer.body).toBe(201);
-  const [cookie = ""] = String(answer.headers["set-cookie"]).split(";");
-  return { cookie: `other=1; ${cookie}`, [TOKEN]: answer.json<{ token: string }>().token };
+  const response = await post({}, SESSION, { username, password });
+  expect(response.statusCode, response.body).toBe(201);
+  const [cookie = ""] = String(response.headers["set-cookie"]).split(";");
+  return { cookie: `other=1; ${cookie}`, [TOKEN]: response.json<{ token: string }>().token };
 }
 
 describe("the dashboard page", () => {
@@ -57,8 +57,8 @@ describe("the dashboard page", () => {
   test.each([{}, { accept: "*/*" }, { accept: "text/html, image/gif, */*" }, { "sec-fetch-dest": "empty" }])(
     "leaves / to Ganeti's API for a client that sends %j",
     async (headers) => {
-      const answer = await api.app.inject({ url: "/", headers: { ...ADMIN, ...headers } });
-      expect([answer.statusCode, answer.headers["content-type"]]).toEqual([
+      const response = await api.app.inject({ url: "/", headers: { ...ADMIN, ...headers } });
+      expect([response.statusCode, response.headers["content-type"]]).toEqual([
         200,
         expect.stringMatching(/json/),
       ]);
@@ -136,7 +136,7 @@ describe("a session", () => {
     const guess = (n: number) => post({}, SESSION, { username: "admin", password: `guess ${n}` });
     for (let n = 0; n < 11; n += 1) expect((await guess(n)).statusCode).toBe(401);
     // With the clock stopped, throttled logins never proceed, so their queue overflows.
-    const many = Array.from({ length: GUESSES_WAITING_MAX + 1 }, (_, n) => guess(11 + n));
+    const many = Array.from({ length: QUEUED_LOGINS_MAX + 1 }, (_, n) => guess(11 + n));
     expect((await Promise.race(many)).statusCode).toBe(429);
   });
 });

@@ -5,23 +5,23 @@ import type { EngineReport } from "#shared/model/engines.ts";
 import type { Command } from "#shared/registry/commands.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 import type { TaskOutcome } from "#shared/registry/records/job.ts";
-import { CommandLine } from "#test/contract/orchestrator/muster.ts";
+import { OrchestratorCli } from "#test/contract/orchestrator/muster.ts";
 
-let line: CommandLine;
+let cli: OrchestratorCli;
 
 beforeEach(async () => {
-  line = await CommandLine.start();
-  await line.api.raiseLevel();
-  await line.muster("zones create zone");
+  cli = await OrchestratorCli.start();
+  await cli.api.raiseLevel();
+  await cli.muster("zones create zone");
   const engines = [{ uuid: "db", name: "db", engine: "redis" as const }];
-  await line.api.registry.submit({ type: "member.update", peer: "peer-2", engines }, { by: "agent" });
-  await line.muster("nodes register db --zone 1 --uri tnt2.public.i:6379");
+  await cli.api.registry.submit({ type: "member.update", peer: "peer-2", engines }, { by: "agent" });
+  await cli.muster("nodes register db --zone 1 --uri tnt2.public.i:6379");
 });
-afterEach(() => line.close());
+afterEach(() => cli.close());
 
 /** Reports `outcome` for the next host task, as the database's host would. Resolves with the task. */
-function answer(outcome: TaskOutcome, log: readonly string[] = []): Promise<unknown> {
-  const { registry } = line.api;
+function completeHostTask(outcome: TaskOutcome, log: readonly string[] = []): Promise<unknown> {
+  const { registry } = cli.api;
   return new Promise((resolve) => {
     const watch = registry.onChange(() => {
       const [job] = liveJobs(registry.state);
@@ -37,28 +37,30 @@ function answer(outcome: TaskOutcome, log: readonly string[] = []): Promise<unkn
 }
 
 test("databases renew sends the task to the database's host", async () => {
-  const asked = answer({ ok: true, result: { copy: "/srv/x" } }, ["The data that it had is kept in /srv/x."]);
-  expect(await line.muster("databases renew db")).toBe(
+  const requestedTask = completeHostTask({ ok: true, result: { copy: "/srv/x" } }, [
+    "The data that it had is kept in /srv/x.",
+  ]);
+  expect(await cli.muster("databases renew db")).toBe(
     "db has the data of its master\nThe data that it had is kept in /srv/x.",
   );
   const params = { node: "db", keeps: true };
-  expect(await asked).toMatchObject({ work: "databases.renew", peer: "peer-2", params });
+  expect(await requestedTask).toMatchObject({ work: "databases.renew", peer: "peer-2", params });
 });
 
 test("databases renew passes on --discard and prints the host's error", async () => {
   const facts = { what: "make it anew", reason: "it is the master of its set" };
-  const asked = answer({ ok: false, error: { kind: "change_refused", facts } });
-  expect(await line.muster("databases renew DB --discard")).toMatch(
+  const requestedTask = completeHostTask({ ok: false, error: { kind: "change_refused", facts } });
+  expect(await cli.muster("databases renew DB --discard")).toMatch(
     /cannot make it anew: it is the master of/,
   );
-  expect(await asked).toMatchObject({ params: { node: "db", keeps: false } });
+  expect(await requestedTask).toMatchObject({ params: { node: "db", keeps: false } });
 });
 
 test("only declared databases can be reinitialized", async () => {
-  const { status, json } = await line.api.call("POST", "/muster/v1/databases/uuid-1/renew", {});
+  const { status, json } = await cli.api.call("POST", "/muster/v1/databases/uuid-1/renew", {});
   expect({ status, json }).toMatchObject({ status: 404, json: { error: { code: "not_found" } } });
-  await line.muster("nodes register tnt3 --zone 1 --uri tnt3.public.i:1");
-  expect(await line.muster("databases renew tnt3")).toMatch(/does not exist|not found|there is no/);
+  await cli.muster("nodes register tnt3 --zone 1 --uri tnt3.public.i:1");
+  expect(await cli.muster("databases renew tnt3")).toMatch(/does not exist|not found|there is no/);
 });
 
 test("database listings show engine warnings and overdue backups", async () => {
@@ -72,28 +74,28 @@ test("database listings show engine warnings and overdue backups", async () => {
     replication: [],
   } as unknown as EngineReport;
   const backup = { newestMs: null, ownMs: null, isLate: false, error: "no room", failedMs: 5 };
-  line.api.databases.set("peer-2", [{ uuid: "db", applied: 1, error: null, report, backup }]);
-  await line.muster("replicasets create db");
-  await line.muster("version apply");
+  cli.api.databases.set("peer-2", [{ uuid: "db", applied: 1, error: null, report, backup }]);
+  await cli.muster("replicasets create db");
+  await cli.muster("version apply");
   const late = "LATE  the data of db has no backup: no room; muster databases backup db tries again";
   const note = "db: the append-only file: /srv lacks 5 MiB";
-  const databases = (await line.muster("databases")).split("\n");
+  const databases = (await cli.muster("databases")).split("\n");
   expect(databases[1]).toMatch(/^db +tnt2\.public\.i +redis 7\.0\.15 +master +1\.0 MiB /);
   expect(databases.slice(2)).toEqual([note, late]);
-  expect((await line.muster("nodes")).split("\n")).toContain(note);
-  const sets = (await line.muster("replicasets")).split("\n");
+  expect((await cli.muster("nodes")).split("\n")).toContain(note);
+  const sets = (await cli.muster("replicasets")).split("\n");
   expect(sets).toEqual(expect.arrayContaining([note, late]));
-  expect(await line.muster("databases backups")).toContain(late);
+  expect(await cli.muster("databases backups")).toContain(late);
 
   const healthy = { ...backup, error: null, newestMs: 7 };
-  line.api.databases.set("peer-2", [{ uuid: "db", applied: 1, error: null, report, backup: healthy }]);
-  expect(await line.muster("databases")).not.toContain("LATE");
-  line.api.databases.set("peer-2", [{ uuid: "db", applied: 1, error: null, report }]);
-  expect(await line.muster("databases"), "switched off").not.toContain("LATE");
+  cli.api.databases.set("peer-2", [{ uuid: "db", applied: 1, error: null, report, backup: healthy }]);
+  expect(await cli.muster("databases")).not.toContain("LATE");
+  cli.api.databases.set("peer-2", [{ uuid: "db", applied: 1, error: null, report }]);
+  expect(await cli.muster("databases"), "switched off").not.toContain("LATE");
 });
 
 describe("a backup", () => {
-  const made = (id: string, replicaset: string, at: number, peer: string): FoundBackup => ({
+  const makeBackup = (id: string, replicaset: string, at: number, peer: string): FoundBackup => ({
     version: 1,
     id,
     replicaset,
@@ -112,66 +114,70 @@ describe("a backup", () => {
   });
 
   beforeEach(async () => {
-    await line.muster("replicasets create db");
-    await line.muster("version apply");
+    await cli.muster("replicasets create db");
+    await cli.muster("version apply");
     const engines = [{ uuid: "spare", name: "spare", engine: "redis" as const }];
-    await line.api.registry.submit({ type: "member.update", peer: "peer-1", engines }, { by: "agent" });
-    line.api.databases.set("peer-2", [{ uuid: "db", applied: 1, error: null, report: null }]);
-    const set = [...line.api.registry.state.replicaSets.keys()][0] ?? "";
-    line.api.alive.add("peer-3");
-    line.api.backups = [
-      made("new", set, 5000, "peer-1"),
-      made("old", set, 1000, "peer-2"),
-      made("else", "x", 9, "peer-1"),
+    await cli.api.registry.submit({ type: "member.update", peer: "peer-1", engines }, { by: "agent" });
+    cli.api.databases.set("peer-2", [{ uuid: "db", applied: 1, error: null, report: null }]);
+    const set = [...cli.api.registry.state.replicaSets.keys()][0] ?? "";
+    cli.api.alive.add("peer-3");
+    cli.api.backups = [
+      makeBackup("new", set, 5000, "peer-1"),
+      makeBackup("old", set, 1000, "peer-2"),
+      makeBackup("else", "x", 9, "peer-1"),
     ];
   });
 
   test("is restored only with --force, on the named node, from a host that has it", async () => {
-    await line.api.raiseToThird();
-    expect(await line.muster("databases restore db")).toBe(
+    await cli.api.raiseToLevel3();
+    expect(await cli.muster("databases restore db")).toBe(
       "muster: db would get the data of the backup new, of 1970-01-01T00:00:05Z, and lose all later writes but for a copy that each keeps; --force does it",
     );
-    const asked = answer({ ok: true, result: {} }, ["The data that it had is kept in /srv/x."]);
-    expect(await line.muster("databases restore db --force")).toBe(
+    const requestedTask = completeHostTask({ ok: true, result: {} }, [
+      "The data that it had is kept in /srv/x.",
+    ]);
+    expect(await cli.muster("databases restore db --force")).toBe(
       "db takes writes with the data of the backup new, of 1970-01-01T00:00:05Z\nThe data that it had is kept in /srv/x.",
     );
     const params = { node: "db", backup: "new", from: "peer-1" };
-    expect(await asked).toMatchObject({ work: "databases.restore", peer: "peer-2", params });
-    const near = answer({ ok: true, result: {} });
-    await line.muster("databases restore db old --force");
-    expect(await near, "its own host has it").toMatchObject({ params: { backup: "old", from: "peer-2" } });
-    expect(await line.muster("databases restore db none")).toMatch(
+    expect(await requestedTask).toMatchObject({ work: "databases.restore", peer: "peer-2", params });
+    const localRestoreTask = completeHostTask({ ok: true, result: {} });
+    await cli.muster("databases restore db old --force");
+    expect(await localRestoreTask, "its own host has it").toMatchObject({
+      params: { backup: "old", from: "peer-2" },
+    });
+    expect(await cli.muster("databases restore db none")).toMatch(
       /there is no backup none; muster databases/,
     );
   });
 
   test("on an unreachable host is reported as omitted in lists and restores", async () => {
-    await line.api.raiseToThird();
-    const listed = async () => (await line.api.call("GET", "/muster/v1/databases/backups")).json;
+    await cli.api.raiseToLevel3();
+    const listed = async () => (await cli.api.call("GET", "/muster/v1/databases/backups")).json;
     expect((await listed()).not_reached).toEqual([]);
-    expect(await line.muster("databases backups")).not.toContain("no answer");
-    line.api.alive.delete("peer-1");
+    expect(await cli.muster("databases backups")).not.toContain("no answer");
+    cli.api.alive.delete("peer-1");
     expect(await listed()).toMatchObject({ backups: [{ id: "old" }], not_reached: ["tnt1.public.i"] });
     for (const command of ["backups", "restore db", "restore db new"])
-      expect(await line.muster(`databases ${command}`)).toContain("no answer from tnt1.public.i: backups");
-    void answer({ ok: true, result: {} });
-    expect(await line.muster("databases restore db --force")).toMatch(/backup old.*\nno answer from tnt1/);
-    const refused = await line.api.call("POST", "/muster/v1/databases/db/restore", { backup: "new" });
+      expect(await cli.muster(`databases ${command}`)).toContain("no answer from tnt1.public.i: backups");
+    void completeHostTask({ ok: true, result: {} });
+    expect(await cli.muster("databases restore db --force")).toMatch(/backup old.*\nno answer from tnt1/);
+    const refused = await cli.api.call("POST", "/muster/v1/databases/db/restore", { backup: "new" });
     expect(refused.json.error.message).toContain("the backup new (no answer from tnt1.public.i)");
-    line.api.untold.add("peer-2");
-    expect(await line.muster("databases backups")).toMatch(
+    cli.api.unresponsiveBackupPeers.add("peer-2");
+    expect(await cli.muster("databases backups")).toMatch(
       /^the hosts that answer have no backup[^]*tnt1.*tnt2/,
     );
   });
 
   test("cannot be restored below rules level 3 or by viewers", async () => {
     const path = "/muster/v1/databases/db/restore";
-    const early = await line.api.call("POST", path, { backup: "new" });
+    const early = await cli.api.call("POST", path, { backup: "new" });
     expect([early.status, early.json.error.code]).toEqual([503, "upgrade_required"]);
-    await line.api.raiseToThird();
-    expect((await line.api.asViewer("POST", path, { backup: "new" })).status).toBe(403);
-    expect((await line.api.call("POST", path, { backup: "none" })).status).toBe(404);
-    expect((await line.api.call("POST", "/muster/v1/databases/x/restore", { backup: "new" })).status).toBe(
+    await cli.api.raiseToLevel3();
+    expect((await cli.api.asViewer("POST", path, { backup: "new" })).status).toBe(403);
+    expect((await cli.api.call("POST", path, { backup: "none" })).status).toBe(404);
+    expect((await cli.api.call("POST", "/muster/v1/databases/x/restore", { backup: "new" })).status).toBe(
       404,
     );
   });

@@ -26,7 +26,7 @@ afterEach(async () => {
 });
 
 /** An event's id is the index, stamped with the cluster's id and incarnation. */
-const stamped = (index: number) => `22222222-1-${index}`;
+const eventId = (index: number) => `22222222-1-${index}`;
 
 interface SentEvent {
   readonly event: string;
@@ -91,44 +91,44 @@ describe("GET events", () => {
   test("sends a start event, then each change as it is applied", async () => {
     const reader = await open();
     expect(reader.response.headers["content-type"]).toBe("text/event-stream");
-    expect(await reader.next()).toEqual({ event: "start", id: stamped(1), data: { index: 1 } });
+    expect(await reader.next()).toEqual({ event: "start", id: eventId(1), data: { index: 1 } });
     const index = await change();
     expect(await reader.next()).toMatchObject({
       event: "changes",
-      id: stamped(index),
+      id: eventId(index),
       data: { index, changes: [{ topic: "zones", op: "set", id: "1" }] },
     });
   });
 
   test.each([
     ["?from=N", (index: number) => open(`?from=${index}`)],
-    ["?from=ID", (index: number) => open(`?from=${stamped(index)}`)],
-    ["Last-Event-ID", (index: number) => open("", { "last-event-id": stamped(index) })],
+    ["?from=ID", (index: number) => open(`?from=${eventId(index)}`)],
+    ["Last-Event-ID", (index: number) => open("", { "last-event-id": eventId(index) })],
   ])("%s resumes after that index without gaps or duplicates", async (_how, openAfter) => {
     const first = await change();
     const [second, third] = [await change(), await change()];
     const reader = await openAfter(first);
-    const told = [await reader.next(), await reader.next(), await reader.next()];
-    expect(told.map((event) => [event?.event, event?.id])).toEqual([
-      ["start", stamped(first)],
-      ["changes", stamped(second)],
-      ["changes", stamped(third)],
+    const received = [await reader.next(), await reader.next(), await reader.next()];
+    expect(received.map((event) => [event?.event, event?.id])).toEqual([
+      ["start", eventId(first)],
+      ["changes", eventId(second)],
+      ["changes", eventId(third)],
     ]);
     const fourth = await change();
-    expect((await reader.next())?.id).toBe(stamped(fourth));
+    expect((await reader.next())?.id).toBe(eventId(fourth));
   });
 
   test("Last-Event-ID takes precedence over ?from", async () => {
     const [first, second] = [await change(), await change()];
-    const reader = await open(`?from=${first}`, { "last-event-id": stamped(second) });
-    expect(await reader.next()).toMatchObject({ event: "start", id: stamped(second) });
+    const reader = await open(`?from=${first}`, { "last-event-id": eventId(second) });
+    expect(await reader.next()).toMatchObject({ event: "start", id: eventId(second) });
   });
 
   test("sends reset for an index older than the retained events, then continues", async () => {
     const reader = await open("?from=0");
-    expect(await reader.next()).toEqual({ event: "reset", id: stamped(1), data: { index: 1 } });
+    expect(await reader.next()).toEqual({ event: "reset", id: eventId(1), data: { index: 1 } });
     const index = await change();
-    expect((await reader.next())?.id).toBe(stamped(index));
+    expect((await reader.next())?.id).toBe(eventId(index));
   });
 
   test("retains at most EVENT_QUEUE_MAX events", async () => {
@@ -140,23 +140,23 @@ describe("GET events", () => {
 
   test("sends reset for a future index that is not reached", async () => {
     const reader = await open("?from=999999");
-    expect(await reader.next()).toEqual({ event: "reset", id: stamped(1), data: { index: 1 } });
+    expect(await reader.next()).toEqual({ event: "reset", id: eventId(1), data: { index: 1 } });
   });
 
   test("waits for an upcoming index of the same history without a reset", async () => {
     const { index } = api.registry.state;
-    const reader = await open("", { "last-event-id": stamped(index + 2) });
+    const reader = await open("", { "last-event-id": eventId(index + 2) });
     const [first] = [reader.next(), await change(), await change()];
-    expect(await first).toMatchObject({ event: "start", id: stamped(index + 2) });
+    expect(await first).toMatchObject({ event: "start", id: eventId(index + 2) });
     const next = await change();
-    expect((await reader.next())?.id).toBe(stamped(next));
+    expect((await reader.next())?.id).toBe(eventId(next));
   });
 
   test.each(["22222222-2-1", "33333333-1-1"])(
     "sends reset for an id from another cluster or incarnation (%s)",
     async (id) => {
       const reader = await open("", { "last-event-id": id });
-      expect(await reader.next()).toEqual({ event: "reset", id: stamped(1), data: { index: 1 } });
+      expect(await reader.next()).toEqual({ event: "reset", id: eventId(1), data: { index: 1 } });
     },
   );
 
@@ -174,7 +174,7 @@ describe("GET events", () => {
     const reader = await open();
     expect((await reader.next())?.event).toBe("start");
     api.registry.replace({ ...api.registry.state, index });
-    expect(await reader.next()).toEqual({ event: "reset", id: stamped(index), data: { index } });
+    expect(await reader.next()).toEqual({ event: "reset", id: eventId(index), data: { index } });
     expect(await reader.next()).toBe(null);
   });
 
@@ -216,7 +216,7 @@ describe("GET events", () => {
   test("closes only the streams of a user who is deleted or changes password", async () => {
     await api.addViewer();
     const [viewer, admin] = [await open("", VIEWER), await open()];
-    const waiting = await open(`?from=${stamped(999)}`, VIEWER);
+    const waiting = await open(`?from=${eventId(999)}`, VIEWER);
     for (const reader of [viewer, admin]) expect((await reader.next())?.event).toBe("start");
     await api.registry.submit({ type: "user.update", name: "eve", role: "admin" }, { by: "admin" });
     expect((await viewer.next())?.event).toBe("changes");
@@ -235,17 +235,17 @@ describe("GET events", () => {
   test("closes a waiting stream when a snapshot removes its user", async () => {
     await api.addViewer();
     const [viewer, admin] = [
-      await open(`?from=${stamped(999)}`, VIEWER),
-      await open(`?from=${stamped(999)}`),
+      await open(`?from=${eventId(999)}`, VIEWER),
+      await open(`?from=${eventId(999)}`),
     ];
-    api.registry.leap({ type: "user.delete", name: "eve" });
+    api.registry.applyAsSnapshot({ type: "user.delete", name: "eve" });
     expect(await viewer.next()).toBeNull();
     expect(admin.response.readableEnded).toBe(false);
   });
 
   test("a disconnect during authentication leaks no stream slot", async () => {
     await api.addViewer();
-    const begun = new Promise<ServerResponse>((resolve) => {
+    const requestStarted = new Promise<ServerResponse>((resolve) => {
       const name = "http.server.request.start";
       const onRequest = (message: unknown): void => {
         unsubscribe(name, onRequest);
@@ -256,10 +256,10 @@ describe("GET events", () => {
     api.passwords.hold();
     const early = request({ host: "127.0.0.1", port, path: "/muster/v1/events", headers: VIEWER });
     early.on("error", () => undefined).end();
-    const answer = await begun;
+    const response = await requestStarted;
     await expect.poll(() => api.passwords.hashes).toBe(1);
     early.destroy();
-    await once(answer, "close");
+    await once(response, "close");
     api.passwords.release();
 
     const readers = await Promise.all(Array.from({ length: EVENT_STREAMS_MAX / 2 }, () => open("", VIEWER)));

@@ -1,24 +1,24 @@
 import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { groupCommands } from "#agent/cli/groups.ts";
-import { CommandLine } from "#test/support/command-line.ts";
+import { CliRunner } from "#test/support/command-line.ts";
 import { FakeApi } from "#test/support/fake-api.ts";
 
 let api: FakeApi;
-let line: CommandLine;
+let cli: CliRunner;
 beforeEach(async () => {
   api = new FakeApi();
   await api.createCluster();
   await api.addMember();
   await api.registry.submit({ type: "level.raise", to: 2 }, { by: "agent" });
-  line = await CommandLine.over(api, groupCommands);
+  cli = await CliRunner.start(api, groupCommands);
 });
 afterEach(async () => {
-  await line[Symbol.asyncDispose]();
+  await cli[Symbol.asyncDispose]();
   await api[Symbol.asyncDispose]();
 });
 
-const groups = (...argv: readonly string[]): Promise<string> => line.run("groups", ...argv);
+const groups = (...argv: readonly string[]): Promise<string> => cli.run("groups", ...argv);
 
 test("muster groups creates, populates, changes and deletes a group", async () => {
   expect(await groups()).toContain("there is no group yet");

@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
-import { LEVEL_KNOWN } from "#shared/registry/level.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/level.ts";
 import type { Group, MemberList } from "#shared/contract/native.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { ADMIN, FakeApi } from "#test/support/fake-api.ts";
@@ -17,7 +17,7 @@ afterEach(async () => {
   await api[Symbol.asyncDispose]();
 });
 
-function ask(method: "GET" | "POST" | "PATCH" | "DELETE", path: string, payload?: object, headers = {}) {
+function send(method: "GET" | "POST" | "PATCH" | "DELETE", path: string, payload?: object, headers = {}) {
   const body = payload === undefined ? {} : { payload };
   return api.app.inject({ method, url: `/muster/v1/${path}`, headers: { ...ADMIN, ...headers }, ...body });
 }
@@ -28,44 +28,44 @@ function onlyMember(): Member {
   return member;
 }
 
-async function raise(): Promise<void> {
+async function raiseRulesLevel(): Promise<void> {
   for (const peer of api.registry.state.members.keys()) {
     await api.registry.submit(
       { type: "member.update", peer, software_version: SOFTWARE_VERSION },
       { by: "agent" },
     );
   }
-  for (let to = 2; to <= LEVEL_KNOWN; to += 1)
+  for (let to = 2; to <= SUPPORTED_LEVEL; to += 1)
     await api.registry.submit({ type: "level.raise", to }, { by: "agent" });
 }
 
 test("at rules level 1, rejects groups and names the hosts to upgrade", async () => {
   const { name, peer } = onlyMember();
   await api.registry.submit({ type: "member.update", peer, software_version: "0.1.0" }, { by: "agent" });
-  const answer = await ask("POST", "groups", { name: "spare" });
-  expect(answer.statusCode).toBe(503);
-  expect(answer.json().error).toMatchObject({ code: "upgrade_required", facts: { members: [name] } });
-  expect((await ask("GET", "groups")).json()).toEqual({ groups: [] });
-  const { cluster } = (await ask("GET", "status")).json();
+  const response = await send("POST", "groups", { name: "spare" });
+  expect(response.statusCode).toBe(503);
+  expect(response.json().error).toMatchObject({ code: "upgrade_required", facts: { members: [name] } });
+  expect((await send("GET", "groups")).json()).toEqual({ groups: [] });
+  const { cluster } = (await send("GET", "status")).json();
   expect(cluster).toMatchObject({ level: 1, next_level: { level: 2, held_back_by: [name] } });
-  const metrics = (await ask("GET", "metrics")).body;
+  const metrics = (await send("GET", "metrics")).body;
   expect(metrics).toContain("muster_registry_level 1\n");
   expect(metrics).toContain(`muster_registry_level_held_back{member="${name}"} 1\n`);
 });
 
 describe("at the latest rules level", () => {
-  beforeEach(raise);
+  beforeEach(raiseRulesLevel);
 
   test("the status reports the level and no pending upgrade", async () => {
-    expect((await ask("GET", "status")).json().cluster).toMatchObject({
-      level: LEVEL_KNOWN,
+    expect((await send("GET", "status")).json().cluster).toMatchObject({
+      level: SUPPORTED_LEVEL,
       next_level: null,
     });
-    expect((await ask("GET", "metrics")).body).not.toContain("muster_registry_level_held_back{");
+    expect((await send("GET", "metrics")).body).not.toContain("muster_registry_level_held_back{");
   });
 
   test("creates, lists, updates and deletes a group", async () => {
-    const made = await ask("POST", "groups", { name: "spare", tags: ["old", "hall-2", "old"] });
+    const made = await send("POST", "groups", { name: "spare", tags: ["old", "hall-2", "old"] });
     expect(made.statusCode).toBe(201);
     const group = made.json<Group>();
     expect(group).toMatchObject({
@@ -74,40 +74,40 @@ describe("at the latest rules level", () => {
       tags: ["hall-2", "old"],
       members: [],
     });
-    await ask("POST", "groups", { name: "fast", alloc_policy: "last_resort" });
-    expect((await ask("GET", "groups")).json<{ groups: Group[] }>().groups.map(({ name }) => name)).toEqual([
+    await send("POST", "groups", { name: "fast", alloc_policy: "last_resort" });
+    expect((await send("GET", "groups")).json<{ groups: Group[] }>().groups.map(({ name }) => name)).toEqual([
       "fast",
       "spare",
     ]);
 
-    const changed = await ask(
+    const changed = await send(
       "PATCH",
       "groups/spare",
       { tags: [], name: "rest" },
       { "if-match": group.etag },
     );
     expect(changed.json<Group>()).toMatchObject({ name: "rest", tags: [], uuid: group.uuid });
-    const late = await ask("PATCH", `groups/${group.uuid}`, { tags: ["x"] }, { "if-match": group.etag });
+    const late = await send("PATCH", `groups/${group.uuid}`, { tags: ["x"] }, { "if-match": group.etag });
     expect(late.statusCode).toBe(412);
-    expect((await ask("DELETE", "groups/rest")).statusCode).toBe(204);
-    expect((await ask("DELETE", "groups/rest")).statusCode).toBe(404);
+    expect((await send("DELETE", "groups/rest")).statusCode).toBe(204);
+    expect((await send("DELETE", "groups/rest")).statusCode).toBe(404);
   });
 
   test("a member is in at most one group, and a non-empty group cannot be deleted", async () => {
     const { name } = onlyMember();
-    for (const group of ["a", "b"]) await ask("POST", "groups", { name: group });
+    for (const group of ["a", "b"]) await send("POST", "groups", { name: group });
     for (const group of ["a", "b"]) {
-      expect((await ask("PATCH", `members/${name}`, { group })).json()).toMatchObject({ name, group });
+      expect((await send("PATCH", `members/${name}`, { group })).json()).toMatchObject({ name, group });
     }
-    const { groups } = (await ask("GET", "groups")).json<{ groups: Group[] }>();
+    const { groups } = (await send("GET", "groups")).json<{ groups: Group[] }>();
     expect(groups.map(({ members }) => members)).toEqual([[], [name]]);
-    const refused = await ask("DELETE", "groups/b");
+    const refused = await send("DELETE", "groups/b");
     expect([refused.statusCode, refused.json().error.facts]).toEqual([409, { group: "b", members: [name] }]);
-    expect((await ask("PATCH", `members/${name}`, { group: "c" })).statusCode).toBe(404);
-    await ask("PATCH", `members/${name}`, { group: null });
-    const { members } = (await ask("GET", "members")).json<MemberList>();
+    expect((await send("PATCH", `members/${name}`, { group: "c" })).statusCode).toBe(404);
+    await send("PATCH", `members/${name}`, { group: null });
+    const { members } = (await send("GET", "members")).json<MemberList>();
     expect(members.find((member) => member.name === name)?.group).toBeNull();
-    expect((await ask("DELETE", "groups/b")).statusCode).toBe(204);
+    expect((await send("DELETE", "groups/b")).statusCode).toBe(204);
   });
 
   test.each([
@@ -117,23 +117,23 @@ describe("at the latest rules level", () => {
     [{ name: "a", alloc_policy: "maybe" }, "alloc_policy"],
     [{ name: "a", colour: "red" }, "colour"],
   ])("%j is refused and names the field", async (body, field) => {
-    const answer = await ask("POST", "groups", body);
-    expect(answer.statusCode).toBe(400);
-    expect(answer.json().error.facts.field).toContain(field);
+    const response = await send("POST", "groups", body);
+    expect(response.statusCode).toBe(400);
+    expect(response.json().error.facts.field).toContain(field);
     expect(api.registry.state.groups.size).toBe(0);
   });
 
   test("rejects a duplicate name", async () => {
-    await ask("POST", "groups", { name: "a" });
-    const answer = await ask("POST", "groups", { name: "a" });
-    expect([answer.statusCode, answer.json().error.code]).toEqual([409, "group_exists"]);
+    await send("POST", "groups", { name: "a" });
+    const response = await send("POST", "groups", { name: "a" });
+    expect([response.statusCode, response.json().error.code]).toEqual([409, "group_exists"]);
   });
 });
 
 test("disabling automatic failover requires a raised rules level", async () => {
   const off = { settings: { automatic_failover: false } };
-  expect((await ask("PATCH", "cluster", off)).json()).toMatchObject({ error: { code: "upgrade_required" } });
-  await raise();
-  expect((await ask("PATCH", "cluster", off)).json()).toMatchObject(off);
-  expect((await ask("GET", "cluster")).json()).toMatchObject(off);
+  expect((await send("PATCH", "cluster", off)).json()).toMatchObject({ error: { code: "upgrade_required" } });
+  await raiseRulesLevel();
+  expect((await send("PATCH", "cluster", off)).json()).toMatchObject(off);
+  expect((await send("GET", "cluster")).json()).toMatchObject(off);
 });

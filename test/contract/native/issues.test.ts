@@ -4,34 +4,34 @@ import type { Command } from "commander";
 import { Value } from "typebox/value";
 import { afterEach, beforeEach, expect, test } from "vitest";
 
-import { TimedOut } from "#agent/cli/client.ts";
+import { CommandTimeoutError } from "#agent/cli/client.ts";
 import { bashCompletion } from "#agent/cli/completion.ts";
-import { followCommands } from "#agent/cli/follow.ts";
+import { eventAndLogCommands } from "#agent/cli/follow.ts";
 import { hostCommands } from "#agent/cli/hosts.ts";
 import { jobCommands } from "#agent/cli/jobs.ts";
 import { networkCommands } from "#agent/cli/networks.ts";
 import { musterCommand } from "#agent/cli/program.ts";
-import { screenCommands } from "#agent/cli/screen.ts";
+import { statusCommands } from "#agent/cli/screen.ts";
 import { tagCommands } from "#agent/cli/tags.ts";
 import { IssueList } from "#shared/contract/issues.ts";
-import { LEVEL_KNOWN } from "#shared/registry/level.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/level.ts";
 import type { Member } from "#shared/registry/records/member.ts";
-import { CommandLine } from "#test/support/command-line.ts";
+import { CliRunner } from "#test/support/command-line.ts";
 import { ADMIN, FakeApi, seedFacts, SELF_PEER, VIEWER } from "#test/support/fake-api.ts";
 
 let api: FakeApi;
-let muster: CommandLine;
+let muster: CliRunner;
 
 beforeEach(async () => {
   api = new FakeApi();
   await api.createCluster();
   await api.addViewer();
-  for (let to = 2; to <= LEVEL_KNOWN; to += 1)
+  for (let to = 2; to <= SUPPORTED_LEVEL; to += 1)
     await api.registry.submit({ type: "level.raise", to }, { by: "agent" });
-  muster = await CommandLine.over(api, (program: Command) => {
+  muster = await CliRunner.start(api, (program: Command) => {
     for (const add of [
-      screenCommands,
-      followCommands,
+      statusCommands,
+      eventAndLogCommands,
       hostCommands,
       networkCommands,
       tagCommands,
@@ -52,7 +52,7 @@ async function addHost(name: string, fields: Partial<Member> = {}): Promise<stri
   const { members } = api.registry.state;
   const uid = members.size + 1;
   members.set(peer, { ...(members.get(SELF_PEER) as Member), peer, name, uid, uuid: `u-${uid}`, ...fields });
-  api.membership.hear({ peer, name, facts: seedFacts(), apiUrls: [], meshAddrs: [] });
+  api.membership.receive({ peer, name, facts: seedFacts(), apiUrls: [], meshAddrs: [] });
   return peer;
 }
 
@@ -72,7 +72,7 @@ test("muster status fits on one screen with 300 hosts, 100 of them dead", async 
   expect(await muster.run("status")).toMatch(/^writes +yes$[^]*\nNothing is wrong\.$/m);
   for (let n = 2; n <= 300; n += 1) {
     const peer = await addHost(`h${n}`);
-    if (n > 200) api.membership.find(peer, "dead");
+    if (n > 200) api.membership.setLiveness(peer, "dead");
   }
   const screen = await muster.run("status");
   expect(screen.split("\n").length).toBeLessThan(50);
@@ -82,8 +82,15 @@ test("muster status fits on one screen with 300 hosts, 100 of them dead", async 
 
 test("escapes control characters and newlines in host issues", async () => {
   const peer = await addHost("b");
-  const troubles = [{ kind: "halted", of: "", why: "\u001b[2J\n  $ rm -rf /", since: 0 }];
-  api.membership.hear({ peer, name: "b", facts: seedFacts(), apiUrls: [], meshAddrs: [], troubles });
+  const hostIssues = [{ kind: "halted", of: "", why: "\u001b[2J\n  $ rm -rf /", since: 0 }];
+  api.membership.receive({
+    peer,
+    name: "b",
+    facts: seedFacts(),
+    apiUrls: [],
+    meshAddrs: [],
+    troubles: hostIssues,
+  });
   for (const argv of [["status"], ["host", "b"]])
     expect(await muster.run(...argv)).toMatch(
       /^HALTED +the registry on b stands still: \\u001b\[2J\\u000a {2}\$ rm/m,
@@ -93,16 +100,16 @@ test("escapes control characters and newlines in host issues", async () => {
 test("fetches logs from the database's host and ignores another host's cursor", async () => {
   const engines = [{ uuid: "on-b", name: "shop", engine: "redis" as const }];
   const host = await addHost("b", { engines });
-  const asked = async (query: string): Promise<unknown> =>
+  const logRequestFor = async (query: string): Promise<unknown> =>
     JSON.parse((await get(`logs/shop${query}`)).json().text);
-  expect(await asked("?cursor=2:7.9")).toEqual({
+  expect(await logRequestFor("?cursor=2:7.9")).toEqual({
     host,
     kind: "database",
     uuid: "on-b",
     lines: 50,
     cursor: "7.9",
   });
-  expect(await asked("?cursor=1:7.9&lines=3")).toMatchObject({ lines: 3, cursor: "" });
+  expect(await logRequestFor("?cursor=1:7.9&lines=3")).toMatchObject({ lines: 3, cursor: "" });
   await expect(muster.run("logs", "shop", "--on", "host-1.example")).rejects.toThrow(
     "shop on host-1.example does not exist",
   );
@@ -157,7 +164,7 @@ test("--timeout stops waiting for a running job", async () => {
   await api.app.inject({ method: "PUT", url: "/2/tags?tag=a", headers: ADMIN });
   const { jobs } = api.registry.state;
   for (const [id, job] of jobs) jobs.set(id, { ...job, status: "running", endedAt: null });
-  await expect(muster.run("jobs", "wait", "1", "--timeout", "100ms")).rejects.toThrow(TimedOut);
+  await expect(muster.run("jobs", "wait", "1", "--timeout", "100ms")).rejects.toThrow(CommandTimeoutError);
 });
 
 test("bash completion completes subcommands", () => {

@@ -2,13 +2,13 @@ import { Value } from "typebox/value";
 import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { Job, JobList } from "#shared/contract/jobs.ts";
-import { jobCommand, type StepWish } from "#shared/jobs/wish.ts";
+import { jobCommand, type StepSpec } from "#shared/jobs/wish.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 import { ADMIN, FakeApi, SELF_PEER } from "#test/support/fake-api.ts";
 
 // Jobs over the native API: docs/api/native.md.
 
-const LONG: StepWish = {
+const PENDING_HOST_STEP: StepSpec = {
   do: "hosts",
   work: "make",
   timeout_ms: 1000,
@@ -29,19 +29,19 @@ afterEach(async () => {
   await api[Symbol.asyncDispose]();
 });
 
-function ask(method: "GET" | "DELETE", path: string, headers = {}) {
+function send(method: "GET" | "DELETE", path: string, headers = {}) {
   return api.app.inject({ method, url: `/muster/v1/${path}`, headers: { ...ADMIN, ...headers } });
 }
 
-async function submit(name: string, ...steps: readonly StepWish[]): Promise<void> {
+async function submit(name: string, ...steps: readonly StepSpec[]): Promise<void> {
   const ops = [{ name, params: { password: "x", size: 1 }, steps }];
   await api.registry.submit(jobCommand({ ops }, { name: "admin" }), { by: "admin" });
 }
 
 test("GET jobs lists jobs; GET jobs/ID returns the outcome with secrets masked", async () => {
   await submit("GROUP_ADD", { do: "commands", commands: [{ type: "zone.delete", id: 7 }] });
-  await submit("INSTANCE_CREATE", LONG);
-  const list = await ask("GET", "jobs");
+  await submit("INSTANCE_CREATE", PENDING_HOST_STEP);
+  const list = await send("GET", "jobs");
   expect(Value.Check(JobList, list.json())).toBe(true);
   expect(list.json()).toMatchObject({
     jobs: [
@@ -49,7 +49,7 @@ test("GET jobs lists jobs; GET jobs/ID returns the outcome with secrets masked",
       { id: 2, status: "running", summary: ["INSTANCE_CREATE"], ended_at_ms: null },
     ],
   });
-  const one = await ask("GET", "jobs/1");
+  const one = await send("GET", "jobs/1");
   expect(Value.Check(Job, one.json())).toBe(true);
   expect(one.json<Job>().operations).toEqual([
     {
@@ -68,16 +68,20 @@ test("GET jobs lists jobs; GET jobs/ID returns the outcome with secrets masked",
 });
 
 test("jobs include step timings from rules level 3", async () => {
-  await submit("INSTANCE_CREATE", LONG);
-  const early = (await ask("GET", "jobs/1")).json<Job>();
+  await submit("INSTANCE_CREATE", PENDING_HOST_STEP);
+  const early = (await send("GET", "jobs/1")).json<Job>();
   expect("times" in early).toBe(false);
   await api.registry.submit(
     { type: "member.update", peer: SELF_PEER, software_version: SOFTWARE_VERSION },
     { by: "agent" },
   );
   await api.registry.submit({ type: "level.raise", to: 3 }, { by: "agent" });
-  await submit("INSTANCE_CREATE", { do: "commands", commands: [{ type: "zone.create", name: "a" }] }, LONG);
-  const one = (await ask("GET", "jobs/2")).json<Job>();
+  await submit(
+    "INSTANCE_CREATE",
+    { do: "commands", commands: [{ type: "zone.create", name: "a" }] },
+    PENDING_HOST_STEP,
+  );
+  const one = (await send("GET", "jobs/2")).json<Job>();
   expect(Value.Check(Job, one)).toBe(true);
   const open = { began_at_ms: one.received_at_ms, ended_at_ms: null, waited_ms: 0, ran_ms: 0, error: null };
   expect(one.times).toEqual([
@@ -100,27 +104,30 @@ test("jobs include step timings from rules level 3", async () => {
 });
 
 test("a read with the index of the last change waits for the next one", async () => {
-  await submit("INSTANCE_CREATE", LONG);
-  const { index } = (await ask("GET", "jobs/1")).json<Job>();
-  const news = ask("GET", `jobs/1?index=${index}&wait=60s`);
-  await ask("GET", "jobs");
+  await submit("INSTANCE_CREATE", PENDING_HOST_STEP);
+  const { index } = (await send("GET", "jobs/1")).json<Job>();
+  const blockingRead = send("GET", `jobs/1?index=${index}&wait=60s`);
+  await send("GET", "jobs");
   const outcome = { ok: true as const, result: "there" };
   await api.registry.submit({ type: "job.report", id: 1, turn: 1, task: 0, outcome }, { by: "agent" });
-  expect((await news).json()).toMatchObject({ status: "success", operations: [{ result: ["there"] }] });
+  expect((await blockingRead).json()).toMatchObject({
+    status: "success",
+    operations: [{ result: ["there"] }],
+  });
 });
 
 test("DELETE cancels a running job and returns a finished job's status", async () => {
-  await submit("INSTANCE_CREATE", LONG);
-  const canceled = await ask("DELETE", "jobs/1");
+  await submit("INSTANCE_CREATE", PENDING_HOST_STEP);
+  const canceled = await send("DELETE", "jobs/1");
   expect([canceled.statusCode, canceled.json<Job>().status]).toEqual([200, "canceling"]);
   await submit("GROUP_ADD");
-  expect((await ask("DELETE", "jobs/2")).json()).toMatchObject({ status: "success" });
+  expect((await send("DELETE", "jobs/2")).json()).toMatchObject({ status: "success" });
 });
 
 test("GET and DELETE return 404 for an unknown job and 400 for a malformed id", async () => {
   for (const method of ["GET", "DELETE"] as const) {
-    const answer = await ask(method, "jobs/9");
-    expect([answer.statusCode, answer.json()]).toMatchObject([404, { error: { code: "not_found" } }]);
-    expect((await ask(method, "jobs/nine")).statusCode).toBe(400);
+    const response = await send(method, "jobs/9");
+    expect([response.statusCode, response.json()]).toMatchObject([404, { error: { code: "not_found" } }]);
+    expect((await send(method, "jobs/nine")).statusCode).toBe(400);
   }
 });

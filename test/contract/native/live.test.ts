@@ -6,10 +6,10 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { MeshAgentLogs } from "#agent/issues/agent-logs.ts";
 import { createLog, type RootLog } from "#agent/log/logger.ts";
-import type { AgentLogs, LastDay } from "#agent/ports/issues.ts";
-import type { Curves, Picture, WatchedAnswer } from "#shared/contract/dashboard.ts";
+import type { AgentLogs, RecentHistory } from "#agent/ports/issues.ts";
+import type { Curves, LiveSnapshot, WatchedResponse } from "#shared/contract/dashboard.ts";
 import { patched, type Patch } from "#shared/contract/patch.ts";
-import { WATCHED_ANSWERS_MAX, WATCHES_MAX } from "#shared/lib/limits.ts";
+import { WATCHED_RESPONSES_MAX, WATCHES_MAX } from "#shared/lib/limits.ts";
 import { ADMIN, FakeApi, SELF_PEER, VIEWER } from "#test/support/fake-api.ts";
 import { FakeMesh } from "#test/support/fake-mesh.ts";
 
@@ -18,7 +18,7 @@ const LIVE = "/muster/v1/live";
 const CURVES = "/muster/v1/hosts/host-1.example/curves";
 const LOG = "/muster/v1/logs/host-1.example?kind=agent&host=host-1.example&lines=100";
 type Headers = Record<string, string>;
-type Data = Picture & WatchedAnswer & { readonly id: string; readonly patch: Patch };
+type Data = LiveSnapshot & WatchedResponse & { readonly id: string; readonly patch: Patch };
 
 let api: FakeApi;
 let origin: string;
@@ -26,7 +26,7 @@ let log: RootLog;
 /** Fake host: the time series it returns, its request count, and a promise that delays its response. */
 let host: { curves: Curves; asked: number; held: Promise<void> | null };
 /** Server-side responses of the open streams. */
-let outs: ServerResponse[];
+let serverStreams: ServerResponse[];
 
 const curvesOf = (load: number[]): Curves => ({ at_ms: load, load, memory_used: [], disk_used: [] });
 const upTo = (length: number) => Array.from({ length }, (_, n) => n);
@@ -40,16 +40,16 @@ beforeEach(async () => {
   };
   const agentLogs: AgentLogs = {
     read: (...all) => own.read(...all),
-    beyond: (...all) => own.beyond(...all),
+    waitForMore: (...all) => own.waitForMore(...all),
   };
-  api = new FakeApi({}, { lastDay: { curves } as Partial<LastDay> as LastDay, agentLogs });
+  api = new FakeApi({}, { lastDay: { curves } as Partial<RecentHistory> as RecentHistory, agentLogs });
   log = await createLog({ level: "info", format: "json", host: "h" }, { write: () => undefined });
   const { clock, registry } = api;
   const transport = new FakeMesh({ clock }).join(SELF_PEER);
-  const own = new MeshAgentLogs({ clock, registry, transport, keptLog: log.kept });
-  outs = [];
+  const own = new MeshAgentLogs({ clock, registry, transport, logBuffer: log.recent });
+  serverStreams = [];
   api.app.addHook("onRequest", async ({ url }, { raw }) => {
-    if (url === LIVE) outs.push(raw);
+    if (url === LIVE) serverStreams.push(raw);
   });
   await api.createCluster();
   await api.addViewer();
@@ -60,9 +60,9 @@ beforeEach(async () => {
 afterEach(() => api[Symbol.asyncDispose]());
 
 async function logIn(username = "admin", password = "secret"): Promise<Headers> {
-  const answer = await api.app.inject({ method: "POST", url: SESSION, payload: { username, password } });
-  const [cookie = ""] = String(answer.headers["set-cookie"]).split(";");
-  return { cookie, "x-muster-session": answer.json<{ token: string }>().token };
+  const response = await api.app.inject({ method: "POST", url: SESSION, payload: { username, password } });
+  const [cookie = ""] = String(response.headers["set-cookie"]).split(";");
+  return { cookie, "x-muster-session": response.json<{ token: string }>().token };
 }
 
 /** Opens a live stream and consumes its first two events. */
@@ -92,7 +92,7 @@ const changeEve = (method: "PUT" | "DELETE", payload?: object) =>
 test("sends the full cluster overview first, then only patches", async () => {
   expect((await api.app.inject(LIVE)).statusCode).toBe(401);
   const peer = await api.addMember();
-  api.membership.find(peer, "alive");
+  api.membership.setLiveness(peer, "alive");
   const { any, picture } = await open(await logIn("eve", "look"));
   expect(picture).toMatchObject({
     cluster: "my.cluster",
@@ -102,7 +102,7 @@ test("sends the full cluster overview first, then only patches", async () => {
   await api.clock.advance(5500);
   expect((await any())?.event).toBe("beat");
 
-  api.membership.find(peer, "dead");
+  api.membership.setLiveness(peer, "dead");
   await api.clock.advance(200);
   const patch = (await any())?.data.patch as Patch;
   expect(JSON.stringify(patch)).not.toContain("host-1.example");
@@ -156,7 +156,7 @@ describe("a watched path", () => {
     expect(api.log.lines.filter(({ fields }) => "path" in fields && fields.path === CURVES)).toEqual([]);
 
     await readers[0]?.watch([CURVES, LOG]);
-    const closed = outs.map((out) => once(out, "close"));
+    const closed = serverStreams.map((out) => once(out, "close"));
     for (const { body } of readers) body.destroy();
     await Promise.all(closed);
     await api.clock.advance(0);
@@ -168,15 +168,15 @@ describe("a watched path", () => {
     const { watch, next } = await open(ADMIN);
     const events: [string, () => unknown, string][] = [
       [LOG, () => log.warn({}, "something new"), "WARN something new"],
-      ["/muster/v1/hosts/host-2", () => api.membership.find(peer, "dead"), "dead"],
+      ["/muster/v1/hosts/host-2", () => api.membership.setLiveness(peer, "dead"), "dead"],
       ["/muster/v1/hosts/host-3", () => api.addMember("12D3KooWThird", "host-3"), "12D3KooWThird"],
     ];
-    for (const [url, happen, told] of events) {
+    for (const [url, happen, expectedText] of events) {
       await watch([url]);
       await next();
       await happen();
       await api.clock.advance(1000);
-      expect(JSON.stringify(await next())).toContain(told);
+      expect(JSON.stringify(await next())).toContain(expectedText);
       await watch([]);
       await next();
     }
@@ -223,7 +223,7 @@ describe("a watched path", () => {
   test("buffers nothing more for a stalled reader, then sends the latest response", async () => {
     const [slow, quick] = [await open(ADMIN), await open(ADMIN)];
     for (const one of [slow, quick]) await one.watch([CURVES]).then(one.next);
-    const [out] = outs as [ServerResponse];
+    const [out] = serverStreams as [ServerResponse];
     out.socket?.cork();
     const change = async (n: number): Promise<void> => {
       host.curves = curvesOf(upTo(20_000).map((at) => n * 100_000 + at));
@@ -268,7 +268,7 @@ describe("a watch request", () => {
       return (await (await open(headers)).watch(urls)).json().refused.length as number;
     };
     expect(await refusedOf(ADMIN, 0, WATCHES_MAX + 1)).toBe(1);
-    for (let first = WATCHES_MAX; first < WATCHED_ANSWERS_MAX / 2; first += WATCHES_MAX)
+    for (let first = WATCHES_MAX; first < WATCHED_RESPONSES_MAX / 2; first += WATCHES_MAX)
       expect(await refusedOf(ADMIN, first, WATCHES_MAX)).toBe(0);
     expect([
       await refusedOf(ADMIN, 1000, 1),

@@ -3,7 +3,7 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 import { userCommands } from "#agent/cli/users.ts";
 import { LOGIN_TOKENS_MAX, SCRIPT_TOKENS_MAX } from "#shared/registry/limits.ts";
 import { encodeState } from "#shared/registry/snapshot.ts";
-import { CommandLine } from "#test/support/command-line.ts";
+import { CliRunner } from "#test/support/command-line.ts";
 import { ADMIN, FakeApi, VIEWER } from "#test/support/fake-api.ts";
 
 const PATH = "/muster/v1/login-tokens";
@@ -31,8 +31,8 @@ const listed = async (headers: Headers) =>
     .json<{ tokens: { user: string }[] }>()
     .tokens.map(({ user }) => user);
 
-async function make(headers: Headers, wish: object = {}) {
-  const made = await post(headers, PATH, { note: "a script", ...wish });
+async function createToken(headers: Headers, spec: object = {}) {
+  const made = await post(headers, PATH, { note: "a script", ...spec });
   expect(made.statusCode, made.body).toBe(201);
   const { id, token, expires_at_ms } = made.json<{ id: string; token: string; expires_at_ms: number }>();
   return { id, token, expiresAt: expires_at_ms, login: bearer(token) };
@@ -44,7 +44,7 @@ async function openStackToken(): Promise<string> {
 }
 
 test("a token authenticates in every API with its user's role, and its secret is not stored", async () => {
-  const [admin, viewer] = [await make(ADMIN), await make(VIEWER)];
+  const [admin, viewer] = [await createToken(ADMIN), await createToken(VIEWER)];
   for (const url of [
     "/muster/v1/cluster",
     "/v1/nodes",
@@ -61,7 +61,7 @@ test("a token authenticates in every API with its user's role, and its secret is
 });
 
 test("rejects creation with a token or for another user, and OpenStack tokens as bearer tokens", async () => {
-  const { login } = await make(ADMIN);
+  const { login } = await createToken(ADMIN);
   expect((await post(login, PATH, { note: "more" })).statusCode).toBe(403);
   expect((await post(ADMIN, PATH, { note: "hers", user: "eve" })).statusCode).toBe(403);
   expect((await post(VIEWER, PATH, { note: "his", user: "admin" })).statusCode).toBe(403);
@@ -69,7 +69,11 @@ test("rejects creation with a token or for another user, and OpenStack tokens as
 });
 
 test("users list and revoke their own tokens, administrators all tokens", async () => {
-  const [admin, first, second] = [await make(ADMIN), await make(VIEWER), await make(VIEWER)];
+  const [admin, first, second] = [
+    await createToken(ADMIN),
+    await createToken(VIEWER),
+    await createToken(VIEWER),
+  ];
   expect([await listed(ADMIN), await listed(VIEWER)]).toEqual([
     ["admin", "eve", "eve"],
     ["eve", "eve"],
@@ -85,7 +89,7 @@ test("users list and revoke their own tokens, administrators all tokens", async 
 });
 
 test("expiry or a password change invalidates a token", async () => {
-  const [short, long] = [await make(VIEWER, { ttl_s: 60 }), await make(VIEWER)];
+  const [short, long] = [await createToken(VIEWER, { ttl_s: 60 }), await createToken(VIEWER)];
   api.clock.jumpWall(short.expiresAt - api.clock.now());
   expect([await statusOf(short.login), await statusOf(long.login)]).toEqual([401, 200]);
   await api.app.inject({
@@ -98,7 +102,7 @@ test("expiry or a password change invalidates a token", async () => {
 });
 
 test("a stream of events ends when its token is revoked", async () => {
-  const { id, login } = await make(VIEWER);
+  const { id, login } = await createToken(VIEWER);
   const url = await api.app.listen({ host: "127.0.0.1", port: 0 });
   const stream = await fetch(`${url}/muster/v1/events`, { headers: login });
   await revoke(ADMIN, id);
@@ -106,15 +110,15 @@ test("a stream of events ends when its token is revoked", async () => {
 });
 
 test("tokens are limited per user and not evicted by OpenStack logins", async () => {
-  const first = await make(ADMIN);
-  for (let made = 1; made < SCRIPT_TOKENS_MAX; made += 1) await make(ADMIN);
+  const first = await createToken(ADMIN);
+  for (let made = 1; made < SCRIPT_TOKENS_MAX; made += 1) await createToken(ADMIN);
   expect((await post(ADMIN, PATH, { note: "one more" })).json().error.code).toBe("limit_reached");
   for (let made = 0; made <= LOGIN_TOKENS_MAX; made += 1) await openStackToken();
   expect(await statusOf(first.login)).toBe(200);
 });
 
 test("the CLI creates, lists and revokes tokens", async () => {
-  await using line = await CommandLine.over(api, userCommands);
+  await using line = await CliRunner.start(api, userCommands);
   const token = await line.run("users", "tokens", "create", "admin", "--note", "night job", "--ttl", "12h");
   expect(await statusOf(bearer(token))).toBe(200);
   const [id = ""] = token.split(".");

@@ -5,7 +5,7 @@ import { text } from "node:stream/consumers";
 
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 
-import { NoAnswer } from "#agent/cli/client.ts";
+import { CliError } from "#agent/cli/client.ts";
 import { musterCommand } from "#agent/cli/program.ts";
 import * as remedies from "#shared/issues/remedies.ts";
 import type { RemedyCall } from "#shared/model/issues.ts";
@@ -17,7 +17,7 @@ import { ADMIN, basic } from "#test/support/fake-api.ts";
 let cluster: GanetiCluster;
 let server: Server;
 /** If null, write requests are executed; otherwise they are only recorded here. */
-let noted: RemedyCall[] | null = null;
+let recordedCalls: RemedyCall[] | null = null;
 let all: Record<keyof typeof remedies, remedies.Remedy>;
 /** Maps names, which CLI commands use, to UUIDs, which dashboard buttons use. */
 const uuids = new Map<string, string>();
@@ -42,12 +42,12 @@ beforeAll(async () => {
   server = createServer((request, response) => {
     void text(request).then(async (body) => {
       const { method = "GET", url = "" } = request;
-      if (method === "GET" || noted === null) {
+      if (method === "GET" || recordedCalls === null) {
         const { statusCode, headers, payload } = await send(method, url, body);
         return response.writeHead(statusCode, headers).end(payload);
       }
       const path = url.replace(/(?<=\/)[^/?]+/g, (step) => uuids.get(step) ?? step);
-      noted.push({ method, path, ...(body !== "" && { body: JSON.parse(body) }) } as RemedyCall);
+      recordedCalls.push({ method, path, ...(body !== "" && { body: JSON.parse(body) }) } as RemedyCall);
       // Return the id of a successful job so that the CLI command proceeds to its next call.
       return url.startsWith("/2/") ? response.end("1") : response.writeHead(409).end("{}");
     });
@@ -63,7 +63,7 @@ beforeAll(async () => {
   const { report } = cluster.api.membership.view(own.peer);
   if (report?.instances === undefined) throw new Error("node2 has said nothing");
   const failed = report.instances.instances.map((one) => ({ ...one, state: "failed" as const }));
-  cluster.api.membership.hear({ ...report, instances: { ...report.instances, instances: failed } });
+  cluster.api.membership.receive({ ...report, instances: { ...report.instances, instances: failed } });
   registry.state.members.set(host.peer, { ...host, outOfService: "drained" });
 
   const copy = { uuid: "on-2", name: "shop", hostname: own.name };
@@ -93,11 +93,11 @@ beforeAll(async () => {
     yieldTo: remedies.yieldTo("elsewhere"),
     undrain: remedies.undrain(host),
     allowFailover: remedies.allowFailover(),
-    renewCopy: remedies.renewCopy(copy, "shop"),
-    switchWriter: remedies.switchWriter(shop),
-    giveMemory: remedies.giveMemory(shop, 64),
+    reinitializeReplica: remedies.reinitializeReplica(copy, "shop"),
+    switchPrimary: remedies.switchPrimary(shop),
+    raiseMemoryLimit: remedies.raiseMemoryLimit(shop, 64),
     backUp: remedies.backUp(shop),
-    remakeDisks: remedies.remakeDisks(web),
+    recreateDisks: remedies.recreateDisks(web),
     moveToReplica: remedies.moveToReplica(web),
     restart: remedies.restart(web),
     catchUp: remedies.catchUp(web),
@@ -115,20 +115,20 @@ const NAMES = Object.keys(remedies) as (keyof typeof remedies)[];
 
 test.each(NAMES)("%s: the CLI command makes the same calls as the button", async (name) => {
   const { command, action } = all[name];
-  noted = [];
+  recordedCalls = [];
   const end = await muster(command).catch((error: unknown) => {
-    if (error instanceof NoAnswer) return error.message;
+    if (error instanceof CliError) return error.message;
     throw error;
   });
-  expect(noted, String(end)).toEqual(action.calls.map(({ may_fail: _goesOn, ...made }) => made));
+  expect(recordedCalls, String(end)).toEqual(action.calls.map(({ may_fail: _goesOn, ...made }) => made));
 });
 
 test.each(NAMES)("%s is offered to operators if and only if the API permits it", async (name) => {
   const { role, calls } = all[name].action;
   for (const { method, path, body } of calls) {
-    const answer = await send(method, path, JSON.stringify(body) ?? "", basic("otto", "mend"));
-    expect(answer.statusCode === 403, answer.body).toBe(role === "admin");
-    expect([400, 401, 404], answer.body).not.toContain(answer.statusCode);
+    const response = await send(method, path, JSON.stringify(body) ?? "", basic("otto", "mend"));
+    expect(response.statusCode === 403, response.body).toBe(role === "admin");
+    expect([400, 401, 404], response.body).not.toContain(response.statusCode);
   }
 });
 
@@ -136,8 +136,8 @@ test("remedies that can lose data carry a warning", () => {
   expect(NAMES.filter((name) => all[name].action.warning !== null).toSorted()).toEqual([
     "allowFailover",
     "recoverNodes",
-    "remakeDisks",
-    "renewCopy",
+    "recreateDisks",
+    "reinitializeReplica",
     "yieldTo",
   ]);
 });

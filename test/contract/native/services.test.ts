@@ -9,7 +9,7 @@ import { Services } from "#agent/services/services.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 import { ADMIN, FakeApi, seedFacts, SELF_PEER, VIEWER } from "#test/support/fake-api.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
-import { call, type Call } from "#test/support/http.ts";
+import { call, type CallOptions } from "#test/support/http.ts";
 import { LocalRegistry } from "#test/support/local-registry.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 
@@ -39,10 +39,10 @@ afterEach(async () => {
   rmSync(dir, { recursive: true });
 });
 
-const onSocket = (path: string, options: Call = {}) =>
+const onSocket = (path: string, options: CallOptions = {}) =>
   call(`http://localhost/muster/v1/${path}`, { ...options, socketPath: join(dir, "socket") });
 
-const ask = (method: "GET" | "PATCH" | "PUT", path: string, payload?: object, headers: object = ADMIN) =>
+const send = (method: "GET" | "PATCH" | "PUT", path: string, payload?: object, headers: object = ADMIN) =>
   api.app.inject({
     method,
     url: `/muster/v1/${path}`,
@@ -55,8 +55,8 @@ async function withCluster(): Promise<void> {
   await api.createCluster();
   await api.registry.submit({ type: "level.raise", to: 2 }, { by: "agent" });
   const { name, apiUrls } = api.agent;
-  const told = { services: services.reports() };
-  api.membership.publish({ peer: SELF_PEER, name, facts: seedFacts(), apiUrls, meshAddrs: [], ...told });
+  const reported = { services: services.reports() };
+  api.membership.publish({ peer: SELF_PEER, name, facts: seedFacts(), apiUrls, meshAddrs: [], ...reported });
   const clusters = [{ name: "shop", binary: "web", hosts: [1] }];
   await api.registry.submit({ type: "servicecluster.report", clusters }, { by: "agent" });
 }
@@ -95,17 +95,17 @@ test("register, heartbeat and deregister work on the Unix socket without a clust
 
 test("local service routes reject even administrators outside the Unix socket", async () => {
   await withCluster();
-  const refused = await ask("PUT", "local/services/web", { check: { heartbeat: true } });
+  const refused = await send("PUT", "local/services/web", { check: { heartbeat: true } });
   expect([refused.statusCode, refused.json().error.code]).toEqual([403, "forbidden"]);
-  expect((await ask("GET", "local/services")).statusCode).toBe(403);
+  expect((await send("GET", "local/services")).statusCode).toBe(403);
 });
 
 test("any user can list services and service clusters", async () => {
   await services.register("web", { cluster: "shop", check: { heartbeat: true } });
-  services.beat("web", { state: "pass", output: "well" });
+  services.heartbeat("web", { state: "pass", output: "well" });
   await withCluster();
   await api.addViewer();
-  const all = (await ask("GET", "services", undefined, VIEWER)).json();
+  const all = (await send("GET", "services", undefined, VIEWER)).json();
   expect(all.services).toMatchObject([
     { name: "muster-agent", open: false },
     {
@@ -118,21 +118,21 @@ test("any user can list services and service clusters", async () => {
       open: true,
     },
   ]);
-  const { clusters } = (await ask("GET", "service-clusters", undefined, VIEWER)).json();
+  const { clusters } = (await send("GET", "service-clusters", undefined, VIEWER)).json();
   expect(clusters).toMatchObject([
     { id: 1, name: "shop", binary: "web", state: "up", num_hosts: 1, num_down_hosts: 0, disabled: false },
   ]);
   expect(clusters[0].last_heartbeat_ms).toBe(api.clock.now());
-  expect((await ask("PATCH", "service-clusters/1", { disabled: true }, VIEWER)).statusCode).toBe(403);
+  expect((await send("PATCH", "service-clusters/1", { disabled: true }, VIEWER)).statusCode).toBe(403);
 });
 
 test("a disabled or frozen service cluster is closed to new placements", async () => {
   await services.register("web", { cluster: "shop", check: { heartbeat: true } });
-  services.beat("web", { state: "pass", output: "" });
+  services.heartbeat("web", { state: "pass", output: "" });
   await withCluster();
-  const isOpen = async () => (await ask("GET", "services")).json().services[1].open;
+  const isOpen = async () => (await send("GET", "services")).json().services[1].open;
   const change = (body: object, headers = {}) =>
-    ask("PATCH", "service-clusters/1", body, { ...ADMIN, ...headers });
+    send("PATCH", "service-clusters/1", body, { ...ADMIN, ...headers });
 
   const disabled = (await change({ disabled: true, disabled_reason: "repair" })).json();
   expect(disabled).toMatchObject({ disabled: true, disabled_reason: "repair", state: "up" });
@@ -153,7 +153,7 @@ test("a disabled or frozen service cluster is closed to new placements", async (
     { disabled: false, disabled_reason: "x" },
   ])
     expect((await change(body)).statusCode).toBe(400);
-  expect((await ask("PATCH", "service-clusters/9", { disabled: true })).statusCode).toBe(404);
+  expect((await send("PATCH", "service-clusters/9", { disabled: true })).statusCode).toBe(404);
 });
 
 test("the agent's own service reports its version", async () => {

@@ -17,14 +17,14 @@ afterEach(async () => {
   await api[Symbol.asyncDispose]();
 });
 
-function ask(method: "GET" | "POST", path: string, headers: Record<string, string> = ADMIN) {
+function send(method: "GET" | "POST", path: string, headers: Record<string, string> = ADMIN) {
   return api.app.inject({ method, url: `/muster/v1/${path}`, headers });
 }
 
 test("the status names the other incarnation and one of its hosts", async () => {
-  expect((await ask("GET", "status")).json().cluster.split).toBeNull();
+  expect((await send("GET", "status")).json().cluster.split).toBeNull();
   api.split = { incarnation: 2, peer: await api.addMember(), partedAt: 7 };
-  const status = (await ask("GET", "status")).json();
+  const status = (await send("GET", "status")).json();
   expect(Value.Check(AgentStatus, status)).toBe(true);
   expect(status.cluster.split).toEqual({ incarnation: 2, host: "host-2" });
   expect(statusTable(status)).toMatch(/SPLIT .* incarnation 2 with host-2; .*muster cluster yield/);
@@ -40,9 +40,9 @@ test("an administrator can make this incarnation yield", async () => {
     ],
     notReached: ["host-4"],
   };
-  const answer = await ask("POST", "cluster/yield");
-  expect([answer.statusCode, Value.Check(YieldedCluster, answer.json())]).toEqual([200, true]);
-  expect(answer.json()).toEqual({
+  const response = await send("POST", "cluster/yield");
+  expect([response.statusCode, Value.Check(YieldedCluster, response.json())]).toEqual([200, true]);
+  expect(response.json()).toEqual({
     cluster: "my.cluster",
     incarnation: 2,
     hosts: [
@@ -55,8 +55,8 @@ test("an administrator can make this incarnation yield", async () => {
 
 test("yield requires an administrator and another incarnation", async () => {
   await api.addViewer();
-  expect((await ask("POST", "cluster/yield", VIEWER)).statusCode).toBe(403);
-  expect((await ask("POST", "cluster/yield", {})).statusCode).toBe(401);
-  const answer = await ask("POST", "cluster/yield");
-  expect([answer.statusCode, answer.json().error.code]).toEqual([409, "change_refused"]);
+  expect((await send("POST", "cluster/yield", VIEWER)).statusCode).toBe(403);
+  expect((await send("POST", "cluster/yield", {})).statusCode).toBe(401);
+  const response = await send("POST", "cluster/yield");
+  expect([response.statusCode, response.json().error.code]).toEqual([409, "change_refused"]);
 });

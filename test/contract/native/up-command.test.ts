@@ -1,14 +1,14 @@
 import { expect, test } from "vitest";
 
 import { upCommand } from "#agent/cli/up.ts";
-import { CommandLine } from "#test/support/command-line.ts";
+import { CliRunner } from "#test/support/command-line.ts";
 import { FakeApi } from "#test/support/fake-api.ts";
 
 test("muster up on a member prints the join command and rejects another cluster name", async () => {
   await using api = new FakeApi();
   await api.createCluster();
   const name = api.registry.state.cluster?.name ?? "";
-  await using line = await CommandLine.over(api, upCommand);
+  await using line = await CliRunner.start(api, upCommand);
   for (const named of [[], [name], [name.toUpperCase()]]) {
     expect(await line.run("up", ...named, "--hosts", "2")).toContain("\nsudo muster join muster1.");
   }

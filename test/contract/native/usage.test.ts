@@ -5,7 +5,7 @@ import { MeshUsage } from "#agent/instances/mesh-usage.ts";
 import type { NamedUsage } from "#agent/instances/usage.ts";
 import type { UsageOfInstance } from "#shared/contract/instances.ts";
 import { GanetiCluster } from "#test/contract/ganeti/recorded.ts";
-import { CommandLine } from "#test/support/command-line.ts";
+import { CliRunner } from "#test/support/command-line.ts";
 import { SELF_PEER, VIEWER } from "#test/support/fake-api.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 import { FakeMesh } from "#test/support/fake-mesh.ts";
@@ -20,10 +20,10 @@ const FIGURES = { memory: 40 * MIB, processor: 12.34, busy: 0.5, stored: 3 * MIB
 let clock: FakeClock;
 let mesh: FakeMesh;
 let cluster: GanetiCluster;
-let line: CommandLine;
-let asked: string[];
+let cli: CliRunner;
+let queriedPeers: string[];
 
-const instances = (...argv: readonly string[]): Promise<string> => line.run("instances", ...argv);
+const instances = (...argv: readonly string[]): Promise<string> => cli.run("instances", ...argv);
 const get = (path: string) =>
   cluster.api.app.inject({ url: `/muster/v1/instances/${path}`, headers: VIEWER });
 
@@ -46,17 +46,17 @@ beforeEach(async () => {
   // oxlint-disable-next-line no-new -- it answers over the mesh
   new MeshUsage({ transport: mesh.join(SECOND), own });
   mesh.join(THIRD);
-  asked = [];
-  mesh.filter = ({ name, to }) => name === "answer" || asked.push(to) > 0;
+  queriedPeers = [];
+  mesh.filter = ({ name, to }) => name === "answer" || queriedPeers.push(to) > 0;
   cluster = await GanetiCluster.start({ usages });
   await cluster.api.addViewer();
-  line = await CommandLine.over(cluster.api, instanceCommands);
+  cli = await CliRunner.start(cluster.api, instanceCommands);
   for (const [name, on] of Object.entries({ here: "node1", there: "node2", young: "node2", old: "node3" }))
     await instances("create", name, "--system", "dummy+one", "--on", on);
   await instances("create", "down", "--system", "dummy+one", "--on", "node2", "--stopped");
 });
 afterEach(async () => {
-  await line[Symbol.asyncDispose]();
+  await cli[Symbol.asyncDispose]();
   await cluster[Symbol.asyncDispose]();
 });
 
@@ -68,7 +68,7 @@ test("queries each host once and returns each instance's usage or why it is miss
     old: "the agent of its host is too old to tell",
     down: "it does not run",
   });
-  expect(asked.toSorted()).toEqual([SECOND, THIRD]);
+  expect(queriedPeers.toSorted()).toEqual([SECOND, THIRD]);
   expect((await get("here/usage")).json()).toEqual({
     name: "here",
     uuid: expect.any(String),
@@ -91,16 +91,16 @@ test("queries each host once and returns each instance's usage or why it is miss
 });
 
 test("times out on a hung host and skips a dead one", async () => {
-  mesh.filter = ({ name, from, to }) => (name === "answer" ? from !== SECOND : asked.push(to) > 0);
+  mesh.filter = ({ name, from, to }) => (name === "answer" ? from !== SECOND : queriedPeers.push(to) > 0);
   const silent = { here: null, there: "its host does not answer" };
   const waiting = reasons();
-  await expect.poll(() => asked).toContain(SECOND);
+  await expect.poll(() => queriedPeers).toContain(SECOND);
   await clock.advance(5000);
   expect(await waiting).toMatchObject(silent);
-  cluster.api.membership.find(SECOND, "dead");
-  asked = [];
+  cluster.api.membership.setLiveness(SECOND, "dead");
+  queriedPeers = [];
   expect(await reasons()).toMatchObject(silent);
-  expect(asked).toEqual([THIRD]);
+  expect(queriedPeers).toEqual([THIRD]);
 });
 
 test("the CLI shows instance usage", async () => {

@@ -4,18 +4,18 @@ import { join } from "node:path";
 
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { CommandLine } from "./muster.ts";
-import type { Orchestrator } from "./orchestrator.ts";
+import { OrchestratorCli } from "./muster.ts";
+import type { OrchestratorFixture } from "./orchestrator.ts";
 
 // Runs CLI commands against the real orchestrator API, to check that both agree on the wire format.
 
 const dir = mkdtempSync(join(tmpdir(), "muster-cli-orchestrator-"));
-let line: CommandLine;
-let api: Orchestrator;
+let line: OrchestratorCli;
+let api: OrchestratorFixture;
 const muster = (text: string, ...more: readonly string[]): Promise<string> => line.muster(text, ...more);
 
 beforeEach(async () => {
-  line = await CommandLine.start();
+  line = await OrchestratorCli.start();
   api = line.api;
 });
 afterEach(() => line.close());
@@ -79,7 +79,7 @@ test("builds a replica set from scratch, applies it and rolls back a change", as
 
 test("replicasets promise stages the durability mode", async () => {
   await makeSet();
-  await api.raiseToThird();
+  await api.raiseToLevel3();
   await muster("version apply");
   expect(await muster("replicasets promise tnt1 safe")).toMatch(
     /^the writes of \S+ are safe; muster version apply/,
@@ -89,7 +89,7 @@ test("replicasets promise stages the durability mode", async () => {
 
 test("replicasets name assigns a valid, unique name", async () => {
   await makeSet();
-  await api.raiseToThird();
+  await api.raiseToLevel3();
   expect(await muster("replicasets name tnt1 shop")).toMatch(/^\S+ is called shop; muster version apply/);
   expect(await muster("replicasets name tnt1 a/b")).toMatch(/^muster: .*name/);
   expect(await muster("replicasets")).toMatch(/^applications call \S+ shop$/m);
@@ -145,23 +145,23 @@ describe("errors suggest the next step", () => {
     ["version rollback 9 --force", "the configuration version 9 does not exist"],
     ["version show 9", "the configuration version 9 does not exist"],
     ["version rollback 1", "the configuration version 1 does not exist"],
-  ])("%s", async (line, says) => {
+  ])("%s", async (line, expectedMessage) => {
     await makeSet();
     const before = api.registry.state.replicaSets;
-    const said = await muster(line);
-    expect(said).toMatch(/^muster: /);
-    expect(said.slice("muster: ".length)).toMatch(says);
+    const output = await muster(line);
+    expect(output).toMatch(/^muster: /);
+    expect(output.slice("muster: ".length)).toMatch(expectedMessage);
     expect(api.registry.state.replicaSets).toEqual(before);
   });
 
   test("a rollback that would lose what is staged", async () => {
     await makeSet();
     await muster("version apply");
-    const says = "would be lost; muster version diff shows them, --force rolls back all the same";
+    const expectedMessage = "would be lost; muster version diff shows them, --force rolls back all the same";
     await muster("zones create x");
-    expect(await muster("version rollback 1")).toBe(`muster: a staged change ${says}`);
+    expect(await muster("version rollback 1")).toBe(`muster: a staged change ${expectedMessage}`);
     await muster("zones create y");
-    expect(await muster("version rollback 1")).toBe(`muster: 2 staged changes ${says}`);
+    expect(await muster("version rollback 1")).toBe(`muster: 2 staged changes ${expectedMessage}`);
   });
 
   test("a node that is only detected", async () => {
@@ -204,8 +204,8 @@ describe("database logins", () => {
     await api.raiseLevel();
     await muster("zones create a");
     writeFileSync(join(dir, "login"), "hush\n");
-    const said = await muster(`nodes register tnt1 --zone 1 --uri a:1 --login-file ${join(dir, "login")}`);
-    expect(said).toBe(`muster: ${join(dir, "login")} does not hold LOGIN:PASSWORD`);
+    const output = await muster(`nodes register tnt1 --zone 1 --uri a:1 --login-file ${join(dir, "login")}`);
+    expect(output).toBe(`muster: ${join(dir, "login")} does not hold LOGIN:PASSWORD`);
     expect(api.registry.state.nodes.size).toBe(0);
   });
 });

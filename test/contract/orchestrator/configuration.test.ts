@@ -1,18 +1,20 @@
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { Orchestrator, type Said } from "./orchestrator.ts";
+import { OrchestratorFixture, type OrchestratorResponse } from "./orchestrator.ts";
 
 // Covers every example and error in the Orchestrator API reference for routers, replica sets, versions and sharding.
 // Misprints in the samples are noted in the tests.
 
-let api: Orchestrator;
+let api: OrchestratorFixture;
 
 const SET = "cc6568a2-63ca-413d-8e39-704b20adb7ae";
 const ok = (data: unknown): unknown => ({ error: { code: 0, message: "ok" }, data, status: true });
-const post = (path: string, body?: unknown): Promise<Said> => api.call("POST", `/api/v1/${path}`, body);
-const put = (path: string, body?: unknown): Promise<Said> => api.call("PUT", `/api/v1/${path}`, body);
-const get = (path: string): Promise<Said> => api.call("GET", `/api/v1/${path}`);
-const drop = (path: string): Promise<Said> => api.call("DELETE", `/api/v1/${path}`);
+const post = (path: string, body?: unknown): Promise<OrchestratorResponse> =>
+  api.call("POST", `/api/v1/${path}`, body);
+const put = (path: string, body?: unknown): Promise<OrchestratorResponse> =>
+  api.call("PUT", `/api/v1/${path}`, body);
+const get = (path: string): Promise<OrchestratorResponse> => api.call("GET", `/api/v1/${path}`);
+const drop = (path: string): Promise<OrchestratorResponse> => api.call("DELETE", `/api/v1/${path}`);
 
 /** The nodes of the reference's samples. */
 const NODES = {
@@ -21,7 +23,7 @@ const NODES = {
 };
 
 beforeEach(async () => {
-  api = await Orchestrator.start();
+  api = await OrchestratorFixture.start();
   await api.raiseLevel();
   for (const name of ["zone 1", "zone 2"]) await post("zone", { name });
   for (const [uuid, own] of Object.entries(NODES)) {
@@ -122,15 +124,15 @@ describe("Configuring replica sets", () => {
 
   test("POST master, by uuid or by hostname and name", async () => {
     await post("replicaset", { uuid: SET, replicaset: BOTH });
-    const masters = async (): Promise<string[]> =>
+    const primaries = async (): Promise<string[]> =>
       Object.entries((await get(`replicaset/${SET}`)).json.data[SET] as Record<string, { master: boolean }>)
         .filter(([, { master }]) => master)
         .map(([uuid]) => uuid);
     const sample = { instance_uuid: "uuid-2", hostname_name: "hostname:instance_name" };
     expect((await post(`replicaset/${SET}/master`, sample)).json).toEqual(ok({}));
-    expect(await masters()).toEqual(["uuid-2"]);
+    expect(await primaries()).toEqual(["uuid-2"]);
     await post(`replicaset/${SET}/master`, { hostname_name: "tnt1.public.i:tnt1" });
-    expect(await masters()).toEqual(["uuid-1"]);
+    expect(await primaries()).toEqual(["uuid-1"]);
   });
 
   test("POST node", async () => {
@@ -271,9 +273,9 @@ describe("request variants", () => {
   ])("POST %s with %j is a bad request and changes nothing", async (path, body, says) => {
     await post("replicaset", { uuid: SET, replicaset: BOTH.slice(0, 1) });
     const before = api.registry.state.index;
-    const answer = await post(path, body);
-    expect(answer).toMatchObject({ status: 400, json: { error: { code: 1 }, data: {}, status: false } });
-    expect(answer.json.error.details).toMatch(says);
+    const response = await post(path, body);
+    expect(response).toMatchObject({ status: 400, json: { error: { code: 1 }, data: {}, status: false } });
+    expect(response.json.error.details).toMatch(says);
     expect(api.registry.state.index).toBe(before);
   });
 });
@@ -281,7 +283,7 @@ describe("request variants", () => {
 describe("errors that the reference names for replica sets", () => {
   const one = (uuid: string): object => ({ replicaset: [{ uuid, master: true }] });
   type Call = readonly ["GET" | "POST" | "PUT" | "DELETE", string, object?];
-  const WRONG: readonly (readonly [Call, number, number, string])[] = [
+  const ERROR_CASES: readonly (readonly [Call, number, number, string])[] = [
     [["POST", "replicaset", { uuid: SET, ...one("uuid-1") }], 409, 121, "replicaset_exists"],
     [["POST", "replicaset", { replicaset: [] }], 400, 123, "replicaset_empty"],
     [["POST", "replicaset", one("uuid-3")], 404, 113, "node_not_registered"],
@@ -302,12 +304,12 @@ describe("errors that the reference names for replica sets", () => {
     [["DELETE", "registry/node/uuid-1"], 409, 114, "node_in_use"],
   ];
 
-  test.each(WRONG)("%j: %i, %i, %s", async ([method, path, body], status, code, message) => {
+  test.each(ERROR_CASES)("%j: %i, %i, %s", async ([method, path, body], status, code, message) => {
     await post("replicaset", { uuid: SET, ...one("uuid-1") });
     await post("replicaset", { uuid: "other", ...one("uuid-2") });
     const before = (await get("replicaset")).text;
-    const said = await api.call(method, `/api/v1/${path}`, body);
-    expect(said).toMatchObject({ status, json: { error: { code, message }, data: {}, status: false } });
+    const reply = await api.call(method, `/api/v1/${path}`, body);
+    expect(reply).toMatchObject({ status, json: { error: { code, message }, data: {}, status: false } });
     expect((await get("replicaset")).text).toBe(before);
   });
 

@@ -1,15 +1,15 @@
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import type { EngineReport, EngineStatus } from "#shared/model/engines.ts";
-import { Orchestrator, type Said } from "./orchestrator.ts";
+import { OrchestratorFixture, type OrchestratorResponse } from "./orchestrator.ts";
 
 // Tests how the orchestrator API reports nodes that are databases, including during failures.
 
 const SET = "cc6568a2-63ca-413d-8e39-704b20adb7ae";
 const OTHER = { uuid: null, address: "tnt9.public.i:3301", state: "stopped", lagS: null, error: null };
 
-let api: Orchestrator;
-const get = (path: string): Promise<Said> => api.call("GET", `/api/v1/${path}`);
+let api: OrchestratorFixture;
+const get = (path: string): Promise<OrchestratorResponse> => api.call("GET", `/api/v1/${path}`);
 
 /** Returns the status of a responsive database, with its replication link to node `a`. */
 function running(uuid: string, more: Partial<EngineReport> = {}): EngineStatus {
@@ -23,7 +23,7 @@ function running(uuid: string, more: Partial<EngineReport> = {}): EngineStatus {
 }
 
 beforeEach(async () => {
-  api = await Orchestrator.start();
+  api = await OrchestratorFixture.start();
   await api.raiseLevel();
   api.alive.add("peer-3");
   await api.call("POST", "/api/v1/zone", { name: "zone 1" });
@@ -83,8 +83,8 @@ test("rejects a version with an option that a database does not accept", async (
 
 test("the status includes each database's own report", async () => {
   api.databases.set("peer-3", [{ ...running("c"), applied: null, error: "memtx_memory: cannot shrink" }]);
-  const { replicas, ...master } = await storage();
-  expect(master).toMatchObject({
+  const { replicas, ...primary } = await storage();
+  expect(primary).toMatchObject({
     uuid: "a",
     status: "online",
     total_rps: 7,
@@ -101,10 +101,10 @@ test("the status includes each database's own report", async () => {
 test("status and node responses list data retained from a reinitialization", async () => {
   const copy = { name: "x", path: "/srv/c/x", atMs: 5, bytes: 7, reason: "it has writes that a lacks" };
   api.databases.set("peer-3", [{ ...running("c"), copies: [copy] }]);
-  const told = [{ path: copy.path, at_ms: 5, bytes: 7, reason: copy.reason }];
-  expect((await storage()).replicas[1]).toMatchObject({ uuid: "c", copies: told });
+  const expectedCopies = [{ path: copy.path, at_ms: 5, bytes: 7, reason: copy.reason }];
+  expect((await storage()).replicas[1]).toMatchObject({ uuid: "c", copies: expectedCopies });
   const { a, c } = (await get("registry/node")).json.data;
-  expect(c.copies).toEqual(told);
+  expect(c.copies).toEqual(expectedCopies);
   expect(a).not.toHaveProperty("copies");
 });
 
@@ -117,27 +117,27 @@ test("the status reports the staged and effective durability modes and the possi
       report: status.report && { ...status.report, position, ...(promise && { promise }) },
     };
   };
-  const promised = async () => (await storage()).promise;
-  await api.raiseToThird();
+  const durability = async () => (await storage()).promise;
+  await api.raiseToLevel3();
   for (const [peer, uuid, changes] of [
     ["peer-1", "a", 9],
     ["peer-2", "b", 2],
     ["peer-3", "c", 7],
   ] as const)
     api.databases.set(peer, [at(uuid, changes)]);
-  expect(await promised()).toEqual({ wanted: "fast", holds: "fast", may_lose: 2, unit: "changes" });
+  expect(await durability()).toEqual({ wanted: "fast", holds: "fast", may_lose: 2, unit: "changes" });
   const replicaset = ["a", "b", "c"].map((uuid) => ({ uuid, master: uuid === "a" }));
   await api.call("PUT", `/api/v1/replicaset/${SET}`, { replicaset, promise: "safe" });
-  expect(await promised()).toMatchObject({ wanted: "safe", holds: "fast" });
+  expect(await durability()).toMatchObject({ wanted: "safe", holds: "fast" });
   api.databases.set("peer-1", [at("a", 9, "safe")]);
   await api.call("PUT", `/api/v1/replicaset/${SET}`, { replicaset });
-  expect(await promised(), "what is left out stays").toMatchObject({
+  expect(await durability(), "what is left out stays").toMatchObject({
     wanted: "safe",
     holds: "safe",
     may_lose: 0,
   });
   await api.call("PUT", `/api/v1/replicaset/${SET}`, { replicaset, promise: "fast" });
-  expect(await promised()).toMatchObject({ wanted: "fast", holds: "safe" });
+  expect(await durability()).toMatchObject({ wanted: "fast", holds: "safe" });
 });
 
 test("the status shows the actual primary, not the configured one", async () => {
@@ -160,12 +160,12 @@ test("the status is null for a down database, an unreachable agent or a hung hos
   api.databases.delete("peer-2");
   api.databases.set("peer-3", null);
   let isDone = false;
-  const answer = storage().finally(() => {
+  const response = storage().finally(() => {
     isDone = true;
   });
   await api.clock.until(() => isDone, 5000);
-  const { replicas, ...master } = await answer;
-  expect(master).toMatchObject({ status: null, total_rps: null, applied_version: 1 });
+  const { replicas, ...primary } = await response;
+  expect(primary).toMatchObject({ status: null, total_rps: null, applied_version: 1 });
   const silent = { status: null, total_rps: null, applied_version: null, replication_info: null };
   expect(replicas).toMatchObject([silent, silent]);
 });

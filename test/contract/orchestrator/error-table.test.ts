@@ -15,18 +15,18 @@ interface Row {
   readonly status: number;
 }
 
-const promised = [...PAGE.matchAll(/^\| (\d+) \| `(\w+)` \| (\d+) \|/gm)].map(
+const documented = [...PAGE.matchAll(/^\| (\d+) \| `(\w+)` \| (\d+) \|/gm)].map(
   ([, code, name = "", status]): Row => ({ code: Number(code), name, status: Number(status) }),
 );
 
-const given = errorExamples().map((error): Row => {
+const actual = errorExamples().map((error): Row => {
   const { status, body } = toOrchestratorError(error);
   const { code } = (body as { readonly error: { readonly code: number } }).error;
   return { code, name: error.kind, status };
 });
 
 /** Errors with a dedicated numeric code. */
-const numbered = given.filter(({ code }) => code < 1000);
+const numbered = actual.filter(({ code }) => code < 1000);
 
 /** Codes reserved for errors of other APIs, as written in the docs: `210 to 215, 217`. */
 const [, takenText = ""] = /^Taken by errors of other APIs: (.*)\.$/m.exec(PAGE) ?? [];
@@ -38,7 +38,7 @@ const taken = takenText.split(", ").flatMap((range) => {
 describe("the error table", () => {
   test("matches the implementation and is sorted by code", () => {
     const own = numbered.filter(({ code }) => !taken.includes(code));
-    expect(promised).toEqual(own.toSorted((a, b) => a.code - b.code));
+    expect(documented).toEqual(own.toSorted((a, b) => a.code - b.code));
     expect(numbered.map(({ code }) => code)).toEqual(expect.arrayContaining(taken));
   });
 
@@ -48,13 +48,13 @@ describe("the error table", () => {
   });
 
   test("other errors use 1000 plus their HTTP status", () => {
-    const others = given.filter((row) => !numbered.includes(row));
+    const others = actual.filter((row) => !numbered.includes(row));
     expect(others.length).toBeGreaterThan(0);
     for (const { code, name, status } of others) expect(code, name).toBe(1000 + status);
   });
 
   test("uses 404 for missing objects and 409 for conflicts", () => {
-    for (const { name, status } of given) {
+    for (const { name, status } of actual) {
       if (/_not_(found|registered|discovered)$/.test(name)) expect(status, name).toBe(404);
       if (/_(exists|in_use)$/.test(name)) expect(status, name).toBe(409);
     }

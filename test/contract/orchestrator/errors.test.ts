@@ -1,13 +1,13 @@
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { Orchestrator, type Said } from "./orchestrator.ts";
+import { OrchestratorFixture, type OrchestratorResponse } from "./orchestrator.ts";
 
 // Covers every error in the supported part of the Orchestrator API reference, and generic request errors. The reference
 // defines only the names; their place in the body, status and code are defined in docs/api/COMMON.md.
 
-let api: Orchestrator;
+let api: OrchestratorFixture;
 beforeEach(async () => {
-  api = await Orchestrator.start();
+  api = await OrchestratorFixture.start();
   for (const name of ["one", "two", "empty"]) await api.call("POST", "/api/v1/zone", { name });
   await api.call("POST", "/api/v1/registry/node", { ...NODE, uuid: "uuid-1" });
 });
@@ -21,14 +21,14 @@ function failure(status: number, code: number, message: string, details?: string
   return { status, json: { error: { code, message, details: sentence }, data: {}, status: false } };
 }
 
-interface Wrong {
+interface ErrorCase {
   readonly call: readonly ["GET" | "POST" | "PUT" | "DELETE", string, unknown?];
   readonly gives: object;
   readonly because: string;
 }
 
 describe("errors that the reference names", () => {
-  const WRONG: readonly Wrong[] = [
+  const ERROR_CASES: readonly ErrorCase[] = [
     {
       call: ["POST", "/api/v1/zone", { name: "one" }],
       because: "the specified zone already exists",
@@ -84,14 +84,14 @@ describe("errors that the reference names", () => {
       because: "the specified node is not detected",
       gives: failure(404, 112, "node_not_discovered", "the node uuid-9 has not been detected"),
     },
-    ...(["PUT", "GET", "DELETE"] as const).map((method): Wrong => ({
+    ...(["PUT", "GET", "DELETE"] as const).map((method): ErrorCase => ({
       call: [method, "/api/v1/registry/node/uuid-2", method === "PUT" ? { uri: "a:1" } : undefined],
       because: "the specified node is not registered",
       gives: failure(404, 113, "node_not_registered", "the node uuid-2 is not registered"),
     })),
   ];
 
-  test.each(WRONG)("$call.0 $call.1: $because", async ({ call, gives }) => {
+  test.each(ERROR_CASES)("$call.0 $call.1: $because", async ({ call, gives }) => {
     expect(await api.call(...call)).toMatchObject(gives);
   });
 
@@ -157,9 +157,9 @@ describe("paths", () => {
   });
 
   test("an unsupported method returns 405 with Allow", async () => {
-    const answer = await api.call("PATCH", "/api/v1/zone/1", {});
-    expect(answer).toMatchObject(failure(405, 3, "method_not_allowed"));
-    expect(answer.headers["allow"]).toBe("DELETE, GET, HEAD, PUT");
+    const response = await api.call("PATCH", "/api/v1/zone/1", {});
+    expect(response).toMatchObject(failure(405, 3, "method_not_allowed"));
+    expect(response.headers["allow"]).toBe("DELETE, GET, HEAD, PUT");
   });
 });
 
@@ -177,15 +177,15 @@ describe("bodies", () => {
     );
   });
 
-  interface Bad {
+  interface BadBodyCase {
     readonly call: readonly ["POST" | "PUT", string, unknown?];
     readonly says: string | RegExp;
   }
-  const zone = (body: unknown): Bad["call"] => ["POST", "/api/v1/zone", body];
-  const node = (body: object): Bad["call"] => ["POST", "/api/v1/registry/node", { ...NODE, ...body }];
-  const put = (body: unknown): Bad["call"] => ["PUT", "/api/v1/registry/node/uuid-1", body];
+  const zone = (body: unknown): BadBodyCase["call"] => ["POST", "/api/v1/zone", body];
+  const node = (body: object): BadBodyCase["call"] => ["POST", "/api/v1/registry/node", { ...NODE, ...body }];
+  const put = (body: unknown): BadBodyCase["call"] => ["PUT", "/api/v1/registry/node/uuid-1", body];
 
-  test.each<Bad>([
+  test.each<BadBodyCase>([
     { call: zone("{"), says: "body: must be valid JSON" },
     { call: zone(undefined), says: /^body: must be object/ },
     { call: zone("[]"), says: "body: must be object" },
@@ -212,22 +212,22 @@ describe("bodies", () => {
     { call: put("7"), says: "body: must be object" },
   ])("rejects %j", async ({ call, says }) => {
     const before = (await api.call("GET", "/api/v1/registry/node")).text;
-    const answer = await api.call(...call);
-    expect(answer).toMatchObject(failure(400, 1, "bad_request"));
-    expect(answer.json.error.details).toMatch(says);
+    const response = await api.call(...call);
+    expect(response).toMatchObject(failure(400, 1, "bad_request"));
+    expect(response.json.error.details).toMatch(says);
     expect((await api.call("GET", "/api/v1/registry/node")).text).toBe(before);
   });
 
   test("an oversized body returns 413", async () => {
-    const answer = await api.call("POST", "/api/v1/zone", { name: "x".repeat(1024 * 1024) });
-    expect(answer).toMatchObject(failure(413, 4, "too_large"));
+    const response = await api.call("POST", "/api/v1/zone", { name: "x".repeat(1024 * 1024) });
+    expect(response).toMatchObject(failure(413, 4, "too_large"));
   });
 
   test("an oversized cfg returns 413", async () => {
-    const answer = await api.call("PUT", "/api/v1/registry/node/uuid-1", {
+    const response = await api.call("PUT", "/api/v1/registry/node/uuid-1", {
       cfg: { a: "x".repeat(64 * 1024) },
     });
-    expect(answer).toMatchObject(failure(413, 4, "too_large", "cfg is larger than 65536 bytes"));
+    expect(response).toMatchObject(failure(413, 4, "too_large", "cfg is larger than 65536 bytes"));
   });
 
   test("a node may be sent back as it was read: fields that cannot be set are ignored", async () => {
@@ -289,20 +289,22 @@ describe("access control", () => {
     "%s %s returns upgrade_required until all members are upgraded",
     async (method, path, body) => {
       const before = api.registry.state.index;
-      const answer = await api.call(method, path, body);
-      expect(answer).toMatchObject(failure(503, 1503, "upgrade_required"));
-      expect(answer.json.error.details).toContain("tnt1.public.i");
-      expect(Number(answer.headers["retry-after"])).toBeGreaterThan(0);
+      const response = await api.call(method, path, body);
+      expect(response).toMatchObject(failure(503, 1503, "upgrade_required"));
+      expect(response.json.error.details).toContain("tnt1.public.i");
+      expect(Number(response.headers["retry-after"])).toBeGreaterThan(0);
       expect(api.registry.state.index).toBe(before);
     },
   );
 
   test("missing or wrong credentials return 401", async () => {
     for (const authorization of [undefined, "Basic eDp5", "Bearer x"]) {
-      const answer: Said = await api.call("GET", "/api/v1/registry/node", undefined, { authorization });
-      expect(answer).toMatchObject(failure(401, 5, "unauthenticated"));
-      expect(answer.headers["www-authenticate"]).toContain("Basic");
-      expect(answer.text).not.toContain("uuid-1");
+      const response: OrchestratorResponse = await api.call("GET", "/api/v1/registry/node", undefined, {
+        authorization,
+      });
+      expect(response).toMatchObject(failure(401, 5, "unauthenticated"));
+      expect(response.headers["www-authenticate"]).toContain("Basic");
+      expect(response.text).not.toContain("uuid-1");
     }
     expect(await api.call("GET", "/api/v1/nowhere", undefined, { authorization: undefined })).toMatchObject(
       failure(401, 5, "unauthenticated"),
@@ -335,10 +337,10 @@ describe("access control", () => {
 
   test.each(WRITES)("without a quorum, %s %s returns quorum_lost", async (method, path, body) => {
     api.registry.quorum = false;
-    const answer = await api.call(method, path, body);
-    expect(answer).toMatchObject(failure(503, 202, "quorum_lost"));
-    expect(answer.json.error.details).toContain("12D3KooWMissing");
-    expect(Number(answer.headers["retry-after"])).toBeGreaterThan(0);
+    const response = await api.call(method, path, body);
+    expect(response).toMatchObject(failure(503, 202, "quorum_lost"));
+    expect(response.json.error.details).toContain("12D3KooWMissing");
+    expect(Number(response.headers["retry-after"])).toBeGreaterThan(0);
   });
 
   test("without a quorum, a write is rejected before its body is parsed", async () => {

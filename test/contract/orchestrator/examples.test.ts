@@ -1,12 +1,12 @@
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { Orchestrator } from "./orchestrator.ts";
+import { OrchestratorFixture } from "./orchestrator.ts";
 
 // Covers, in order, every example in the supported part of the Orchestrator API reference. Bodies are compared as
 // values because key order varies between samples. Misprints are noted in the tests.
 
-let api: Orchestrator;
-beforeEach(async () => void (api = await Orchestrator.start()));
+let api: OrchestratorFixture;
+beforeEach(async () => void (api = await OrchestratorFixture.start()));
 afterEach(() => api.close());
 
 /** Wraps `data` in the orchestrator API's success envelope. */

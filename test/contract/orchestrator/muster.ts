@@ -5,19 +5,19 @@ import { text } from "node:stream/consumers";
 
 import { vi } from "vitest";
 
-import { NoAnswer } from "#agent/cli/client.ts";
+import { CliError } from "#agent/cli/client.ts";
 import { musterCommand } from "#agent/cli/program.ts";
 
-import { Orchestrator } from "./orchestrator.ts";
+import { OrchestratorFixture } from "./orchestrator.ts";
 
 /** Runs CLI commands in-process against the real API over HTTP. */
-export class CommandLine {
-  readonly api: Orchestrator;
+export class OrchestratorCli {
+  readonly api: OrchestratorFixture;
   readonly #server: Server;
   /** Hook called before each request is handled. */
   onRequest: (method: string, path: string) => Promise<void> = async () => undefined;
 
-  private constructor(api: Orchestrator) {
+  private constructor(api: OrchestratorFixture) {
     this.api = api;
     this.#server = createServer((request, response) => {
       void (async () => {
@@ -25,15 +25,15 @@ export class CommandLine {
         const body = await text(request);
         await this.onRequest(method, url);
         const given = { "if-match": headers["if-match"] };
-        const said = await api.call(method, url, body === "" ? undefined : body, given);
-        const { etag } = said.headers;
-        response.writeHead(said.status, typeof etag === "string" ? { etag } : {}).end(said.text);
+        const output = await api.call(method, url, body === "" ? undefined : body, given);
+        const { etag } = output.headers;
+        response.writeHead(output.status, typeof etag === "string" ? { etag } : {}).end(output.text);
       })();
     });
   }
 
-  static async start(): Promise<CommandLine> {
-    const line = new CommandLine(await Orchestrator.start());
+  static async start(): Promise<OrchestratorCli> {
+    const line = new OrchestratorCli(await OrchestratorFixture.start());
     line.#server.listen(0, "127.0.0.1");
     await once(line.#server, "listening");
     return line;
@@ -43,14 +43,14 @@ export class CommandLine {
   async muster(line: string, ...more: readonly string[]): Promise<string> {
     const url = `http://127.0.0.1:${(this.#server.address() as AddressInfo).port}`;
     let printed = "";
-    const write = vi.spyOn(process.stdout, "write").mockImplementation((said) => {
-      printed += String(said);
+    const write = vi.spyOn(process.stdout, "write").mockImplementation((output) => {
+      printed += String(output);
       return true;
     });
     try {
       await musterCommand().parseAsync([...line.split(" "), ...more, "--url", url], { from: "user" });
     } catch (error) {
-      if (!(error instanceof NoAnswer)) throw error;
+      if (!(error instanceof CliError)) throw error;
       printed += `muster: ${error.message}`;
     } finally {
       write.mockRestore();

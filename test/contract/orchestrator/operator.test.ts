@@ -4,27 +4,27 @@ import { join } from "node:path";
 
 import { afterAll, afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { CommandLine } from "./muster.ts";
+import { OrchestratorCli } from "./muster.ts";
 
 // Tests CLI commands that modify an existing configuration. Staged changes are checked in the registry.
 
 const APPLY = "muster version apply applies it";
 const dir = mkdtempSync(join(tmpdir(), "muster-cli-operator-"));
 const file = join(dir, "saved");
-let line: CommandLine;
+let cli: OrchestratorCli;
 let set: string;
-const muster = (text: string, ...more: readonly string[]): Promise<string> => line.muster(text, ...more);
-const staged = () => line.api.registry.state;
+const muster = (text: string, ...more: readonly string[]): Promise<string> => cli.muster(text, ...more);
+const staged = () => cli.api.registry.state;
 
 beforeEach(async () => {
-  line = await CommandLine.start();
-  await line.api.raiseLevel();
+  cli = await OrchestratorCli.start();
+  await cli.api.raiseLevel();
   await muster("zones create", "rack a");
   await muster("zones create", "rack b");
   for (const n of [1, 2, 3]) await muster(`nodes register tnt${n} --zone 1 --uri tnt${n}.public.i:3301`);
   [set = ""] = /[\da-f-]{36}/.exec(await muster("replicasets create tnt1 tnt2")) ?? [];
 });
-afterEach(() => line.close());
+afterEach(() => cli.close());
 afterAll(() => rmSync(dir, { recursive: true }));
 
 describe("replica sets", () => {
@@ -56,9 +56,9 @@ describe("replica sets", () => {
     ["remove tnt1", /is the master of its set; muster replicasets master NODE appoints another one first$/],
     ["add nowhere tnt3", /^muster: there is no replica set nowhere, nor one with such a node/],
     ["delete tnt3", /^muster: there is no replica set tnt3/],
-  ])("%s fails with a hint", async (text, says) => {
+  ])("%s fails with a hint", async (text, expectedMessage) => {
     const before = staged().index;
-    expect(await muster(`replicasets ${text}`)).toMatch(says);
+    expect(await muster(`replicasets ${text}`)).toMatch(expectedMessage);
     expect(staged().index).toBe(before);
   });
 
@@ -69,11 +69,11 @@ describe("replica sets", () => {
 
   test("prints database configuration errors below the table", async () => {
     const engines = [{ uuid: "db", name: "db", engine: "tarantool" as const }];
-    await line.api.registry.submit({ type: "member.update", peer: "peer-1", engines }, { by: "agent" });
+    await cli.api.registry.submit({ type: "member.update", peer: "peer-1", engines }, { by: "agent" });
     await muster("nodes register db --zone 1 --uri a:1");
     await muster("replicasets create db");
     const copy = { name: "x", path: "/srv/x", atMs: 1000, bytes: 2048, reason: "it differs" };
-    line.api.databases.set("peer-1", [
+    cli.api.databases.set("peer-1", [
       {
         uuid: "db",
         applied: null,
@@ -100,8 +100,8 @@ describe("database options", () => {
       checks: true,
       id: "007",
     });
-    const said = await muster("nodes cfg tnt1 readahead=1 --unset listen,id --unset checks");
-    expect(said.split("\n").map((row) => row.split(/ {2,}/))).toEqual([
+    const output = await muster("nodes cfg tnt1 readahead=1 --unset listen,id --unset checks");
+    expect(output.split("\n").map((row) => row.split(/ {2,}/))).toEqual([
       ["OPTION", "VALUE"],
       ["maxmemory", "512mb"],
       ["readahead", "1"],
@@ -111,8 +111,8 @@ describe("database options", () => {
 
   test("replicasets cfg updates every database in the set", async () => {
     await muster("nodes cfg tnt2 own=1");
-    const said = await muster("replicasets cfg tnt1 readahead=1");
-    expect(said).toMatch(/tnt1 +readahead +1\ntnt2 +own +1\ntnt2 +readahead +1\n/);
+    const output = await muster("replicasets cfg tnt1 readahead=1");
+    expect(output).toMatch(/tnt1 +readahead +1\ntnt2 +own +1\ntnt2 +readahead +1\n/);
     expect(JSON.parse(await muster(`replicasets cfg ${set} --json`))).toEqual({
       "uuid-1": { readahead: 1 },
       "uuid-2": { own: 1, readahead: 1 },
@@ -127,7 +127,7 @@ describe("database options", () => {
     writeFileSync(file, '{\n  "readahead": 2, // more\n}');
     await muster(`nodes cfg tnt1 --file ${file}`);
     expect(staged().nodes.get("uuid-1")?.cfg).toEqual({ readahead: 2 });
-    for (const [text, says] of [
+    for (const [text, expectedMessage] of [
       ["readahead: 1", ": is not JSON: line 1, column 1"],
       ['{"readahead": 1,\n "readahead": 2}', ": `readahead` is given twice: line 2, column 2"],
       [
@@ -137,8 +137,8 @@ describe("database options", () => {
       ["[1]", ' holds no JSON object such as {"readahead": 32640}'],
     ] as const) {
       writeFileSync(file, text);
-      const said = await muster(`nodes cfg tnt1 --file ${file}`);
-      expect(said.replace(`muster: ${file}`, "")).toMatch(says);
+      const output = await muster(`nodes cfg tnt1 --file ${file}`);
+      expect(output.replace(`muster: ${file}`, "")).toMatch(expectedMessage);
     }
     expect(await muster("nodes cfg tnt1 readahead")).toMatch(
       /^muster: readahead is not of the form NAME=VALUE/,
@@ -147,11 +147,11 @@ describe("database options", () => {
 
   test("preserves concurrent changes", async () => {
     let others = 0;
-    line.onRequest = async (method) => {
+    cli.onRequest = async (method) => {
       if (method !== "PUT" || others === 2) return;
       others += 1;
       const cfg = { theirs: others };
-      await line.api.registry.submit({ type: "node.update", uuid: "uuid-1", cfg }, { by: "x" });
+      await cli.api.registry.submit({ type: "node.update", uuid: "uuid-1", cfg }, { by: "x" });
     };
     await muster("nodes cfg tnt1 ours=1");
     expect(staged().nodes.get("uuid-1")?.cfg).toEqual({ ours: 1, theirs: 2 });
@@ -175,7 +175,7 @@ test("reads a login from a UTF-16 file with CRLF", async () => {
   writeFileSync(file, "\uFEFFshop:hüsh\r\n", "utf16le");
   await muster(`nodes change tnt3 --login-file ${file}`);
   const [node] = Object.values(
-    (await line.api.call("GET", "/api/v1/registry/node/uuid-3")).json.data as object,
+    (await cli.api.call("GET", "/api/v1/registry/node/uuid-3")).json.data as object,
   );
   expect(node).toMatchObject({ user: "shop:hüsh" });
 });
@@ -183,8 +183,8 @@ test("reads a login from a UTF-16 file with CRLF", async () => {
 test("commands still work on a host that cannot decrypt logins", async () => {
   writeFileSync(file, "shop:hush");
   await muster(`nodes change tnt1 --login-file ${file}`);
-  line.api.loginKeys.clear();
-  expect((await line.api.call("GET", "/api/v1/registry/node")).status).toBe(503);
+  cli.api.loginKeys.clear();
+  expect((await cli.api.call("GET", "/api/v1/registry/node")).status).toBe(503);
   for (const text of [
     "nodes",
     "replicasets",
@@ -223,7 +223,7 @@ describe("zone weights", () => {
     expect(await muster("zones weights set 1 2 10")).toBe(`rack a and rack b are 10 apart; ${APPLY}`);
     expect(staged().weights).toEqual(BOTH);
     expect(await muster("zones weights")).toBe(TABLE);
-    await muster("zones weights load", saved("{}"));
+    await muster("zones weights load", writeTempFile("{}"));
     await muster("zones weights set 1 2 10 --one-way");
     expect(staged().weights).toEqual({ 1: { 2: 10 } });
     expect(await muster("version")).toMatch(
@@ -231,7 +231,7 @@ describe("zone weights", () => {
     );
   });
 
-  function saved(text: string, encoding: "utf8" | "utf16le" = "utf8"): string {
+  function writeTempFile(text: string, encoding: "utf8" | "utf16le" = "utf8"): string {
     writeFileSync(file, text, encoding);
     return file;
   }
@@ -259,8 +259,8 @@ describe("zone weights", () => {
       [`\uFEFF${text.replaceAll(/\r?\n/g, "\r\n")}`, "utf8"],
       [`\uFEFF${text}`, "utf16le"],
     ] as const) {
-      await muster("zones weights load", saved("{}"));
-      expect(await muster("zones weights load", saved(content, encoding))).toContain("rack b");
+      await muster("zones weights load", writeTempFile("{}"));
+      expect(await muster("zones weights load", writeTempFile(content, encoding))).toContain("rack b");
       const { weights } = staged();
       expect([weights[1]?.[2], weights[2]?.[1]]).toEqual([10, 10]);
     }
@@ -277,11 +277,11 @@ describe("zone weights", () => {
     [",rack a,rack b\n", "this is neither JSON nor a table with a row and a column for each zone"],
     [",rack a,\nrack a,0,10\n", 'there is no zone ""; muster zones lists them'],
     ["a,1,2\n1,0,1,5", "the row of 1 has more cells than the first line"],
-  ])("%s is refused, and changes nothing", async (text, says) => {
+  ])("%s is refused, and changes nothing", async (text, expectedMessage) => {
     const before = staged().index;
-    const said = await muster("zones weights load", saved(text));
-    expect(said).toMatch(/^muster: /);
-    expect(said.slice("muster: ".length)).toMatch(says);
+    const output = await muster("zones weights load", writeTempFile(text));
+    expect(output).toMatch(/^muster: /);
+    expect(output.slice("muster: ".length)).toMatch(expectedMessage);
     expect(staged().index).toBe(before);
   });
 });

@@ -1,39 +1,39 @@
-import { GuessLine } from "#agent/credentials/guess-line.ts";
+import { QueuedLoginThrottle } from "#agent/credentials/guess-line.ts";
 import { joinProofs } from "#agent/credentials/join-proofs.ts";
 import { LoginKey } from "#agent/credentials/login-key.ts";
-import { SealedLogins } from "#agent/credentials/sealed-logins.ts";
+import { LoginEncryption } from "#agent/credentials/sealed-logins.ts";
 import type { InjectOptions } from "fastify";
 
 import type { FoundBackup } from "#agent/ports/database-backups.ts";
-import { EngineAnswers } from "#agent/api/engine-answers.ts";
+import { EngineStatusCollector } from "#agent/api/engine-answers.ts";
 import type { ApiDeps, Queries } from "#agent/api/ports.ts";
 import type { Metrics } from "#agent/ports/metrics.ts";
-import type { EngineCfg, EngineFault } from "#agent/ports/engines.ts";
+import type { EngineCfg, EngineOptionsError } from "#agent/ports/engines.ts";
 import type { BootstrapState } from "#shared/bootstrap/machine.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import type { EngineStatus } from "#shared/model/engines.ts";
-import { CalledApi } from "#test/support/called-api.ts";
+import { TestRestApi } from "#test/support/called-api.ts";
 import { FakeBootstrap } from "#test/support/fake-bootstrap.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 import { FakePasswords } from "#test/support/fake-passwords.ts";
 import { basic } from "#test/support/http.ts";
 import { commandsOver, LocalRegistry } from "#test/support/local-registry.ts";
-import { NO_INQUIRIES } from "#test/support/no-inquiries.ts";
+import { DIAGNOSTICS_STUB } from "#test/support/no-inquiries.ts";
 import { NO_SERVICES } from "#test/support/no-services.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
 
 const ADMIN = basic("admin@example.com:secret");
 /** The orchestrator API does not use metrics. */
-const NOTHING_MEASURED: Metrics = {
+const NOOP_METRICS: Metrics = {
   contentType: "text/plain",
   render: () => Promise.resolve(""),
-  answered: () => undefined,
+  recordRequest: () => undefined,
 };
 const VIEWER = basic("viewer:secret");
 
-export interface Said {
+export interface OrchestratorResponse {
   readonly status: number;
   readonly text: string;
   // oxlint-disable-next-line typescript/no-explicit-any -- tests read the wire form freely
@@ -42,18 +42,18 @@ export interface Said {
 }
 
 /** The real API server and reducers on a single-node registry with members `tnt1`, `tnt2` and `tnt3`. */
-export class Orchestrator {
+export class OrchestratorFixture {
   readonly registry = new LocalRegistry();
   readonly clock = new FakeClock();
   readonly log = new RecordingLog();
   /** Key that encrypts database logins once the rules level is raised. */
-  readonly loginKey = LoginKey.draw();
+  readonly loginKey = LoginKey.generate();
   /** Login encryption keys available to this agent. */
   readonly loginKeys = new Map([[this.loginKey.id, this.loginKey]]);
-  readonly logins = new SealedLogins({
+  readonly logins = new LoginEncryption({
     registry: this.registry,
     files: { keys: this.loginKeys, onAdded: () => new DisposableStack() },
-    exchange: { isLost: () => false, want: () => undefined },
+    exchange: { isLost: () => false, requestKey: () => undefined },
     clock: this.clock,
   });
   readonly bootstrap = new FakeBootstrap({ at: epochMs(0) });
@@ -62,24 +62,24 @@ export class Orchestrator {
   /** Database statuses by peer id. Null simulates a host that never responds. */
   readonly databases = new Map<string, readonly EngineStatus[] | null>();
   readonly #passwords = new FakePasswords();
-  readonly #app = new CalledApi(
+  readonly #app = new TestRestApi(
     {
       ...this.#deps(),
       passwords: this.#passwords,
       tokens: joinProofs().tokens,
-      guesses: new GuessLine(this),
+      guesses: new QueuedLoginThrottle(this),
       services: NO_SERVICES,
       issues: { list: () => [] },
-      inquiries: NO_INQUIRIES,
+      inquiries: DIAGNOSTICS_STUB,
       incarnation: () => 1,
       packBackup: () => Promise.reject(new Error("nobody asks for a backup here")),
-      metrics: NOTHING_MEASURED,
+      metrics: NOOP_METRICS,
     },
     { bootstrapAllowFrom: [] },
   );
 
-  static async start(): Promise<Orchestrator> {
-    const orchestrator = new Orchestrator();
+  static async start(): Promise<OrchestratorFixture> {
+    const orchestrator = new OrchestratorFixture();
     const { registry } = orchestrator;
     await registry.submit(makeCluster(), { by: "agent" });
     for (const n of [2, 3])
@@ -110,7 +110,7 @@ export class Orchestrator {
   /** Database backups, each with a host that can access it. */
   backups: readonly FoundBackup[] = [];
   /** Live hosts that do not respond to backup queries. */
-  readonly untold = new Set<string>();
+  readonly unresponsiveBackupPeers = new Set<string>();
 
   /** Upgrades all members, raises the rules level to 2 and activates the login key. */
   async raiseLevel(): Promise<void> {
@@ -120,7 +120,7 @@ export class Orchestrator {
   }
 
   /** Raises the rules level to 3. Call `raiseLevel` first. */
-  async raiseToThird(): Promise<void> {
+  async raiseToLevel3(): Promise<void> {
     await this.#raiseTo(3, "0.3.0");
   }
 
@@ -138,10 +138,10 @@ export class Orchestrator {
     path: string,
     body?: unknown,
     headers: object = {},
-  ): Promise<Said> {
+  ): Promise<OrchestratorResponse> {
     const given = { authorization: ADMIN, "content-type": "application/x-www-form-urlencoded", ...headers };
     const payload = typeof body === "string" ? body : body === undefined ? undefined : JSON.stringify(body);
-    const answer = await this.#app.inject({
+    const response = await this.#app.inject({
       method,
       url: path,
       headers: Object.fromEntries(Object.entries(given).filter(([, value]) => value !== undefined)) as Record<
@@ -150,16 +150,20 @@ export class Orchestrator {
       >,
       ...(payload !== undefined && { payload }),
     });
-    const text = answer.payload;
+    const text = response.payload;
     return {
-      status: answer.statusCode,
+      status: response.statusCode,
       text,
       json: text === "" ? undefined : (JSON.parse(text) as unknown),
-      headers: answer.headers,
+      headers: response.headers,
     };
   }
 
-  asViewer(method: NonNullable<InjectOptions["method"]>, path: string, body?: unknown): Promise<Said> {
+  asViewer(
+    method: NonNullable<InjectOptions["method"]>,
+    path: string,
+    body?: unknown,
+  ): Promise<OrchestratorResponse> {
     return this.call(method, path, body, { authorization: VIEWER });
   }
 
@@ -168,12 +172,12 @@ export class Orchestrator {
   }
 
   async #report(peer: string): Promise<readonly EngineStatus[]> {
-    const said = this.databases.get(peer);
-    if (said === undefined) throw new AppError("peer_unreachable", { peer });
-    return said ?? new Promise(() => undefined);
+    const statuses = this.databases.get(peer);
+    if (statuses === undefined) throw new AppError("peer_unreachable", { peer });
+    return statuses ?? new Promise(() => undefined);
   }
 
-  async #judge(peer: string, cfgs: readonly EngineCfg[]): Promise<readonly EngineFault[]> {
+  async #validateConfigs(peer: string, cfgs: readonly EngineCfg[]): Promise<readonly EngineOptionsError[]> {
     if (!this.alive.has(peer)) throw new AppError("peer_unreachable", { peer });
     return cfgs
       .filter(({ cfg }) => "bogus" in cfg)
@@ -213,17 +217,22 @@ export class Orchestrator {
       status: () => registry.status(),
       logins: this.logins,
       split: () => null,
-      engines: new EngineAnswers({
-        reports: { of: (peer) => this.#report(peer), judge: (peer, cfgs) => this.#judge(peer, cfgs) },
+      engines: new EngineStatusCollector({
+        reports: {
+          of: (peer) => this.#report(peer),
+          validate: (peer, cfgs) => this.#validateConfigs(peer, cfgs),
+        },
         clock,
       }),
       databaseBackups: {
         of: async (peers) => this.backups.filter(({ peer }) => peers.includes(peer)),
         survey: async (peers) => ({
-          backups: this.backups.filter(({ peer }) => peers.includes(peer) && !this.untold.has(peer)),
-          silent: peers.filter((peer) => this.untold.has(peer)),
+          backups: this.backups.filter(
+            ({ peer }) => peers.includes(peer) && !this.unresponsiveBackupPeers.has(peer),
+          ),
+          silent: peers.filter((peer) => this.unresponsiveBackupPeers.has(peer)),
         }),
-        told: new Map(),
+        statuses: new Map(),
       },
     };
     return { commands: commandsOver(registry, this.logins), queries, registry, bootstrap, clock, log };

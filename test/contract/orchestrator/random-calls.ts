@@ -4,7 +4,7 @@ import { expect } from "vitest";
 
 import type { Prng } from "#shared/lib/prng.ts";
 
-import type { Said } from "./orchestrator.ts";
+import type { OrchestratorResponse } from "./orchestrator.ts";
 
 // Random orchestrator API calls, and the invariants of the state that clients can read.
 
@@ -20,7 +20,7 @@ export interface Call {
 
 /** The API docs, which list each call's errors in addition to the generic ones. */
 const PAGE = readFileSync(new URL("../../../docs/api/orchestrator.md", import.meta.url), "utf8");
-const REFUSALS: ReadonlyMap<string, readonly (string | undefined)[]> = new Map(
+const DOCUMENTED_ERRORS: ReadonlyMap<string, readonly (string | undefined)[]> = new Map(
   [...PAGE.matchAll(/^\| `([A-Z]+) ([^`]+)` \|([^|\n]*\|[^|\n]*)\|$/gm)].map(([, method, path, errors]) => [
     `${method} ${path}`,
     [...(errors ?? "").matchAll(/`(\w+)`/g)].map(([, name]) => name),
@@ -37,10 +37,10 @@ export const READS = [
   "version/diff",
   "sharding/cfg",
 ] as const;
-export type Seen = Readonly<Record<(typeof READS)[number], Said>>;
+export type ObservedState = Readonly<Record<(typeof READS)[number], OrchestratorResponse>>;
 
 /** Returns a random API call, biased towards replica sets that exist in `seen`. */
-export function randomCall(prng: Prng, seen: Seen): Call {
+export function randomCall(prng: Prng, seen: ObservedState): Call {
   const uuid = `uuid-${1 + prng.below(4)}`;
   const sets = Object.keys(seen.replicaset.json.data as object);
   const fresh = prng.pick(["a", "b"]);
@@ -106,15 +106,15 @@ type Nodes = Readonly<
 >;
 
 /** Asserts the invariants that client-visible state must always satisfy. */
-export function keepsTheRules(seen: Seen): void {
+export function expectInvariants(seen: ObservedState): void {
   const zones = (seen.zone.json.data as { readonly id: number }[]).map(({ id }) => id);
   const nodes = seen["registry/node"].json.data as Nodes;
   const sets = Object.values(seen.replicaset.json.data as Record<string, Nodes>);
   const members = sets.flatMap((set) => Object.keys(set));
   for (const { zone } of Object.values(nodes)) expect(zones, "zones of nodes").toContain(zone);
   for (const set of sets) {
-    const masters = Object.values(set).filter(({ master }) => master);
-    expect(masters, "one master, which is not off").toEqual([expect.objectContaining({ off: false })]);
+    const primaries = Object.values(set).filter(({ master }) => master);
+    expect(primaries, "one master, which is not off").toEqual([expect.objectContaining({ off: false })]);
   }
   expect(new Set(members).size, "a node is in one set at most").toBe(members.length);
   expect(Object.keys(nodes), "nodes of sets and routers are registered").toEqual(
@@ -127,12 +127,14 @@ export function pathOf({ route, id = "" }: Call): string {
 }
 
 /** Returns the result names (`ok` or an error) that a call may produce in a healthy cluster. */
-export function namesFor({ method, route }: Call): readonly (string | undefined)[] {
-  return ["ok", "bad_request", "not_found", ...(REFUSALS.get(`${method} ${route}`) ?? [])];
+export function allowedResultNames({ method, route }: Call): readonly (string | undefined)[] {
+  return ["ok", "bad_request", "not_found", ...(DOCUMENTED_ERRORS.get(`${method} ${route}`) ?? [])];
 }
 
 /** Reads all client-visible state through the API. */
-export async function look(get: (path: string) => Promise<Said>): Promise<Seen> {
+export async function readState(
+  get: (path: string) => Promise<OrchestratorResponse>,
+): Promise<ObservedState> {
   const pairs = await Promise.all(READS.map(async (path) => [path, await get(`/api/v1/${path}`)] as const));
-  return Object.fromEntries(pairs) as Seen;
+  return Object.fromEntries(pairs) as ObservedState;
 }

@@ -1,6 +1,6 @@
 import { expect } from "vitest";
 
-import type { Said } from "./orchestrator.ts";
+import type { OrchestratorResponse } from "./orchestrator.ts";
 
 // Walkthrough of every call and error in the Orchestrator API reference, using its sample bodies. Each step depends on
 // the earlier ones.
@@ -37,7 +37,7 @@ const TWO = {
   ],
 };
 const NAMED = { instance_uuid: "uuid-1", hostname_name: "hostname:instance_name" };
-const STRANGER = { replicaset: [{ uuid: "uuid-9", master: true }] };
+const UNREGISTERED_NODE_SET = { replicaset: [{ uuid: "uuid-9", master: true }] };
 
 export const STEPS: readonly Step[] = [
   { call: "POST zone", body: { name: "zone 1" }, data: { id: 1, name: "zone 1" } },
@@ -92,13 +92,18 @@ export const STEPS: readonly Step[] = [
   { call: "POST replicaset", body: { uuid: SET, ...ONE }, data: { replicaset_uuid: SET } },
   { call: "POST replicaset", body: { uuid: SET, ...ONE }, gives: "replicaset_exists" },
   { call: "POST replicaset", body: { replicaset: [] }, gives: "replicaset_empty" },
-  { call: "POST replicaset", body: STRANGER, gives: "node_not_registered" },
+  { call: "POST replicaset", body: UNREGISTERED_NODE_SET, gives: "node_not_registered" },
   { call: "POST replicaset", body: ONE, gives: "node_in_use" },
   { call: "POST replicaset", body: { uuid: "other", replicaset: [{ uuid: "uuid-3", master: true }] } },
   { call: "PUT replicaset/{replicaset_uuid}", id: SET, body: TWO, data: {} },
   { call: "PUT replicaset/{replicaset_uuid}", id: SET, body: { replicaset: [] }, gives: "replicaset_empty" },
   { call: "PUT replicaset/{replicaset_uuid}", id: "none", body: TWO, gives: "replicaset_not_found" },
-  { call: "PUT replicaset/{replicaset_uuid}", id: SET, body: STRANGER, gives: "node_not_registered" },
+  {
+    call: "PUT replicaset/{replicaset_uuid}",
+    id: SET,
+    body: UNREGISTERED_NODE_SET,
+    gives: "node_not_registered",
+  },
   { call: "PUT replicaset/{replicaset_uuid}", id: "other", body: ONE, gives: "node_in_use" },
   {
     call: "GET replicaset/{replicaset_uuid}",
@@ -190,48 +195,56 @@ const READS = [
 ];
 
 /** Sends a request to one agent's API. */
-export type Ask = (
+export type SendRequest = (
   method: Method,
   path: string,
   body: object | undefined,
   headers: Readonly<Record<string, string>>,
-) => Promise<Pick<Said, "status" | "text" | "json" | "headers">>;
+) => Promise<Pick<OrchestratorResponse, "status" | "text" | "json" | "headers">>;
 
 /** Runs the steps round-robin across agents. `uuids` replace `uuid-1` to `uuid-3` in the samples. */
-export async function walk(agents: readonly Ask[], uuids: readonly string[]): Promise<void> {
-  const real = (text: string): string =>
+export async function runWalkthrough(
+  agents: readonly SendRequest[],
+  uuids: readonly string[],
+): Promise<void> {
+  const substituteUuids = (text: string): string =>
     text.replaceAll(/uuid-([123])/g, (_, n) => uuids[Number(n) - 1] ?? "");
-  const told = <T>(value: T): T => JSON.parse(real(JSON.stringify(value))) as T;
+  const withRealUuids = <T>(value: T): T => JSON.parse(substituteUuids(JSON.stringify(value))) as T;
   let index = "0";
   let turn = 0;
   /** Sends a request to the next agent. Reads pass `min_index` so that they see all earlier writes. */
-  const send: Ask = async (method, path, body, headers) => {
-    const ask = agents[(turn += 1) % agents.length] as Ask;
-    const answer = await ask(
+  const send: SendRequest = async (method, path, body, headers) => {
+    const sendToAgent = agents[(turn += 1) % agents.length] as SendRequest;
+    const response = await sendToAgent(
       method,
       `/api/v1/${path}${method === "GET" ? `?min_index=${index}` : ""}`,
       body,
       headers,
     );
-    index = (answer.headers["x-muster-index"] as string | undefined) ?? index;
-    return answer;
+    index = (response.headers["x-muster-index"] as string | undefined) ?? index;
+    return response;
   };
   const form = { "content-type": "application/x-www-form-urlencoded" };
-  const look = async (): Promise<readonly string[]> => {
-    const answers = await Promise.all(READS.map((path) => send("GET", path, undefined, {})));
-    return answers.map(({ text }) => text);
+  const readState = async (): Promise<readonly string[]> => {
+    const responses = await Promise.all(READS.map((path) => send("GET", path, undefined, {})));
+    return responses.map(({ text }) => text);
   };
 
   for (const { call, id = "", body, gives = "ok", data } of STEPS) {
     const [method, route] = call.split(" ") as [Method, string];
     const what = `${call} ${id} ${JSON.stringify(body)}`;
-    const before = gives === "ok" ? null : await look();
-    const { status, json } = await send(method, route.replace(/\{\w+\}/, real(id)), body && told(body), form);
+    const before = gives === "ok" ? null : await readState();
+    const { status, json } = await send(
+      method,
+      route.replace(/\{\w+\}/, substituteUuids(id)),
+      body && withRealUuids(body),
+      form,
+    );
     expect(json?.error, what).toMatchObject({ message: gives });
     expect([json.status, status === 200], what).toEqual([gives === "ok", gives === "ok"]);
-    if (before !== null) expect(await look(), `${what} changes nothing`).toEqual(before);
+    if (before !== null) expect(await readState(), `${what} changes nothing`).toEqual(before);
     if (data === undefined) continue;
     if (JSON.stringify(data) === "{}") expect(json.data, what).toEqual({});
-    else expect(json.data, what).toMatchObject(told(data) as object);
+    else expect(json.data, what).toMatchObject(withRealUuids(data) as object);
   }
 }

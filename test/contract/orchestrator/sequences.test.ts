@@ -2,8 +2,16 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { Prng } from "#shared/lib/prng.ts";
 
-import { Orchestrator, type Said } from "./orchestrator.ts";
-import { keepsTheRules, look, namesFor, pathOf, randomCall, READS, type Call } from "./random-calls.ts";
+import { OrchestratorFixture, type OrchestratorResponse } from "./orchestrator.ts";
+import {
+  expectInvariants,
+  readState,
+  allowedResultNames,
+  pathOf,
+  randomCall,
+  READS,
+  type Call,
+} from "./random-calls.ts";
 
 // Sends small batches of random HTTP calls and checks the invariants of docs/api/orchestrator.md: one primary per
 // replica set, a node in at most one set, no deleted zone with nodes, rejected calls change nothing and return a
@@ -15,15 +23,15 @@ const one = process.env["SIM_SEED"];
 const seeds = one === undefined ? Array.from({ length: 12 }, (_, i) => i + 1) : [Number(one)];
 const ROUNDS = 70;
 
-let api: Orchestrator;
+let api: OrchestratorFixture;
 beforeEach(async () => {
-  api = await Orchestrator.start();
+  api = await OrchestratorFixture.start();
   await api.raiseLevel();
 });
 afterEach(() => api.close());
 
-const send = (call: Call): Promise<Said> => api.call(call.method, pathOf(call), call.body);
-const get = (path: string): Promise<Said> => api.call("GET", path);
+const send = (call: Call): Promise<OrchestratorResponse> => api.call(call.method, pathOf(call), call.body);
+const get = (path: string): Promise<OrchestratorResponse> => api.call("GET", path);
 
 test.each(seeds)("invariants hold under random concurrent calls (SIM_SEED=%i)", async (seed) => {
   const prng = new Prng(seed);
@@ -32,20 +40,20 @@ test.each(seeds)("invariants hold under random concurrent calls (SIM_SEED=%i)", 
     const body = { uuid: `uuid-${n}`, uri: `tnt${n}:3301`, zone_id: 1 };
     await send({ method: "POST", route: "registry/node", body });
   }
-  let before = await look(get);
+  let before = await readState(get);
   let done = 0;
   for (let round = 0; round < ROUNDS; round += 1) {
     const calls = Array.from({ length: 1 + prng.below(3) }, () => randomCall(prng, before));
-    const answers = await Promise.all(calls.map(send));
-    const after = await look(get);
+    const responses = await Promise.all(calls.map(send));
+    const after = await readState(get);
     const what = JSON.stringify(calls);
-    for (const [i, { status, json }] of answers.entries()) {
+    for (const [i, { status, json }] of responses.entries()) {
       if (status === 200) done += 1;
-      const call = calls[i] ?? demandCall();
-      expect(namesFor(call), `${call.method} ${call.route}`).toContain(json.error.message);
+      const call = calls[i] ?? throwMissingCall();
+      expect(allowedResultNames(call), `${call.method} ${call.route}`).toContain(json.error.message);
     }
-    keepsTheRules(after);
-    const refused = answers.every(({ status }) => status !== 200);
+    expectInvariants(after);
+    const refused = responses.every(({ status }) => status !== 200);
     for (const path of READS) {
       const [old, now] = [before[path], after[path]];
       if (refused) expect(now.text, `${what} was refused`).toBe(old.text);
@@ -53,13 +61,13 @@ test.each(seeds)("invariants hold under random concurrent calls (SIM_SEED=%i)", 
       if (now.text !== old.text)
         expect(now.headers["etag"], `${path} after ${what}`).not.toBe(old.headers["etag"]);
     }
-    const applied = answers.filter(({ status, json }) => status === 200 && json.data.version !== undefined);
+    const applied = responses.filter(({ status, json }) => status === 200 && json.data.version !== undefined);
     expect(after.version.json.data.version).toBe(before.version.json.data.version + applied.length);
     before = after;
   }
   expect(done).toBeGreaterThan(ROUNDS / 4);
 });
 
-function demandCall(): never {
+function throwMissingCall(): never {
   throw new Error("an answer without a call");
 }

@@ -1,12 +1,12 @@
 import { afterEach, beforeEach, expect, test } from "vitest";
 
-import { Orchestrator } from "./orchestrator.ts";
+import { OrchestratorFixture } from "./orchestrator.ts";
 
 // Ansible playbooks send values that come from variables as strings, so the API must coerce them.
 
-let api: Orchestrator;
+let api: OrchestratorFixture;
 beforeEach(async () => {
-  api = await Orchestrator.start();
+  api = await OrchestratorFixture.start();
   await api.raiseLevel();
 });
 afterEach(() => api.close());

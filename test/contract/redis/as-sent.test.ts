@@ -3,7 +3,7 @@ import { gzipSync } from "node:zlib";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { ADMIN, basic, FakeApi, seedFacts } from "#test/support/fake-api.ts";
-import { issue } from "#test/support/certificates.ts";
+import { issueTestCertificate } from "#test/support/certificates.ts";
 
 // Requests as templates, scripts and older clients send them.
 
@@ -43,8 +43,8 @@ describe("before there is a cluster", () => {
       max_retries: null,
       retry_time: "",
     };
-    const answer = await send("POST", "/v1/bootstrap/create_cluster", nothing);
-    expect([answer.statusCode, answer.body]).toEqual([200, ""]);
+    const response = await send("POST", "/v1/bootstrap/create_cluster", nothing);
+    expect([response.statusCode, response.body]).toEqual([200, ""]);
     const [plain, templated] = [new FakeApi(), api];
     await plain.app.inject({ method: "POST", url: "/v1/bootstrap/create_cluster", payload: CREATE });
     expect(templated.bootstrap.started).toEqual(plain.bootstrap.started);
@@ -52,8 +52,8 @@ describe("before there is a cluster", () => {
   });
 
   test("still rejects an invalid value", async () => {
-    const answer = await send("POST", "/v1/bootstrap/create_cluster", { ...CREATE, max_retries: "many" });
-    expect(answer.json()).toMatchObject({
+    const response = await send("POST", "/v1/bootstrap/create_cluster", { ...CREATE, max_retries: "many" });
+    expect(response.json()).toMatchObject({
       error_code: "config_error",
       error_details: { field: "max_retries" },
     });
@@ -61,8 +61,8 @@ describe("before there is a cluster", () => {
 
   test("an unknown action returns 404 and lists the valid ones", async () => {
     for (const path of ["create_clustr", "validate/join", "validate"]) {
-      const answer = await send("POST", `/v1/bootstrap/${path}`, CREATE);
-      expect([answer.statusCode, answer.json<{ description: string }>().description]).toEqual([
+      const response = await send("POST", `/v1/bootstrap/${path}`, CREATE);
+      expect([response.statusCode, response.json<{ description: string }>().description]).toEqual([
         404,
         `the bootstrap action ${path.split("/").at(-1)} does not exist; there are create_cluster, join_cluster, recover_cluster`,
       ]);
@@ -96,15 +96,15 @@ describe("before there is a cluster", () => {
   });
 
   test("reports the position of a JSON error without quoting the body", async () => {
-    const answer = await send("POST", "/v1/bootstrap/create_cluster", '{"password": "hidden",\n "a": }');
-    expect(answer.json<{ description: string }>().description).toBe(
+    const response = await send("POST", "/v1/bootstrap/create_cluster", '{"password": "hidden",\n "a": }');
+    expect(response.json<{ description: string }>().description).toBe(
       "body: must be valid JSON; the first mistake is in line 2, column 7",
     );
   });
 
   test("rejects a number that would lose precision", async () => {
-    const answer = await send("POST", "/v1/bootstrap/create_cluster", '{"more": 12345678901234567891}');
-    expect(answer.json<{ description: string }>().description).toContain("12345678901234567891");
+    const response = await send("POST", "/v1/bootstrap/create_cluster", '{"more": 12345678901234567891}');
+    expect(response.json<{ description: string }>().description).toContain("12345678901234567891");
   });
 });
 
@@ -131,19 +131,19 @@ describe("in a cluster", () => {
   });
 
   test("a truncated certificate does not replace a valid one", async () => {
-    const { certificate } = await issue({ name: "root", ca: true });
+    const { certificate } = await issueTestCertificate({ name: "root", ca: true });
     expect((await send("PUT", "/v1/cluster", { mtls_trusted_ca: certificate })).statusCode).toBe(200);
     const lines = certificate.trim().split("\n");
     const cut = [...lines.slice(0, 4), ...lines.slice(-1)].join("\n");
-    const answer = await send("PUT", "/v1/cluster", { mtls_trusted_ca: cut });
-    expect(answer.json()).toMatchObject({ error_code: "invalid_certificate" });
+    const response = await send("PUT", "/v1/cluster", { mtls_trusted_ca: cut });
+    expect(response.json()).toMatchObject({ error_code: "invalid_certificate" });
     expect(api.registry.state.cluster?.trustedCa).toBe(certificate);
   });
 
   test("a wrong address set while a node was down can be corrected", async () => {
     const peer = await api.addMember();
     await api.registry.submit({ type: "member.configure", peer, addr: "10.9.9.9" }, { by: "admin" });
-    api.membership.hear({ peer, name: "host-2", facts: seedFacts(), apiUrls: [], meshAddrs: [] });
+    api.membership.receive({ peer, name: "host-2", facts: seedFacts(), apiUrls: [], meshAddrs: [] });
     const put = async (addr: string) => (await send("PUT", "/v1/nodes/2", { addr })).statusCode;
     expect([await put("10.8.8.8"), await put("172.16.50.122"), await put("10.0.3.1")]).toEqual([
       406, 200, 406,

@@ -10,7 +10,7 @@ import { ADMIN, FakeApi, seedFacts, SELF_PEER, VIEWER } from "#test/support/fake
 
 const SIZE = 1_073_741_824;
 /** The "Example JSON body" for POST /v1/bdbs in the vendor's reference ("Database requests"). */
-const SMALLEST = { name: "test-database", type: "redis", memory_size: SIZE };
+const MINIMAL_BDB = { name: "test-database", type: "redis", memory_size: SIZE };
 
 let api: FakeApi;
 let other: string;
@@ -18,24 +18,24 @@ beforeEach(async () => {
   api = new FakeApi();
   await api.createCluster();
   other = await api.addMember();
-  await must({ type: "member.activate", peer: other });
-  for (const to of [2, 3]) await must({ type: "level.raise", to });
-  for (const peer of [SELF_PEER, other]) hear(peer);
+  await submitOk({ type: "member.activate", peer: other });
+  for (const to of [2, 3]) await submitOk({ type: "level.raise", to });
+  for (const peer of [SELF_PEER, other]) reportHost(peer);
 });
 afterEach(async () => {
   await api[Symbol.asyncDispose]();
 });
 
-async function must(command: Command): Promise<void> {
+async function submitOk(command: Command): Promise<void> {
   const { result } = await api.registry.submit(command, { by: "agent" });
   expect(result, command.type).toMatchObject({ ok: true });
 }
 
 /** Simulates a report from a host that has Redis installed and free memory. */
-function hear(peer: string, more: object = {}): void {
+function reportHost(peer: string, more: object = {}): void {
   const facts = seedFacts();
   facts.live.memory_free = 8 * SIZE;
-  api.membership.hear({
+  api.membership.receive({
     peer,
     name: peer,
     facts,
@@ -52,53 +52,56 @@ async function call(
   payload?: object,
   headers = ADMIN,
 ) {
-  const answer = await api.app.inject({
+  const response = await api.app.inject({
     method,
     url,
     headers,
     ...(payload === undefined ? {} : { payload }),
   });
-  return { status: answer.statusCode, json: answer.json() };
+  return { status: response.statusCode, json: response.json() };
 }
 
 const post = (body: object, query = "") => call("POST", `/v1/bdbs${query}`, body);
 
 /** Emulates the hosts and the leader: creates the requested replica set and finishes the job. */
-async function carryOut(uid: number, nodes = ["a"]): Promise<void> {
+async function completeCreation(uid: number, nodes = ["a"]): Promise<void> {
   const job = [...api.registry.state.jobs.values()].at(-1);
   const [step] = job?.ops[0]?.steps ?? [];
   const order = (
     step as { order: { set: { replicaset: string; name: string; memory: number; cfg: object } } }
   ).order;
-  await must({ type: "zone.create", name: `zone ${uid}` });
+  await submitOk({ type: "zone.create", name: `zone ${uid}` });
   const { set } = order;
   for (const [i, uuid] of nodes.entries()) {
     const peer = [SELF_PEER, other][i] ?? "";
-    await must({ type: "member.update", peer, engines: [{ uuid, name: set.name, engine: "redis" }] });
+    await submitOk({ type: "member.update", peer, engines: [{ uuid, name: set.name, engine: "redis" }] });
     const cfg = { ...set.cfg, maxmemory: set.memory };
     const user = "default:old";
-    await must({ type: "node.register", uuid, zone_id: 1, uri: `10.0.0.${i + 1}:20000`, cfg, user });
+    await submitOk({ type: "node.register", uuid, zone_id: 1, uri: `10.0.0.${i + 1}:20000`, cfg, user });
   }
   const members = nodes.map((uuid, i) => ({ uuid, master: i === 0 }));
   const { replicaset: uuid, name } = set;
-  await must({ type: "replicaset.create", uuid, uid, name, port: 10_000, nodes: members });
-  await must({ type: "config.apply_set", uuid });
-  await end(job?.id ?? 0);
+  await submitOk({ type: "replicaset.create", uuid, uid, name, port: 10_000, nodes: members });
+  await submitOk({ type: "config.apply_set", uuid });
+  await finishJob(job?.id ?? 0);
 }
 
-async function end(id: number, error: Refusal | null = null): Promise<void> {
+async function finishJob(id: number, error: Refusal | null = null): Promise<void> {
   const turn = api.registry.state.jobs.get(id)?.turn ?? 0;
   const step = error === null ? ({ do: "answer", result: {} } as const) : ({ do: "fail", error } as const);
-  await must({ type: "job.plans", plans: [{ id, turn, steps: [step], log: [] }], expect: [] });
+  await submitOk({ type: "job.plans", plans: [{ id, turn, steps: [step], log: [] }], expect: [] });
 }
 
-const FULL: Refusal = { kind: "change_refused", facts: { what: "make it", reason: "no port is free" } };
+const NO_FREE_PORT: Refusal = {
+  kind: "change_refused",
+  facts: { what: "make it", reason: "no port is free" },
+};
 
 describe("POST /v1/bdbs", () => {
   test("returns a pending database, which GET later reports as active", async () => {
-    const made = await post(SMALLEST);
+    const made = await post(MINIMAL_BDB);
     const known = {
-      ...SMALLEST,
+      ...MINIMAL_BDB,
       uid: 1,
       status: "pending",
       action_uid: "1",
@@ -121,36 +124,36 @@ describe("POST /v1/bdbs", () => {
     expect([made.status, made.json]).toEqual([200, known]);
     expect((await call("GET", "/v1/bdbs/1")).json).toEqual(known);
     expect((await call("GET", "/v1/bdbs")).json).toEqual([known]);
-    await carryOut(1);
+    await completeCreation(1);
     const { action_uid: _, ...rest } = known;
     const endpoints = [{ ...known.endpoints[0], port: 10_000 }];
     const active = { ...rest, status: "active", port: 10_000, endpoints };
     expect((await call("GET", "/v1/bdbs/1")).json).toEqual(active);
     expect((await call("GET", "/v1/actions/1")).json).toMatchObject({ status: "completed", progress: "100" });
-    expect((await post({ ...SMALLEST, name: "another" })).json.uid).toBe(2);
+    expect((await post({ ...MINIMAL_BDB, name: "another" })).json.uid).toBe(2);
   });
 
   test("a database in `safe` mode reports the effective persistence", async () => {
-    await post({ ...SMALLEST, data_persistence: "disabled" });
-    await carryOut(1, ["a", "b"]);
+    await post({ ...MINIMAL_BDB, data_persistence: "disabled" });
+    await completeCreation(1, ["a", "b"]);
     const [uuid = ""] = api.registry.state.replicaSets.keys();
     const nodes = [{ uuid: "a", master: true }, { uuid: "b" }];
-    await must({ type: "replicaset.update", uuid, nodes, promise: "safe" });
-    await must({ type: "config.apply_set", uuid });
+    await submitOk({ type: "replicaset.update", uuid, nodes, promise: "safe" });
+    await submitOk({ type: "config.apply_set", uuid });
     const durable = { data_persistence: "aof", aof_policy: "appendfsync-always" };
     expect((await call("GET", "/v1/bdbs/1")).json).toMatchObject(durable);
     expect((await call("PUT", "/v1/bdbs/1", { name: "renamed" })).json).toMatchObject(durable);
   });
 
   test("stores the password only encrypted and never returns it", async () => {
-    const made = await post({ ...SMALLEST, authentication_redis_pass: "of-the-script" });
+    const made = await post({ ...MINIMAL_BDB, authentication_redis_pass: "of-the-script" });
     expect(made.status).toBe(200);
     expect(JSON.stringify([made.json, [...api.registry.state.jobs.values()]])).not.toContain("of-the-script");
     const step = api.registry.state.jobs.get(1)?.ops[0]?.steps[0] as unknown as {
       order: { set: { user: { sealed: string } } };
     };
-    const { sealed } = step.order.set.user;
-    expect(Buffer.from(sealed, "base64url").toString()).toBe("default:of-the-script");
+    const { sealed: ciphertext } = step.order.set.user;
+    expect(Buffer.from(ciphertext, "base64url").toString()).toBe("default:of-the-script");
   });
 
   test.each<[object, object, object]>([
@@ -188,7 +191,7 @@ describe("POST /v1/bdbs", () => {
       },
     ],
   ])("applies %j", async (more, order, shown) => {
-    const made = await post({ ...SMALLEST, ...more });
+    const made = await post({ ...MINIMAL_BDB, ...more });
     expect([made.status, made.json]).toEqual([200, expect.objectContaining(shown)]);
     expect(api.registry.state.jobs.get(1)?.ops[0]?.steps[0]).toMatchObject({ order: { set: order } });
   });
@@ -209,7 +212,7 @@ describe("POST /v1/bdbs", () => {
       tls_mode: "disabled",
       authentication_redis_pass: null,
     };
-    expect((await post({ ...SMALLEST, ...more })).status).toBe(200);
+    expect((await post({ ...MINIMAL_BDB, ...more })).status).toBe(200);
   });
 
   test.each<[object, string, number?]>([
@@ -243,34 +246,34 @@ describe("POST /v1/bdbs", () => {
     [{ rack_aware: true }, "not_rack_aware"],
   ])("%j returns %s and creates nothing", async (more, code, status = 406) => {
     for (const query of ["", "?dry_run"]) {
-      const refused = await post({ ...SMALLEST, ...more }, query);
+      const refused = await post({ ...MINIMAL_BDB, ...more }, query);
       expect([refused.status, refused.json.error_code]).toEqual([status, code]);
     }
     expect(api.registry.state.jobs.size).toBe(0);
-    expect((await post(SMALLEST)).json.uid, "no uid is spent").toBe(1);
+    expect((await post(MINIMAL_BDB)).json.uid, "no uid is spent").toBe(1);
   });
 
   test("names the unsuitable hosts if too few can hold a replica", async () => {
-    hear(other, { engines: [] });
-    const refused = await post({ ...SMALLEST, replication: true });
+    reportHost(other, { engines: [] });
+    const refused = await post({ ...MINIMAL_BDB, replication: true });
     expect([refused.status, refused.json.error_code]).toEqual([406, "invalid_replication"]);
     expect(refused.json.description).toContain("host-2 has no redis: install redis-server");
   });
 
   test("rack_aware requires replicas in different racks", async () => {
-    const rack = (peer: string, rack_id: string) => must({ type: "member.configure", peer, rack_id });
+    const rack = (peer: string, rack_id: string) => submitOk({ type: "member.configure", peer, rack_id });
     await rack(SELF_PEER, "r1");
     await rack(other, "r1");
     const third = await api.addMember("12D3KooWThird", "host-3");
-    await must({ type: "member.activate", peer: third });
+    await submitOk({ type: "member.activate", peer: third });
     await rack(third, "r2");
-    await must({ type: "cluster.configure", rack_aware: true });
-    const wish = { ...SMALLEST, rack_aware: true, replication: true };
-    expect((await post({ ...wish, replication: false })).json.error_code).toBe("rack_awareness_violation");
-    expect(await post(wish)).toMatchObject({ status: 406, json: { error_code: "rack_awareness_violation" } });
-    hear(third);
-    expect(await post(wish)).toMatchObject({ status: 200, json: { rack_aware: true } });
-    await carryOut(1, ["a", "b"]);
+    await submitOk({ type: "cluster.configure", rack_aware: true });
+    const spec = { ...MINIMAL_BDB, rack_aware: true, replication: true };
+    expect((await post({ ...spec, replication: false })).json.error_code).toBe("rack_awareness_violation");
+    expect(await post(spec)).toMatchObject({ status: 406, json: { error_code: "rack_awareness_violation" } });
+    reportHost(third);
+    expect(await post(spec)).toMatchObject({ status: 200, json: { rack_aware: true } });
+    await completeCreation(1, ["a", "b"]);
     const placed = (await call("GET", "/v1/bdbs/1")).json;
     expect(placed.rack_aware, "these two were put into one by hand").toBe(false);
     const moved = await call("PUT", "/v1/bdbs/1", { rack_aware: true });
@@ -282,27 +285,27 @@ describe("POST /v1/bdbs", () => {
     api.clock.jumpWall(addedAt - api.clock.now());
     api.membership.views.delete(other);
     const statuses: number[] = [];
-    const ask = (name: string) =>
-      void post({ ...SMALLEST, name, replication: true }).then(({ status }) => statuses.push(status));
-    const untilSaid = (all: readonly number[], everyMs: number) =>
+    const startCreate = (name: string) =>
+      void post({ ...MINIMAL_BDB, name, replication: true }).then(({ status }) => statuses.push(status));
+    const waitForStatuses = (all: readonly number[], everyMs: number) =>
       vi.waitFor(async () => {
         await api.clock.advance(everyMs);
         expect(statuses).toEqual(all);
       });
-    ask("a");
-    await expect(untilSaid([406], 10)).rejects.toThrow();
-    hear(other);
-    await untilSaid([200], 100);
+    startCreate("a");
+    await expect(waitForStatuses([406], 10)).rejects.toThrow();
+    reportHost(other);
+    await waitForStatuses([200], 100);
     api.membership.views.delete(other);
-    ask("b");
-    await untilSaid([200, 406], 5000);
+    startCreate("b");
+    await waitForStatuses([200, 406], 5000);
   });
 
   test("rejects a duplicate uid, name or port", async () => {
-    expect((await post({ ...SMALLEST, uid: 3, port: 12_000 })).json.uid).toBe(3);
-    await carryOut(3);
+    expect((await post({ ...MINIMAL_BDB, uid: 3, port: 12_000 })).json.uid).toBe(3);
+    await completeCreation(3);
     const codes = [{ uid: 3, name: "b" }, {}, { name: "b", port: 10_000 }].map(async (more) => {
-      const { status, json } = await post({ ...SMALLEST, ...more });
+      const { status, json } = await post({ ...MINIMAL_BDB, ...more });
       return `${status} ${json.error_code}`;
     });
     expect(await Promise.all(codes)).toEqual([
@@ -314,15 +317,19 @@ describe("POST /v1/bdbs", () => {
 
   test("a dry run returns the database without creating it", async () => {
     for (const path of ["/v1/bdbs?dry_run", "/v1/bdbs?dry_run=true", "/v1/bdbs/dry-run"]) {
-      const said = await call("POST", path, SMALLEST);
-      expect([said.status, said.json.name, said.json.action_uid]).toEqual([200, SMALLEST.name, undefined]);
+      const reply = await call("POST", path, MINIMAL_BDB);
+      expect([reply.status, reply.json.name, reply.json.action_uid]).toEqual([
+        200,
+        MINIMAL_BDB.name,
+        undefined,
+      ]);
     }
     expect((await call("GET", "/v1/bdbs")).json).toEqual([]);
   });
 
   test("creation-failed is reported until the database is deleted or its name is reused", async () => {
-    await post(SMALLEST);
-    await end(1, FULL);
+    await post(MINIMAL_BDB);
+    await finishJob(1, NO_FREE_PORT);
     expect((await call("GET", "/v1/bdbs/1")).json).toMatchObject({ status: "creation-failed" });
     const failed = { status: "failed", error: "cannot make it: no port is free" };
     expect((await call("GET", "/v1/actions/1")).json).toMatchObject(failed);
@@ -331,9 +338,9 @@ describe("POST /v1/bdbs", () => {
       status: 404,
       json: { error_code: "db_not_found" },
     });
-    await post(SMALLEST);
-    await end(3, FULL);
-    await post(SMALLEST);
+    await post(MINIMAL_BDB);
+    await finishJob(3, NO_FREE_PORT);
+    await post(MINIMAL_BDB);
     expect((await call("GET", "/v1/bdbs?fields=uid,status")).json).toEqual([{ uid: 3, status: "pending" }]);
   });
 });
@@ -343,8 +350,8 @@ describe("PUT /v1/bdbs/{uid}", () => {
   const orders = () => [...api.registry.state.jobs.values()].at(-1)?.ops[0]?.steps ?? [];
 
   beforeEach(async () => {
-    await post({ ...SMALLEST, data_persistence: "disabled" });
-    await carryOut(1);
+    await post({ ...MINIMAL_BDB, data_persistence: "disabled" });
+    await completeCreation(1);
   });
 
   // The "Example JSON body" for PUT in the vendor's reference ("Database requests").
@@ -376,10 +383,10 @@ describe("PUT /v1/bdbs/{uid}", () => {
   });
 
   test("changes name, port, memory limit and eviction policy, except in a dry run", async () => {
-    const wish = { name: "b", port: 12_000, memory_size: SIZE / 4, eviction_policy: "allkeys-lru" };
-    expect(await put(wish, "?dry_run")).toMatchObject({ status: 200, json: { ...wish, status: "active" } });
+    const spec = { name: "b", port: 12_000, memory_size: SIZE / 4, eviction_policy: "allkeys-lru" };
+    expect(await put(spec, "?dry_run")).toMatchObject({ status: 200, json: { ...spec, status: "active" } });
     expect(api.registry.state.jobs.size).toBe(1);
-    expect(await put(wish)).toMatchObject({ status: 200, json: wish });
+    expect(await put(spec)).toMatchObject({ status: 200, json: spec });
     const options = { "maxmemory-policy": "allkeys-lru" };
     const order = { what: "change_database", name: "b", port: 12_000, memory: SIZE / 4, options };
     expect(orders()).toMatchObject([{ order }]);
@@ -420,11 +427,11 @@ describe("PUT /v1/bdbs/{uid}", () => {
 describe("a database", () => {
   test("is listed with its actual settings even if created through another API", async () => {
     const engines = [{ uuid: "db", name: "shop", engine: "redis" as const }];
-    await must({ type: "member.update", peer: other, engines });
-    await must({ type: "zone.create", name: "a" });
+    await submitOk({ type: "member.update", peer: other, engines });
+    await submitOk({ type: "zone.create", name: "a" });
     const cfg = { maxmemory: "100mb", appendonly: false };
-    await must({ type: "node.register", uuid: "db", zone_id: 1, uri: "10.0.0.2:6379", cfg });
-    await must({ type: "replicaset.create", uuid: "set", nodes: [{ uuid: "db", master: true }] });
+    await submitOk({ type: "node.register", uuid: "db", zone_id: 1, uri: "10.0.0.2:6379", cfg });
+    await submitOk({ type: "replicaset.create", uuid: "set", nodes: [{ uuid: "db", master: true }] });
     const [shown, ...others] = (await call("GET", "/v1/bdbs")).json;
     expect(others).toEqual([]);
     expect(shown).toMatchObject({
@@ -439,20 +446,20 @@ describe("a database", () => {
   });
 
   test("lists the addresses of its proxy hosts, preferring external ones", async () => {
-    await post(SMALLEST);
-    await carryOut(1);
-    await must({ type: "member.configure", peer: SELF_PEER, external_addrs: ["192.0.2.1"] });
+    await post(MINIMAL_BDB);
+    await completeCreation(1);
+    await submitOk({ type: "member.configure", peer: SELF_PEER, external_addrs: ["192.0.2.1"] });
     const addresses = async () => (await call("GET", "/v1/bdbs/1")).json.endpoints[0].addr;
     expect(await addresses()).toEqual(["192.0.2.1", "10.0.0.1"]);
-    hear(other, { closedPorts: [{ port: 10_000, reason: "another program has it" }] });
+    reportHost(other, { closedPorts: [{ port: 10_000, reason: "another program has it" }] });
     expect(await addresses()).toEqual(["192.0.2.1"]);
   });
 
   test("returns 409 for DELETE while a job is running on it", async () => {
-    await post(SMALLEST);
+    await post(MINIMAL_BDB);
     const busy = { status: 409, json: { error_code: "busy" } };
     expect(await call("DELETE", "/v1/bdbs/1")).toMatchObject(busy);
-    await carryOut(1);
+    await completeCreation(1);
     expect(await call("DELETE", "/v1/bdbs/1")).toEqual({ status: 200, json: {} });
     expect((await call("GET", "/v1/bdbs/1")).json).toMatchObject({
       status: "delete-pending",
@@ -460,45 +467,45 @@ describe("a database", () => {
     });
     expect(await call("DELETE", "/v1/bdbs/1")).toMatchObject(busy);
     const [uuid = ""] = api.registry.state.replicaSets.keys();
-    await must({ type: "replicaset.delete", uuid });
+    await submitOk({ type: "replicaset.delete", uuid });
     expect((await call("GET", "/v1/bdbs/1")).json).toMatchObject({ status: "delete-pending" });
     // The database is deleted even if its final backup fails.
-    const outcome = { ok: false as const, error: FULL };
-    await must({ type: "job.report", id: 2, turn: 1, task: 0, log: [], outcome });
-    await end(2);
+    const outcome = { ok: false as const, error: NO_FREE_PORT };
+    await submitOk({ type: "job.report", id: 2, turn: 1, task: 0, log: [], outcome });
+    await finishJob(2);
     expect((await call("GET", "/v1/bdbs/1")).status).toBe(404);
   });
 
   test("reserves its name during creation, so a retry creates no duplicate", async () => {
-    await post(SMALLEST);
-    expect(await post(SMALLEST)).toMatchObject({ status: 409, json: { error_code: "db_name_exists" } });
+    await post(MINIMAL_BDB);
+    expect(await post(MINIMAL_BDB)).toMatchObject({ status: 409, json: { error_code: "db_name_exists" } });
   });
 
   test("availability returns 200 while it accepts writes, otherwise 503", async () => {
-    const look = () =>
+    const getAvailability = () =>
       call("GET", "/v1/bdbs/1/availability?extend_check=lag&availability_lag_tolerance_ms=100");
-    expect(await look()).toMatchObject({ status: 404, json: { error_code: "db_not_found" } });
-    await post(SMALLEST);
-    expect(await look()).toMatchObject({ status: 503, json: { error_code: "bdb_unavailable" } });
-    await carryOut(1);
-    expect((await look()).status).toBe(503);
+    expect(await getAvailability()).toMatchObject({ status: 404, json: { error_code: "db_not_found" } });
+    await post(MINIMAL_BDB);
+    expect(await getAvailability()).toMatchObject({ status: 503, json: { error_code: "bdb_unavailable" } });
+    await completeCreation(1);
+    expect((await getAvailability()).status).toBe(503);
     const [replicaset = ""] = api.registry.state.replicaSets.keys();
-    await must({ type: "master.grant", replicaset, term: 0, node: "a", position: null, version: 1 });
+    await submitOk({ type: "master.grant", replicaset, term: 0, node: "a", position: null, version: 1 });
     const { term = 0 } = api.registry.state.masters.get(replicaset) ?? {};
-    await must({ type: "master.writes", replicaset, term });
-    expect(await look()).toEqual({ status: 200, json: {} });
+    await submitOk({ type: "master.writes", replicaset, term });
+    expect(await getAvailability()).toEqual({ status: 200, json: {} });
     const here = () => call("GET", "/v1/local/bdbs/1/endpoint/availability");
     expect(await here()).toEqual({ status: 200, json: {} });
-    hear(SELF_PEER, { closedPorts: [{ port: 10_000, reason: "another program has it" }] });
+    reportHost(SELF_PEER, { closedPorts: [{ port: 10_000, reason: "another program has it" }] });
     expect(await here()).toMatchObject({ status: 503, json: { error_code: "bdb_endpoint_unavailable" } });
     api.registry.quorum = false;
-    expect(await look()).toMatchObject({ status: 503, json: { error_code: "no_quorum" } });
+    expect(await getAvailability()).toMatchObject({ status: 503, json: { error_code: "no_quorum" } });
   });
 
   test("stats come from the primary and are averaged over its uptime", async () => {
-    await post(SMALLEST);
+    await post(MINIMAL_BDB);
     expect(await call("GET", "/v1/bdbs/stats/1")).toMatchObject({ json: { error_code: "bdb_not_active" } });
-    await carryOut(1);
+    await completeCreation(1);
     expect(await call("GET", "/v1/bdbs/stats/1")).toMatchObject({ json: { error_code: "bdb_unavailable" } });
     const counts = {
       keys: 3,
@@ -540,7 +547,7 @@ describe("a database", () => {
 });
 
 test("/v1/actions exposes database jobs", async () => {
-  await post(SMALLEST);
+  await post(MINIMAL_BDB);
   const action = {
     action_uid: "1",
     name: "SMCreateBDB",
@@ -563,9 +570,9 @@ test("/v1/modules is empty", async () => {
 
 test("viewers can read but not write", async () => {
   await api.addViewer();
-  await post(SMALLEST);
+  await post(MINIMAL_BDB);
   for (const path of ["/v1/bdbs", "/v1/bdbs/1", "/v1/actions/1", "/v1/modules", "/v1/bdbs/stats/last"])
     expect((await call("GET", path, undefined, VIEWER)).status).toBe(200);
-  expect((await call("POST", "/v1/bdbs", SMALLEST, VIEWER)).status).toBe(403);
+  expect((await call("POST", "/v1/bdbs", MINIMAL_BDB, VIEWER)).status).toBe(403);
   expect((await call("DELETE", "/v1/bdbs/1", undefined, VIEWER)).status).toBe(403);
 });

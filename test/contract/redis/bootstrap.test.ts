@@ -23,15 +23,15 @@ describe("GET /v1/bootstrap", () => {
     async (path) => {
       await api.createCluster();
       api.bootstrap.uid = 3;
-      const answer = await get(path, ADMIN);
-      expect(answer.statusCode).toBe(200);
+      const response = await get(path, ADMIN);
+      expect(response.statusCode).toBe(200);
       const addresses = [
         { address: "172.16.50.122", format: "ipv4", if_name: "eth0", private: true },
         { address: "10.0.3.1", format: "ipv4", if_name: "lxcbr0", private: true },
         { address: "172.17.0.1", format: "ipv4", if_name: "docker0", private: true },
         { address: "2001:db8:0:f101::1", format: "ipv6", if_name: "eth0", private: false },
       ];
-      expect(answer.json()).toEqual({
+      expect(response.json()).toEqual({
         bootstrap_status: {
           start_time: "2014-08-29T11:19:49Z",
           end_time: "2014-08-29T11:19:49Z",
@@ -63,8 +63,8 @@ describe("GET /v1/bootstrap", () => {
   );
 
   test("omits the uid before bootstrap, and omits unknown sizes", async () => {
-    const folder = api.inventory.facts.live.storage.find(({ kind }) => kind === "ephemeral");
-    if (folder !== undefined) folder.size = null;
+    const directory = api.inventory.facts.live.storage.find(({ kind }) => kind === "ephemeral");
+    if (directory !== undefined) directory.size = null;
     const info = (await get("/v1/bootstrap")).json().local_node_info;
     expect(info).not.toHaveProperty("uid");
     expect(info).not.toHaveProperty("ephemeral_storage_size");
@@ -84,10 +84,10 @@ describe("GET /v1/bootstrap", () => {
     ["recovering_cluster", { name: "running", action: "recover_cluster", ...at }],
     ["error", { name: "error", action: "join_cluster", ...at, endedAt: SEED_TIME, failure }],
   ];
-  test.each(STATES)("reports the state %s", async (word, state) => {
+  test.each(STATES)("reports the state %s", async (bootstrapStatus, state) => {
     api.bootstrap.state = state;
-    const answer = await get("/v1/bootstrap");
-    expect(answer.json().bootstrap_status.state).toBe(word);
+    const response = await get("/v1/bootstrap");
+    expect(response.json().bootstrap_status.state).toBe(bootstrapStatus);
   });
 
   test("an error carries its code and its details", async () => {
@@ -141,14 +141,15 @@ describe("GET /v1/bootstrap", () => {
       code: "config_error",
       details: { message: "a member still answers", field: "action" },
     } as const;
-    const TOLD = {
+    const ERROR_STATUS = {
       state: "error",
       start_time: "2014-08-29T11:20:49Z",
       end_time: "2014-08-29T11:20:50Z",
       error_code: "config_error",
       error_details: refused.details,
     };
-    const word = async (): Promise<unknown> => (await get("/v1/bootstrap", ADMIN)).json().bootstrap_status;
+    const bootstrapStatus = async (): Promise<unknown> =>
+      (await get("/v1/bootstrap", ADMIN)).json().bootstrap_status;
 
     beforeEach(async () => {
       await api.createCluster();
@@ -164,21 +165,21 @@ describe("GET /v1/bootstrap", () => {
     });
 
     test("reports the error for an hour", async () => {
-      expect(await word()).toEqual(TOLD);
+      expect(await bootstrapStatus()).toEqual(ERROR_STATUS);
       api.clock.jumpWall(3_599_999);
-      expect(await word()).toEqual(TOLD);
+      expect(await bootstrapStatus()).toEqual(ERROR_STATUS);
     });
 
     test("reports completed after an hour if the cluster has a leader", async () => {
       api.clock.jumpWall(3_600_000);
-      expect(await word()).toMatchObject({ state: "completed", end_time: "2014-08-29T11:19:49Z" });
+      expect(await bootstrapStatus()).toMatchObject({ state: "completed", end_time: "2014-08-29T11:19:49Z" });
       api.registry.quorum = false;
-      expect(await word()).toEqual(TOLD);
+      expect(await bootstrapStatus()).toEqual(ERROR_STATUS);
     });
 
     test("a new attempt replaces the error", async () => {
       api.bootstrap.state = { name: "running", action: "recover_cluster", attempt: 3, startedAt: SEED_TIME };
-      expect(await word()).toMatchObject({ state: "recovering_cluster" });
+      expect(await bootstrapStatus()).toMatchObject({ state: "recovering_cluster" });
     });
   });
 
@@ -224,7 +225,7 @@ describe("GET /v1/bootstrap", () => {
   });
 
   test("HEAD returns 200 without a body", async () => {
-    const answer = await api.app.inject({ method: "HEAD", url: "/v1/bootstrap" });
-    expect([answer.statusCode, answer.body]).toEqual([200, ""]);
+    const response = await api.app.inject({ method: "HEAD", url: "/v1/bootstrap" });
+    expect([response.statusCode, response.body]).toEqual([200, ""]);
   });
 });

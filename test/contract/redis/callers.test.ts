@@ -2,7 +2,7 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { ADMIN, FakeApi, VIEWER } from "#test/support/fake-api.ts";
 
-import { SMALLEST } from "./requests.ts";
+import { MINIMAL_REQUEST } from "./requests.ts";
 
 let api: FakeApi;
 beforeEach(() => {
@@ -17,11 +17,11 @@ function post(path: string, payload: object | string, headers: Record<string, st
 }
 
 describe("bootstrap access control", () => {
-  function from(remoteAddress: string, allow: FakeApi) {
+  function createClusterFrom(remoteAddress: string, allow: FakeApi) {
     return allow.app.inject({
       method: "POST",
       url: "/v1/bootstrap/create_cluster",
-      payload: SMALLEST,
+      payload: MINIMAL_REQUEST,
       remoteAddress,
     });
   }
@@ -37,13 +37,13 @@ describe("bootstrap access control", () => {
     ["2001:db8::1", 403],
     ["fe80::1%eth0", 403],
   ])("from %s: %i", async (address, status) => {
-    expect((await from(address, api)).statusCode).toBe(status);
+    expect((await createClusterFrom(address, api)).statusCode).toBe(status);
   });
 
   test("the error for a remote client names bootstrap.allow_from", async () => {
-    const answer = await from("10.0.0.1", api);
-    expect(answer.json().error_code).toBe("forbidden");
-    expect(answer.json().description).toContain("bootstrap.allow_from");
+    const response = await createClusterFrom("10.0.0.1", api);
+    expect(response.json().error_code).toBe("forbidden");
+    expect(response.json().description).toContain("bootstrap.allow_from");
   });
 
   test.each([
@@ -65,24 +65,24 @@ describe("bootstrap access control", () => {
       ],
     });
     await using _ = allowing;
-    expect((await from(address, allowing)).statusCode).toBe(status);
+    expect((await createClusterFrom(address, allowing)).statusCode).toBe(status);
   });
 
   test("bootstrap.callers=socket rejects even loopback POSTs but allows GET", async () => {
     await using closed = new FakeApi({ bootstrapSocketOnly: true });
     for (const path of ["create_cluster", "join_cluster", "validate/create_cluster"]) {
       const url = `/v1/bootstrap/${path}`;
-      const answer = await closed.app.inject({ method: "POST", url, payload: SMALLEST });
-      expect([answer.statusCode, answer.json().error_code]).toEqual([403, "forbidden"]);
-      expect(answer.json().description).toContain("unix socket");
+      const response = await closed.app.inject({ method: "POST", url, payload: MINIMAL_REQUEST });
+      expect([response.statusCode, response.json().error_code]).toEqual([403, "forbidden"]);
+      expect(response.json().description).toContain("unix socket");
     }
     expect(closed.bootstrap.started).toEqual([]);
     expect((await closed.app.inject({ method: "GET", url: "/v1/bootstrap" })).statusCode).toBe(200);
   });
 
   test("any client can read the status before a cluster exists", async () => {
-    const answer = await api.app.inject({ method: "GET", url: "/v1/bootstrap", remoteAddress: "10.0.0.1" });
-    expect(answer.statusCode).toBe(200);
+    const response = await api.app.inject({ method: "GET", url: "/v1/bootstrap", remoteAddress: "10.0.0.1" });
+    expect(response.statusCode).toBe(200);
   });
 
   test.each([
@@ -105,8 +105,8 @@ describe("bootstrap access control", () => {
     ["by a name that leads here", { origin: "http://evil.example", host: "evil.example" }],
   ])("rejects a cross-site request from a local browser: %s", async (_how, page) => {
     const headers = { ...page, "content-type": "text/plain" };
-    const answer = await post("/v1/bootstrap/create_cluster", JSON.stringify(SMALLEST), headers);
-    expect([answer.statusCode, answer.json().error_code]).toEqual([403, "forbidden"]);
+    const response = await post("/v1/bootstrap/create_cluster", JSON.stringify(MINIMAL_REQUEST), headers);
+    expect([response.statusCode, response.json().error_code]).toEqual([403, "forbidden"]);
     expect(api.bootstrap.started).toEqual([]);
   });
 
@@ -119,13 +119,13 @@ describe("bootstrap access control", () => {
     ["10.1.2.3", "database.example", 200],
   ])("a request from %s with Host %s gets %i", async (remoteAddress, host, status) => {
     await using called = new FakeApi({ bootstrapAllowFrom: [{ address: "10.1.0.0", prefixLength: 16 }] });
-    const answer = await called.app.inject({
+    const response = await called.app.inject({
       method: "POST",
       url: "/v1/bootstrap/create_cluster",
-      payload: SMALLEST,
+      payload: MINIMAL_REQUEST,
       headers: { host },
       remoteAddress,
     });
-    expect(answer.statusCode).toBe(status);
+    expect(response.statusCode).toBe(status);
   });
 });

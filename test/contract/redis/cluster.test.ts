@@ -3,7 +3,7 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { POLICY_DEFAULT } from "#shared/registry/records/cluster.ts";
 import { ADMIN, FakeApi, VIEWER } from "#test/support/fake-api.ts";
 
-import { CREATE } from "./requests.ts";
+import { CREATE_REQUEST } from "./requests.ts";
 
 // Tests the Redis Enterprise cluster, policy, license and schema routes that clients use after bootstrap.
 
@@ -25,10 +25,10 @@ function put(url: string, payload: object, headers: Record<string, string> = ADM
 }
 
 const CA = "-----BEGIN CERTIFICATE-----\nMAMC\nAQE=\n-----END CERTIFICATE-----\n";
-const LICENSE = CREATE.license;
+const LICENSE = CREATE_REQUEST.license;
 
 describe("/v1/cluster", () => {
-  const SHOWN = {
+  const DEFAULT_CLUSTER = {
     name: "my.cluster",
     created_time: "2023-11-14T22:13:20Z",
     rack_aware: false,
@@ -41,30 +41,33 @@ describe("/v1/cluster", () => {
   };
 
   test("GET returns the cluster's settings", async () => {
-    const answer = await get("/v1/cluster");
-    expect([answer.statusCode, answer.json()]).toEqual([200, SHOWN]);
+    const response = await get("/v1/cluster");
+    expect([response.statusCode, response.json()]).toEqual([200, DEFAULT_CLUSTER]);
   });
 
   test("PUT updates supported fields, ignores others and returns the cluster", async () => {
     const dns_suffixes = [{ name: "db.example", cluster_default: true }];
     const changes = { mtls_trusted_ca: CA, dns_suffixes };
-    const answer = await put("/v1/cluster", {
+    const response = await put("/v1/cluster", {
       ...changes,
       name: "my.cluster",
       email_alerts: true,
       cm_port: 1,
     });
-    expect([answer.statusCode, answer.json()]).toEqual([200, { ...SHOWN, ...changes }]);
-    expect((await get("/v1/cluster")).json()).toEqual({ ...SHOWN, ...changes });
-    expect((await put("/v1/cluster", { mtls_trusted_ca: "" })).json()).toEqual({ ...SHOWN, dns_suffixes });
+    expect([response.statusCode, response.json()]).toEqual([200, { ...DEFAULT_CLUSTER, ...changes }]);
+    expect((await get("/v1/cluster")).json()).toEqual({ ...DEFAULT_CLUSTER, ...changes });
+    expect((await put("/v1/cluster", { mtls_trusted_ca: "" })).json()).toEqual({
+      ...DEFAULT_CLUSTER,
+      dns_suffixes,
+    });
   });
 
   test("password_min_length is stored and enforced for new passwords", async () => {
     const user = { email: "eve", password: "seven77" };
     const create = () => api.app.inject({ method: "POST", url: "/v1/users", payload: user, headers: ADMIN });
     await api.registry.submit({ type: "level.raise", to: 2 }, { by: "agent" });
-    const answer = await put("/v1/cluster", { password_min_length: 8 });
-    expect([answer.statusCode, answer.json().password_min_length]).toEqual([200, 8]);
+    const response = await put("/v1/cluster", { password_min_length: 8 });
+    expect([response.statusCode, response.json().password_min_length]).toEqual([200, 8]);
     const refused = await create();
     expect([refused.statusCode, refused.json().error_details]).toMatchObject([
       400,
@@ -79,15 +82,15 @@ describe("/v1/cluster", () => {
     expect(changed.statusCode).toBe(400);
     expect((await put("/v1/cluster", { password_min_length: 7 })).statusCode).toBe(200);
     expect((await create()).statusCode).toBe(200);
-    expect((await put("/v1/cluster", { password_min_length: 1 })).json()).toEqual(SHOWN);
+    expect((await put("/v1/cluster", { password_min_length: 1 })).json()).toEqual(DEFAULT_CLUSTER);
   });
 
   test("with older agents, password_min_length returns 503 unless unchanged", async () => {
     for (const path of ["/v1/cluster", "/v1/cluster?dry_run"]) {
-      const answer = await put(path, { password_min_length: 8 });
-      expect([answer.statusCode, answer.json().error_code]).toEqual([503, "upgrade_required"]);
+      const response = await put(path, { password_min_length: 8 });
+      expect([response.statusCode, response.json().error_code]).toEqual([503, "upgrade_required"]);
     }
-    expect((await put("/v1/cluster", SHOWN)).statusCode).toBe(200);
+    expect((await put("/v1/cluster", DEFAULT_CLUSTER)).statusCode).toBe(200);
   });
 
   test.each([
@@ -104,18 +107,18 @@ describe("/v1/cluster", () => {
       field,
     ]);
     const taken = await put("/v1/cluster", { [field]: same });
-    expect([taken.statusCode, taken.json()]).toEqual([200, SHOWN]);
+    expect([taken.statusCode, taken.json()]).toEqual([200, DEFAULT_CLUSTER]);
   });
 
   test.each(["dry_run", "dry_run=true", "dry_run=1"])(
     "?%s returns the result without applying it",
     async (query) => {
       const before = api.registry.state.index;
-      const answer = await put(`/v1/cluster?${query}`, { mtls_trusted_ca: CA });
-      expect([answer.statusCode, answer.json().mtls_trusted_ca]).toEqual([200, CA]);
+      const response = await put(`/v1/cluster?${query}`, { mtls_trusted_ca: CA });
+      expect([response.statusCode, response.json().mtls_trusted_ca]).toEqual([200, CA]);
       const refused = await put(`/v1/cluster?${query}`, { rack_aware: true });
       expect([refused.statusCode, refused.json().error_code]).toEqual([406, "change_refused"]);
-      expect((await get("/v1/cluster")).json()).toEqual(SHOWN);
+      expect((await get("/v1/cluster")).json()).toEqual(DEFAULT_CLUSTER);
       expect(api.registry.state.index).toBe(before);
     },
   );
@@ -137,10 +140,10 @@ describe("/v1/cluster", () => {
     ],
     ["a text behind it", { mtls_trusted_ca: `${CA}x` }, "invalid_certificate", "mtls_trusted_ca"],
   ])("%s: 406", async (_what, body, code, field) => {
-    const answer = await put("/v1/cluster", body);
-    expect([answer.statusCode, answer.json().error_code]).toEqual([406, code]);
-    expect(answer.json().error_details.field).toBe(field);
-    expect((await get("/v1/cluster")).json()).toEqual(SHOWN);
+    const response = await put("/v1/cluster", body);
+    expect([response.statusCode, response.json().error_code]).toEqual([406, code]);
+    expect(response.json().error_details.field).toBe(field);
+    expect((await get("/v1/cluster")).json()).toEqual(DEFAULT_CLUSTER);
   });
 
   test.each([
@@ -148,8 +151,8 @@ describe("/v1/cluster", () => {
     ["mtls_trusted_ca", 1],
     ["dns_suffixes", {}],
   ])("%s of %j: 400", async (field, value) => {
-    const answer = await put("/v1/cluster", { [field]: value });
-    expect([answer.statusCode, answer.json().error_details.field]).toEqual([400, field]);
+    const response = await put("/v1/cluster", { [field]: value });
+    expect([response.statusCode, response.json().error_details.field]).toEqual([400, field]);
   });
 });
 
@@ -157,8 +160,8 @@ describe("/v1/cluster/policy", () => {
   test("GET returns the policy and PUT updates the given fields", async () => {
     const before = { rack_aware: false, ...POLICY_DEFAULT };
     expect((await get("/v1/cluster/policy")).json()).toEqual(before);
-    const answer = await put("/v1/cluster/policy", { default_shards_placement: "dense", unknown: 1 });
-    expect([answer.statusCode, answer.json()]).toEqual([
+    const response = await put("/v1/cluster/policy", { default_shards_placement: "dense", unknown: 1 });
+    expect([response.statusCode, response.json()]).toEqual([
       200,
       { ...before, default_shards_placement: "dense" },
     ]);
@@ -191,8 +194,8 @@ describe("/v1/cluster/policy", () => {
     ["default_sharded_proxy_policy", "none"],
     ["shards_overbooking", 1],
   ])("%s of %j: 400", async (field, value) => {
-    const answer = await put("/v1/cluster/policy", { [field]: value });
-    expect([answer.statusCode, answer.json().error_details.field]).toEqual([400, field]);
+    const response = await put("/v1/cluster/policy", { [field]: value });
+    expect([response.statusCode, response.json().error_details.field]).toEqual([400, field]);
   });
 
   test("a stale If-Match returns 412", async () => {
@@ -228,22 +231,22 @@ describe("/v1/license", () => {
 
   test("an invalid license returns 406 and keeps the old one", async () => {
     await put("/v1/license", { license: LICENSE });
-    const answer = await put("/v1/license", { license: "abc" });
-    expect([answer.statusCode, answer.json().error_code]).toEqual([406, "invalid_license"]);
-    expect(answer.json().error_details.violation).toBe("bad_format");
+    const response = await put("/v1/license", { license: "abc" });
+    expect([response.statusCode, response.json().error_code]).toEqual([406, "invalid_license"]);
+    expect(response.json().error_details.violation).toBe("bad_format");
     expect((await get("/v1/license")).json().license).toBe(LICENSE);
   });
 
   test("an empty string removes the license", async () => {
     await put("/v1/license", { license: LICENSE });
-    const answer = await put("/v1/license", { license: "" });
-    expect([answer.statusCode, answer.body]).toEqual([200, ""]);
+    const response = await put("/v1/license", { license: "" });
+    expect([response.statusCode, response.body]).toEqual([200, ""]);
     expect((await get("/v1/license")).statusCode).toBe(404);
   });
 
   test.each([{}, { license: 1 }])("%j: 400", async (body) => {
-    const answer = await put("/v1/license", body);
-    expect([answer.statusCode, answer.json().error_details.field]).toEqual([400, "license"]);
+    const response = await put("/v1/license", body);
+    expect([response.statusCode, response.json().error_details.field]).toEqual([400, "license"]);
   });
 });
 
@@ -274,8 +277,8 @@ describe("/v1/jsonschema", () => {
   });
 
   test.each(["shard", "__proto__", "constructor"])("returns 406 for the unknown object %s", async (name) => {
-    const answer = await get(`/v1/jsonschema?object=${name}`);
-    expect([answer.statusCode, answer.json().error_code]).toEqual([406, "unknown_object"]);
+    const response = await get(`/v1/jsonschema?object=${name}`);
+    expect([response.statusCode, response.json().error_code]).toEqual([406, "unknown_object"]);
   });
 });
 
@@ -289,14 +292,14 @@ describe("access control", () => {
       expect([path, (await get(path, {})).statusCode]).toEqual([path, 401]);
     }
     for (const path of paths) {
-      const answer = await put(path, { license: LICENSE }, VIEWER);
-      expect([path, answer.statusCode, answer.json().error_code]).toEqual([path, 403, "forbidden"]);
+      const response = await put(path, { license: LICENSE }, VIEWER);
+      expect([path, response.statusCode, response.json().error_code]).toEqual([path, 403, "forbidden"]);
     }
     api.registry.quorum = false;
     for (const path of paths) {
       expect((await get(path)).statusCode).toBe(200);
-      const answer = await put(path, { license: LICENSE });
-      expect([path, answer.statusCode, answer.json().error_code]).toEqual([path, 503, "quorum_lost"]);
+      const response = await put(path, { license: LICENSE });
+      expect([path, response.statusCode, response.json().error_code]).toEqual([path, 503, "quorum_lost"]);
     }
   });
 
@@ -312,8 +315,8 @@ describe("access control", () => {
       "/v1/license",
     ];
     for (const url of [...paths, "/v1/users", "/v1/jsonschema", "/v1/local/node/master_healthcheck"]) {
-      const answer = await idle.app.inject({ method: "GET", url });
-      expect([url, answer.statusCode, answer.json().error_code]).toEqual([url, 503, "not_in_cluster"]);
+      const response = await idle.app.inject({ method: "GET", url });
+      expect([url, response.statusCode, response.json().error_code]).toEqual([url, 503, "not_in_cluster"]);
     }
   });
 });

@@ -3,7 +3,7 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 import type { Command } from "#shared/registry/commands.ts";
 import { ADMIN, FakeApi, seedFacts, VIEWER } from "#test/support/fake-api.ts";
-import { wantInstance } from "#test/support/instances.ts";
+import { makeInstanceSpec } from "#test/support/instances.ts";
 
 // Tests members as Redis Enterprise nodes, which clients query after bootstrap. Source: "calls that clients make next"
 // in the `redis-bootstrap` fact sheet.
@@ -32,13 +32,13 @@ async function activate(): Promise<void> {
 }
 
 /** Simulates a gossip report from the second host, which has twice the memory. */
-function hear(): void {
+function reportOtherHost(): void {
   const facts = seedFacts();
   facts.static.memory_total *= 2;
-  api.membership.hear({ peer: other, name: "host-2", facts, apiUrls: [], meshAddrs: [] });
+  api.membership.receive({ peer: other, name: "host-2", facts, apiUrls: [], meshAddrs: [] });
 }
 
-function lose(): void {
+function markOtherHostDead(): void {
   api.membership.views.set(other, { ...api.membership.view(other), liveness: "dead" });
 }
 
@@ -79,9 +79,9 @@ const OWN = {
 describe("GET /v1/nodes", () => {
   test("lists all members by uid with their details", async () => {
     await activate();
-    hear();
-    const answer = await get("/v1/nodes");
-    expect([answer.statusCode, answer.json()]).toEqual([
+    reportOtherHost();
+    const response = await get("/v1/nodes");
+    expect([response.statusCode, response.json()]).toEqual([
       200,
       [OWN, { ...OWN, uid: 2, total_memory: 2 * OWN.total_memory }],
     ]);
@@ -93,8 +93,8 @@ describe("GET /v1/nodes", () => {
 
   test.each(["9", "x", "01", "1.0", "-1"])("the uid %s returns 404 node_not_found", async (uid) => {
     for (const path of [`/v1/nodes/${uid}`, `/v1/nodes/${uid}/status`, `/v1/nodes/check/${uid}`]) {
-      const answer = await get(path);
-      expect([answer.statusCode, answer.json().error_code]).toEqual([404, "node_not_found"]);
+      const response = await get(path);
+      expect([response.statusCode, response.json().error_code]).toEqual([404, "node_not_found"]);
     }
     expect((await put(`/v1/nodes/${uid}`, {})).json().error_code).toBe("node_not_found");
   });
@@ -111,11 +111,11 @@ describe("GET /v1/nodes", () => {
     expect(await status()).toBe("provisioning");
     await activate();
     expect(await status()).toBe("down");
-    hear();
+    reportOtherHost();
     expect(await status()).toBe("active");
-    lose();
+    markOtherHostDead();
     expect(await status()).toBe("down");
-    hear();
+    reportOtherHost();
     await api.registry.submit({ type: "member.set_failed", peer: other, failed: true }, { by: "agent" });
     expect(await status()).toBe("down");
   });
@@ -137,8 +137,8 @@ describe("PUT /v1/nodes/{uid}", () => {
       rack_id: "r1",
       second_rack_id: "s1",
     };
-    const answer = await put("/v1/nodes/1", { ...changes, recovery_path: "/r", unknown: 1 });
-    expect([answer.statusCode, answer.json()]).toEqual([200, { ...OWN, ...changes }]);
+    const response = await put("/v1/nodes/1", { ...changes, recovery_path: "/r", unknown: 1 });
+    expect([response.statusCode, response.json()]).toEqual([200, { ...OWN, ...changes }]);
     expect((await get("/v1/nodes/1")).json()).toEqual({ ...OWN, ...changes });
   });
 
@@ -152,12 +152,12 @@ describe("PUT /v1/nodes/{uid}", () => {
 
   test("addr can be changed only while the node is down", async () => {
     await activate();
-    hear();
+    reportOtherHost();
     const online = await put("/v1/nodes/2", { addr: "10.0.0.22" });
     expect([online.statusCode, online.json().error_code]).toEqual([406, "node_not_offline"]);
     expect(online.json().error_details.field).toBe("addr");
     expect((await put("/v1/nodes/2", { addr: "10.0.0.1" })).statusCode).toBe(200);
-    lose();
+    markOtherHostDead();
     expect((await put("/v1/nodes/2", { addr: "10.0.0.22" })).json().addr).toBe("10.0.0.22");
   });
 
@@ -177,8 +177,8 @@ describe("PUT /v1/nodes/{uid}", () => {
     ["rack_id", 1],
     ["second_rack_id", "1a"],
   ])("%s of %j: 400", async (field, value) => {
-    const answer = await put("/v1/nodes/1", { [field]: value });
-    expect([answer.statusCode, answer.json().error_code, answer.json().error_details.field]).toEqual([
+    const response = await put("/v1/nodes/1", { [field]: value });
+    expect([response.statusCode, response.json().error_code, response.json().error_details.field]).toEqual([
       400,
       "config_error",
       field,
@@ -188,8 +188,8 @@ describe("PUT /v1/nodes/{uid}", () => {
   test.each(["::", "::1", "1::", "1:2:3:4:5:6:7:8", "::ffff:1.2.3.4", "64:ff9b::192.0.2.33", "0.0.0.0"])(
     "accepts the address %s",
     async (address) => {
-      const answer = await put("/v1/nodes/1", { external_addr: [address] });
-      expect(answer.json().external_addr).toEqual([address]);
+      const response = await put("/v1/nodes/1", { external_addr: [address] });
+      expect(response.json().external_addr).toEqual([address]);
     },
   );
 
@@ -218,14 +218,14 @@ describe("GET /v1/nodes/status", () => {
   };
 
   test("returns a map by uid, with role `master` for the leader", async () => {
-    const answer = await get("/v1/nodes/status");
-    expect(answer.json()["1"]).toEqual(OWN_STATUS);
-    expect(answer.json()["2"]).toMatchObject({
+    const response = await get("/v1/nodes/status");
+    expect(response.json()["1"]).toEqual(OWN_STATUS);
+    expect(response.json()["2"]).toMatchObject({
       hostname: "host-2",
       role: "slave",
       node_status: "provisioning",
     });
-    expect(Object.keys(answer.json())).toEqual(["1", "2"]);
+    expect(Object.keys(response.json())).toEqual(["1", "2"]);
   });
 
   test("/v1/nodes/{uid}/status returns one node's status", async () => {
@@ -246,27 +246,27 @@ describe("checks", () => {
       ],
     });
     await activate();
-    hear();
-    const well = {
+    reportOtherHost();
+    const healthy = {
       cluster_test_result: true,
       nodes: [
         { node_uid: "1", result: true },
         { node_uid: "2", result: true },
       ],
     };
-    expect((await get("/v1/cluster/check")).json()).toEqual(well);
+    expect((await get("/v1/cluster/check")).json()).toEqual(healthy);
     api.registry.quorum = false;
     const leaderless = (await get("/v1/cluster/check")).json();
-    expect(leaderless).toMatchObject({ ...well, cluster_test_result: false });
+    expect(leaderless).toMatchObject({ ...healthy, cluster_test_result: false });
     expect(leaderless.error).toContain("no leader");
     api.registry.quorum = true;
-    lose();
+    markOtherHostDead();
     expect((await get("/v1/cluster/check")).json().cluster_test_result).toBe(false);
   });
 
   test("the cluster check ignores a joining host that has died", async () => {
-    hear();
-    lose();
+    reportOtherHost();
+    markOtherHostDead();
     const nodes = [{ node_uid: "1", result: true }];
     expect((await get("/v1/cluster/check")).json()).toEqual({ cluster_test_result: true, nodes });
   });
@@ -313,7 +313,7 @@ describe("POST /v1/nodes/{uid}/actions/{action}", () => {
   test("remove is rejected while the node has instances", async () => {
     await activate();
     await api.registry.submit({ type: "level.raise", to: 2 }, { by: "agent" });
-    const instance = { ...wantInstance(1), nics: [], host: other };
+    const instance = { ...makeInstanceSpec(1), nics: [], host: other };
     await api.registry.submit({ type: "instance.create", ...instance }, { by: "admin" });
     const refused = await act("remove");
     expect([refused.statusCode, refused.json().error_code]).toEqual([406, "change_refused"]);

@@ -3,7 +3,7 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { AppError } from "#shared/errors/app-error.ts";
 import { ADMIN, FakeApi } from "#test/support/fake-api.ts";
 
-import { SMALLEST } from "./requests.ts";
+import { MINIMAL_REQUEST } from "./requests.ts";
 
 let api: FakeApi;
 beforeEach(() => {
@@ -50,8 +50,8 @@ describe("unsupported routes and generic errors", () => {
     expect((await send()).statusCode).toBe(503);
     await api.createCluster();
     expect((await send()).statusCode).toBe(401);
-    const answer = await send(ADMIN);
-    expect([answer.statusCode, answer.json()]).toEqual([
+    const response = await send(ADMIN);
+    expect([response.statusCode, response.json()]).toEqual([
       501,
       { error_code: "not_supported", description: expect.stringMatching(/: ./) },
     ]);
@@ -64,8 +64,8 @@ describe("unsupported routes and generic errors", () => {
       "GET, HEAD",
       "method_not_allowed",
     ]);
-    const look = await get("/v1/bootstrap/create_cluster");
-    expect([look.statusCode, look.headers["allow"]]).toEqual([405, "POST"]);
+    const wrongMethod = await get("/v1/bootstrap/create_cluster");
+    expect([wrongMethod.statusCode, wrongMethod.headers["allow"]]).toEqual([405, "POST"]);
   });
 
   test("non-validation errors have a code and a description", async () => {
@@ -76,9 +76,9 @@ describe("unsupported routes and generic errors", () => {
     ];
     for (const error of kinds) {
       api.bootstrap.start = () => Promise.reject(error);
-      const answer = await post("/v1/bootstrap/create_cluster", SMALLEST);
-      expect(answer.json()).toEqual({ error_code: error.kind, description: error.message });
-      expect(answer.headers["retry-after"]).toBe(answer.statusCode === 503 ? "1" : undefined);
+      const response = await post("/v1/bootstrap/create_cluster", MINIMAL_REQUEST);
+      expect(response.json()).toEqual({ error_code: error.kind, description: error.message });
+      expect(response.headers["retry-after"]).toBe(response.statusCode === 503 ? "1" : undefined);
     }
   });
 });

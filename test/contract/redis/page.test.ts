@@ -2,7 +2,7 @@ import { readFileSync } from "node:fs";
 
 import { describe, expect, test } from "vitest";
 
-import { OWN_CODES } from "#agent/api/dialects/redis/errors.ts";
+import { REDIS_ERROR_CODES } from "#agent/api/dialects/redis/errors.ts";
 import { ActionView } from "#agent/api/dialects/redis/bdb-actions.ts";
 import { BdbStats } from "#agent/api/dialects/redis/bdb-stats.ts";
 import { BdbView } from "#agent/api/dialects/redis/bdb-view.ts";
@@ -15,7 +15,7 @@ import { PolicyView } from "#agent/api/dialects/redis/policy.ts";
 import { BootstrapBody } from "#agent/api/dialects/redis/schemas.ts";
 import { UserView } from "#agent/api/dialects/redis/users.ts";
 import { BOOTSTRAP_ERROR_CODES } from "#shared/bootstrap/machine.ts";
-import { PROMISED_ERRORS } from "#test/contract/promised-errors.ts";
+import { STABLE_ERROR_CODES } from "#test/contract/promised-errors.ts";
 import { FakeApi } from "#test/support/fake-api.ts";
 
 // Checks that docs/api/redis.md lists every route, request field, and error code not in api/COMMON.md.
@@ -30,7 +30,7 @@ function section(heading: string): string {
 }
 
 /** Returns the inline code spans of a Markdown text, ignoring fenced blocks. */
-function named(text: string): string[] {
+function codeSpans(text: string): string[] {
   return [...text.replaceAll(/^```.*?^```/gms, "").matchAll(/`([^`]+)`/g)].map(([, name = ""]) => name);
 }
 
@@ -52,7 +52,7 @@ function fieldsOf(schema: Node, prefix = ""): string[] {
 }
 
 /** Errors that the Redis Enterprise API never returns: agent-to-agent errors and those of other APIs. */
-const ELSEWHERE = [
+const UNREACHABLE_ERRORS = [
   "request_expired",
   "unknown_command",
   "peer_unreachable",
@@ -85,15 +85,15 @@ describe("docs/api/redis.md", () => {
     });
     await api.app.ready();
     const rows = [...section("Coverage").matchAll(/^\| (`.+`) \| ([A-Z ]+) \|$/gm)];
-    const promised = rows.flatMap(([, paths = "", methods = ""]) =>
-      named(paths).flatMap((path) => methods.split(" ").map((method) => `${method} /v1/${path}`)),
+    const documented = rows.flatMap(([, paths = "", methods = ""]) =>
+      codeSpans(paths).flatMap((path) => methods.split(" ").map((method) => `${method} /v1/${path}`)),
     );
-    expect(promised.toSorted()).toEqual(routes.toSorted());
+    expect(documented.toSorted()).toEqual(routes.toSorted());
   });
 
   test("lists exactly the bootstrap request's fields", () => {
-    const promised = rowsOf("The request").flatMap(named);
-    expect(promised.toSorted()).toEqual(fieldsOf(BootstrapBody as Node).toSorted());
+    const documented = rowsOf("The request").flatMap(codeSpans);
+    expect(documented.toSorted()).toEqual(fieldsOf(BootstrapBody as Node).toSorted());
   });
 
   test("response fields are all in the served OpenAPI document", async () => {
@@ -117,7 +117,7 @@ describe("docs/api/redis.md", () => {
   });
 
   test("lists every bootstrap error code with a remedy", () => {
-    expect(rowsOf("Bootstrap errors").flatMap(named)).toEqual([...BOOTSTRAP_ERROR_CODES]);
+    expect(rowsOf("Bootstrap errors").flatMap(codeSpans)).toEqual([...BOOTSTRAP_ERROR_CODES]);
     const rows = section("Bootstrap errors").match(/^\| `\w+` \|[^|]*\|$/gm) ?? [];
     expect(rows).toHaveLength(BOOTSTRAP_ERROR_CODES.length);
     for (const row of rows) expect(row.split("|").at(-2)?.trim(), row).not.toBe("");
@@ -126,21 +126,24 @@ describe("docs/api/redis.md", () => {
   test("lists every error code with its status", () => {
     const rows = [...section("Errors").matchAll(/^\| ((?:`\w+`(?:, )?)+) \| (\d+) \|/gm)];
     const listed = rows.flatMap(([, codes = "", status]) =>
-      named(codes).map((code) => `${code} ${String(status)}`),
+      codeSpans(codes).map((code) => `${code} ${String(status)}`),
     );
     // The Redis Enterprise API reports `bad_request` as `config_error`.
     const common = [...COMMON.matchAll(/^\| \d+ \| `(\w+)` \| (\d+) \|/gm)]
-      .filter(([, kind = ""]) => kind in PROMISED_ERRORS && ![...ELSEWHERE, "bad_request"].includes(kind))
+      .filter(
+        ([, kind = ""]) =>
+          kind in STABLE_ERROR_CODES && ![...UNREACHABLE_ERRORS, "bad_request"].includes(kind),
+      )
       .map(([, kind, status]) => `${kind} ${status}`);
-    const rehearsed = rowsOf("Bootstrap errors")
-      .flatMap(named)
+    const dryRunCodes = rowsOf("Bootstrap errors")
+      .flatMap(codeSpans)
       .filter((code) => !["config_error", "internal_error"].includes(code))
       .map((code) => `${code} 406`);
-    const promised = [...listed, ...common, ...rehearsed];
-    const given = Object.entries(PROMISED_ERRORS)
-      .filter(([kind]) => !ELSEWHERE.includes(kind))
+    const documented = [...listed, ...common, ...dryRunCodes];
+    const given = Object.entries(STABLE_ERROR_CODES)
+      .filter(([kind]) => !UNREACHABLE_ERRORS.includes(kind))
       .map(([, [, , , status, code]]) => `${code} ${status}`);
-    const own = OWN_CODES.map(([code, status]) => `${code} ${status}`);
-    expect(promised.toSorted()).toEqual([...new Set([...given, ...own])].toSorted());
+    const own = REDIS_ERROR_CODES.map(([code, status]) => `${code} ${status}`);
+    expect(documented.toSorted()).toEqual([...new Set([...given, ...own])].toSorted());
   });
 });

@@ -31,7 +31,7 @@ function post(url: string, payload: object, headers: Record<string, string> = {}
 const stateOf = async (headers: Record<string, string> = {}): Promise<string> =>
   (await get("/v1/bootstrap", headers)).json().bootstrap_status.state as string;
 
-function set(name: "running" | "error", action: "create_cluster" | "join_cluster"): void {
+function setBootstrapState(name: "running" | "error", action: "create_cluster" | "join_cluster"): void {
   const failure = { code: "connect_error", details: { message: "nobody there" } } as const;
   const state: BootstrapState =
     name === "running" ? { name, action, ...at } : { name, action, ...ended, failure };
@@ -46,7 +46,7 @@ describe("a template that polls without credentials", () => {
     // The body must be empty: for any JSON object, `jq -r .error_code` prints something, if only `null`.
     expect([started.statusCode, started.body]).toEqual([200, ""]);
     expect(await stateOf()).toBe("initiated");
-    set("running", "create_cluster");
+    setBootstrapState("running", "create_cluster");
     expect(await stateOf()).toBe("creating_cluster");
     await api.createCluster();
     expect((await get("/v1/bootstrap")).statusCode).toBe(401);
@@ -56,7 +56,7 @@ describe("a template that polls without credentials", () => {
   test("can retry a join that failed because it started too early", async () => {
     const body = { action: "join_cluster", cluster: { nodes: ["10.0.0.1"] }, credentials: USER };
     expect((await post("/v1/bootstrap/join_cluster", body)).statusCode).toBe(200);
-    set("error", "join_cluster");
+    setBootstrapState("error", "join_cluster");
     expect(await stateOf()).toBe("error");
     const again = await post("/v1/bootstrap/join_cluster", body);
     expect([again.statusCode, again.body]).toEqual([200, ""]);
@@ -89,7 +89,7 @@ describe("an Ansible role that always sends credentials", () => {
       license: "",
     };
     expect((await post("/v1/bootstrap/create_cluster", body, LOGIN)).statusCode).toBe(200);
-    set("running", "create_cluster");
+    setBootstrapState("running", "create_cluster");
     expect(await stateOf(LOGIN)).toBe("creating_cluster");
     await api.createCluster();
     expect(await stateOf(LOGIN)).toBe("completed");
@@ -130,8 +130,8 @@ describe("post-bootstrap scripts", () => {
   test("shard and ACL routes return 404", async () => {
     await api.createCluster();
     for (const url of ["/v1/shards", "/v1/redis_acls"]) {
-      const answer = await get(url, LOGIN);
-      expect([url, answer.statusCode, answer.json().error_code]).toEqual([url, 404, "not_found"]);
+      const response = await get(url, LOGIN);
+      expect([url, response.statusCode, response.json().error_code]).toEqual([url, 404, "not_found"]);
       expect((await post(url, {}, LOGIN)).statusCode).toBe(404);
     }
   });

@@ -3,7 +3,7 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import type { BootstrapRequest } from "#shared/bootstrap/config.ts";
 import { FakeApi } from "#test/support/fake-api.ts";
 
-import { SMALLEST } from "./requests.ts";
+import { MINIMAL_REQUEST } from "./requests.ts";
 
 // Checks that each bootstrap request field is used, rejected or ignored as docs/api/redis.md specifies.
 
@@ -17,7 +17,7 @@ afterEach(async () => {
 
 /** Returns the minimal bootstrap request with `value` set at the dotted `path`. */
 function withField(path: string, value: unknown): object {
-  const body = structuredClone(SMALLEST) as Record<string, unknown>;
+  const body = structuredClone(MINIMAL_REQUEST) as Record<string, unknown>;
   const steps = path.split(".");
   const last = steps.pop() ?? "";
   let object = body;
@@ -39,7 +39,7 @@ const SUFFIX = {
 };
 
 /** Field path, input value, and the expected part of the internal bootstrap request. */
-const READ: readonly (readonly [path: string, value: unknown, gets: object])[] = [
+const ACCEPTED: readonly (readonly [path: string, value: unknown, gets: object])[] = [
   ["cluster.name", "my.cluster", { clusterName: "my.cluster" }],
   ["cnm_https_port", 19_443, { apiPort: 19_443 }],
   ["max_retries", 3, { maxRetries: 3 }],
@@ -98,7 +98,7 @@ const IGNORED: readonly (readonly [path: string, value: unknown])[] = [
 ];
 
 /** Request fields with a value of the wrong type or out of range. */
-const WRONG: readonly (readonly [path: string, value: unknown, field?: string])[] = [
+const INVALID: readonly (readonly [path: string, value: unknown, field?: string])[] = [
   ["action", 1],
   ["action", "destroy_cluster"],
   ["cluster", "c"],
@@ -178,26 +178,30 @@ const WRONG: readonly (readonly [path: string, value: unknown, field?: string])[
 ];
 
 describe("bootstrap request fields", () => {
-  test.each(READ)("%s = %j is passed to the bootstrap", async (path, value, gets) => {
-    const answer = await post(withField(path, value));
-    expect([answer.statusCode, answer.body]).toEqual([200, ""]);
+  test.each(ACCEPTED)("%s = %j is passed to the bootstrap", async (path, value, gets) => {
+    const response = await post(withField(path, value));
+    expect([response.statusCode, response.body]).toEqual([200, ""]);
     expect(api.bootstrap.started[0]?.request).toMatchObject(gets);
   });
 
   test.each(IGNORED)("%s = %j is ignored", async (path, value) => {
-    expect((await post(SMALLEST)).statusCode).toBe(200);
+    expect((await post(MINIMAL_REQUEST)).statusCode).toBe(200);
     api.bootstrap.state = { name: "idle" };
     expect((await post(withField(path, value))).statusCode).toBe(200);
     const [plain, more] = api.bootstrap.started;
     expect(more).toEqual(plain);
   });
 
-  const wrong = WRONG.map(([path, value, field = path]) => ({ path, value, field }));
+  const wrong = INVALID.map(([path, value, field = path]) => ({ path, value, field }));
   test.each(wrong)("$path = $value is rejected with the field's name", async ({ path, value, field }) => {
-    const answer = await post(withField(path, value));
-    expect([answer.statusCode, answer.json().error_code]).toEqual([400, "config_error"]);
-    const { field: told, rule, message } = answer.json().error_details as Readonly<Record<string, string>>;
-    expect([told, message]).toEqual([field, `${field}: ${rule ?? ""}`]);
+    const response = await post(withField(path, value));
+    expect([response.statusCode, response.json().error_code]).toEqual([400, "config_error"]);
+    const {
+      field: reportedField,
+      rule,
+      message,
+    } = response.json().error_details as Readonly<Record<string, string>>;
+    expect([reportedField, message]).toEqual([field, `${field}: ${rule ?? ""}`]);
     expect(api.bootstrap.started).toEqual([]);
     expect(api.bootstrap.state).toEqual({ name: "idle" });
   });
@@ -205,7 +209,7 @@ describe("bootstrap request fields", () => {
   test("rack awareness follows policy.rack_aware, or cluster.rack_aware if a rack is given", async () => {
     const rackAware = async (body: object): Promise<BootstrapRequest["rackAware"] | undefined> => {
       api.bootstrap.state = { name: "idle" };
-      await post({ ...SMALLEST, ...body });
+      await post({ ...MINIMAL_REQUEST, ...body });
       return api.bootstrap.started.at(-1)?.request.rackAware;
     };
     const node = { identity: { rack_id: "r1" } };

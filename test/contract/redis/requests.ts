@@ -1,5 +1,5 @@
 /** The "Create cluster" example body from "Bootstrap requests" in the Redis Enterprise reference. */
-export const CREATE = {
+export const CREATE_REQUEST = {
   action: "create_cluster",
   cluster: { nodes: [], name: "my.cluster" },
   node: {
@@ -16,7 +16,7 @@ export const CREATE = {
 };
 
 /** The "Join cluster" example body from "Bootstrap requests" in the Redis Enterprise reference. */
-export const JOIN = {
+export const JOIN_REQUEST = {
   action: "join_cluster",
   cluster: { nodes: ["1.1.1.1", "2.2.2.2"] },
   node: {
@@ -32,7 +32,7 @@ export const JOIN = {
 };
 
 /** The minimal request body that creates a cluster. */
-export const SMALLEST = {
+export const MINIMAL_REQUEST = {
   cluster: { name: "docker-cluster" },
   credentials: { username: "admin", password: "redis" },
 };

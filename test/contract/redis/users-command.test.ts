@@ -4,39 +4,39 @@ import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { userCommands } from "#agent/cli/users.ts";
-import { CommandLine } from "#test/support/command-line.ts";
+import { CliRunner } from "#test/support/command-line.ts";
 import { basic, FakeApi } from "#test/support/fake-api.ts";
 
 let api: FakeApi;
-let line: CommandLine;
+let cli: CliRunner;
 beforeEach(async () => {
   api = new FakeApi();
   await api.createCluster();
-  line = await CommandLine.over(api, userCommands);
+  cli = await CliRunner.start(api, userCommands);
 });
 afterEach(async () => {
-  await line[Symbol.asyncDispose]();
+  await cli[Symbol.asyncDispose]();
   await api[Symbol.asyncDispose]();
 });
 
-const users = (...argv: readonly string[]): Promise<string> => line.run("users", ...argv);
+const users = (...argv: readonly string[]): Promise<string> => cli.run("users", ...argv);
 const statusFor = async (name: string, password: string): Promise<number> =>
   (await api.app.inject({ url: "/v1/cluster", headers: basic(name, password) })).statusCode;
 
 test("muster users creates, updates and deletes users", async () => {
-  const drawn = /^eve@example\.com may log in: (\S+) \(shown this once\)$/.exec(
+  const generatedPassword = /^eve@example\.com may log in: (\S+) \(shown this once\)$/.exec(
     await users("create", "eve@example.com"),
   )?.[1];
-  expect(await statusFor("eve@example.com", drawn ?? "")).toBe(200);
+  expect(await statusFor("eve@example.com", generatedPassword ?? "")).toBe(200);
   await expect(users("create", "Eve@example.com")).rejects.toThrow("eve@example.com");
 
-  const file = join(line.folder, "new");
+  const file = join(cli.directory, "new");
   writeFileSync(file, "\ufeffchosen by Ann\r\n");
   expect(await users("password", "eve@example.com", "--new-password-file", file)).toBe(
     "eve@example.com has another password",
   );
   expect(await statusFor("eve@example.com", "chosen by Ann")).toBe(200);
-  expect(await statusFor("eve@example.com", drawn ?? "")).toBe(401);
+  expect(await statusFor("eve@example.com", generatedPassword ?? "")).toBe(401);
 
   expect(await users("role", "eve@example.com", "admin")).toBe("eve@example.com is admin");
   const rows = (await users()).split("\n").map((row) => row.split(/ {2,}/).slice(0, 2));

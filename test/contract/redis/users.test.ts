@@ -14,17 +14,17 @@ afterEach(async () => {
 });
 
 type Method = "GET" | "POST" | "PUT" | "DELETE";
-const answers: string[] = [];
+const responses: string[] = [];
 
 async function call(method: Method, url: string, payload?: object, headers: Record<string, string> = ADMIN) {
-  const answer = await api.app.inject({
+  const response = await api.app.inject({
     method,
     url,
     headers,
     ...(payload === undefined ? {} : { payload }),
   });
-  answers.push(answer.body);
-  return answer;
+  responses.push(response.body);
+  return response;
 }
 
 const ALICE = { email: "alice@example.com", password: "wonder-land", name: "Alice", role: "admin" };
@@ -89,9 +89,9 @@ describe("/v1/users", () => {
     await call("POST", "/v1/users", ALICE);
     await call("POST", "/v1/users", { ...ALICE, password: 7 });
     await call("PUT", "/v1/users/2", { password: "look\u0000ing-glass" });
-    const said = answers.join() + JSON.stringify(api.log.lines);
+    const output = responses.join() + JSON.stringify(api.log.lines);
     for (const secret of ["wonder-land", "ing-glass", "stored_key", "server_key", "salt", "scrypt"]) {
-      expect(said).not.toContain(secret);
+      expect(output).not.toContain(secret);
     }
   });
 
@@ -120,8 +120,8 @@ describe("/v1/users", () => {
     [{ role: "admin", role_uids: [3] }, "role_not_supported", "role"],
     [{ auth_method: "certificate" }, "auth_method_not_supported", "auth_method"],
   ])("%j: 406", async (given, code, field) => {
-    const answer = await call("POST", "/v1/users", { ...ALICE, ...given });
-    expect([answer.statusCode, answer.json().error_code, answer.json().error_details.field]).toEqual([
+    const response = await call("POST", "/v1/users", { ...ALICE, ...given });
+    expect([response.statusCode, response.json().error_code, response.json().error_details.field]).toEqual([
       406,
       code,
       field,
@@ -143,12 +143,12 @@ describe("/v1/users", () => {
     ["role", 1],
     ["role_uids", ["1"], "role_uids.0"],
     ["email_alerts", "yes"],
-  ])("%s of %j: 400", async (field, value, told = field) => {
-    const answer = await call("POST", "/v1/users", { ...ALICE, [field]: value });
-    expect([answer.statusCode, answer.json().error_code, answer.json().error_details.field]).toEqual([
+  ])("%s of %j: 400", async (field, value, expectedField = field) => {
+    const response = await call("POST", "/v1/users", { ...ALICE, [field]: value });
+    expect([response.statusCode, response.json().error_code, response.json().error_details.field]).toEqual([
       400,
       "config_error",
-      told,
+      expectedField,
     ]);
     expect(api.registry.state.users.size).toBe(1);
   });
@@ -162,23 +162,23 @@ describe("/v1/users", () => {
   });
 
   test("the last administrator cannot be deleted or demoted", async () => {
-    for (const answer of [
+    for (const response of [
       await call("DELETE", "/v1/users/1"),
       await call("PUT", "/v1/users/1", { role: "viewer" }),
     ]) {
-      expect([answer.statusCode, answer.json().error_code]).toEqual([406, "change_refused"]);
+      expect([response.statusCode, response.json().error_code]).toEqual([406, "change_refused"]);
     }
     await call("POST", "/v1/users", ALICE);
     expect((await call("DELETE", "/v1/users/1")).statusCode).toBe(200);
   });
 
   test.each(["9", "x", "01"])("the uid %s returns 404", async (uid) => {
-    for (const answer of [
+    for (const response of [
       await call("GET", `/v1/users/${uid}`),
       await call("PUT", `/v1/users/${uid}`, {}),
       await call("DELETE", `/v1/users/${uid}`),
     ]) {
-      expect([answer.statusCode, answer.json().error_code]).toEqual([404, "user_not_found"]);
+      expect([response.statusCode, response.json().error_code]).toEqual([404, "user_not_found"]);
     }
   });
 
@@ -192,8 +192,8 @@ describe("/v1/users", () => {
 
   test("rejects Idempotency-Key only on requests that contain a password", async () => {
     const key = { ...ADMIN, "idempotency-key": "k" };
-    const answer = await call("POST", "/v1/users", ALICE, key);
-    expect([answer.statusCode, answer.json().error_details.field]).toEqual([400, "Idempotency-Key"]);
+    const response = await call("POST", "/v1/users", ALICE, key);
+    expect([response.statusCode, response.json().error_details.field]).toEqual([400, "Idempotency-Key"]);
     await call("POST", "/v1/users", ALICE);
     expect((await call("DELETE", "/v1/users/2", undefined, key)).statusCode).toBe(200);
   });

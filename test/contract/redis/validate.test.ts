@@ -4,7 +4,7 @@ import type { BootstrapFailure } from "#shared/bootstrap/machine.ts";
 import type { CopyInfo } from "#shared/bootstrap/recovery.ts";
 import { ADMIN, FakeApi, SEED_TIME } from "#test/support/fake-api.ts";
 
-import { CREATE, JOIN, SMALLEST } from "./requests.ts";
+import { CREATE_REQUEST, JOIN_REQUEST, MINIMAL_REQUEST } from "./requests.ts";
 
 // A bootstrap dry run returns 200 or 406, or 409 where the real action would. It never starts anything.
 
@@ -26,12 +26,12 @@ describe("POST /v1/bootstrap/validate/{action}", () => {
     "%s returns an empty 200 for a valid request",
     async (path) => {
       for (const [action, payload] of [
-        ["create_cluster", CREATE],
-        ["join_cluster", JOIN],
+        ["create_cluster", CREATE_REQUEST],
+        ["join_cluster", JOIN_REQUEST],
       ] as const) {
         const url = `${path}/validate/${action}`;
-        const answer = await api.app.inject({ method: "POST", url, payload });
-        expect([answer.statusCode, answer.body]).toEqual([200, ""]);
+        const response = await api.app.inject({ method: "POST", url, payload });
+        expect([response.statusCode, response.body]).toEqual([200, ""]);
       }
       expect(api.bootstrap.state).toEqual({ name: "idle" });
     },
@@ -61,9 +61,9 @@ describe("POST /v1/bootstrap/validate/{action}", () => {
   ];
   test.each(FAILURES)("$code has the same details as GET after the real action", async (failure) => {
     api.bootstrap.validation = { ok: false, failure };
-    const answer = await validate("join_cluster", JOIN);
+    const response = await validate("join_cluster", JOIN_REQUEST);
     const { code: error_code, details: error_details } = failure;
-    expect([answer.statusCode, answer.json()]).toEqual([
+    expect([response.statusCode, response.json()]).toEqual([
       406,
       {
         error_code,
@@ -75,17 +75,17 @@ describe("POST /v1/bootstrap/validate/{action}", () => {
     const at = { attempt: 1, startedAt: SEED_TIME, endedAt: SEED_TIME };
     api.bootstrap.state = { name: "error", action: "join_cluster", ...at, failure };
     const { json } = await api.app.inject({ method: "GET", url: "/v1/bootstrap" });
-    expect(json().bootstrap_status).toMatchObject(answer.json().bootstrap_status);
+    expect(json().bootstrap_status).toMatchObject(response.json().bootstrap_status);
   });
 
   test.each([
     ["no JSON", "{nope", "body"],
-    ["a wrong type", { ...SMALLEST, max_retries: "3" }, "max_retries"],
-    ["what the domain refuses", { ...SMALLEST, cluster: { name: "no name!" } }, "cluster.name"],
-    ["another action", { ...SMALLEST, action: "join_cluster" }, "action"],
+    ["a wrong type", { ...MINIMAL_REQUEST, max_retries: "3" }, "max_retries"],
+    ["what the domain refuses", { ...MINIMAL_REQUEST, cluster: { name: "no name!" } }, "cluster.name"],
+    ["another action", { ...MINIMAL_REQUEST, action: "join_cluster" }, "action"],
   ])("%s: returns 406 config_error", async (_what, body, field) => {
-    const answer = await validate("create_cluster", body);
-    expect([answer.statusCode, answer.json()]).toMatchObject([
+    const response = await validate("create_cluster", body);
+    expect([response.statusCode, response.json()]).toMatchObject([
       406,
       {
         error_code: "config_error",
@@ -128,17 +128,17 @@ describe("POST /v1/bootstrap/validate/{action}", () => {
         losses: ["what only 10.0.0.9 had is lost"],
       },
     };
-    const answer = await validate("recover_cluster", { recovery_filename: "/backup.json" });
-    const told = {
+    const response = await validate("recover_cluster", { recovery_filename: "/backup.json" });
+    const commonFields = {
       cluster_id: "c-1",
       cluster_name: "my.cluster",
       incarnation: 1,
       term: 7,
       time: "2014-08-29T11:19:49Z",
     };
-    const best = { ...told, source: "agent", where: "10.0.0.2:9443", index: 420, age_ms: 1235 };
-    const other = { ...told, source: "file", where: "/backup.json", index: 400, age_ms: null };
-    expect([answer.statusCode, answer.json()]).toEqual([
+    const best = { ...commonFields, source: "agent", where: "10.0.0.2:9443", index: 420, age_ms: 1235 };
+    const other = { ...commonFields, source: "file", where: "/backup.json", index: 400, age_ms: null };
+    expect([response.statusCode, response.json()]).toEqual([
       200,
       {
         candidates: [best, other],
@@ -154,13 +154,13 @@ describe("POST /v1/bootstrap/validate/{action}", () => {
 
   test("returns 409 where the real action would", async () => {
     api.bootstrap.state = { name: "initiated", action: "join_cluster", attempt: 1, startedAt: SEED_TIME };
-    const busy = await validate("join_cluster", JOIN);
+    const busy = await validate("join_cluster", JOIN_REQUEST);
     expect([busy.statusCode, busy.json().error_code]).toEqual([409, "bootstrap_in_progress"]);
     await api.createCluster();
-    expect((await validate("join_cluster", JOIN)).statusCode).toBe(401);
+    expect((await validate("join_cluster", JOIN_REQUEST)).statusCode).toBe(401);
     for (const action of ["create_cluster", "join_cluster", "recover_cluster"]) {
-      const answer = await validate(action, SMALLEST, ADMIN);
-      expect([answer.statusCode, answer.json().error_code]).toEqual([409, "already_in_cluster"]);
+      const response = await validate(action, MINIMAL_REQUEST, ADMIN);
+      expect([response.statusCode, response.json().error_code]).toEqual([409, "already_in_cluster"]);
     }
   });
 
@@ -172,14 +172,14 @@ describe("POST /v1/bootstrap/validate/{action}", () => {
 
   test("rejects clients that may not start a bootstrap", async () => {
     const url = "/v1/bootstrap/validate/create_cluster";
-    const remote = { method: "POST", url, payload: SMALLEST, remoteAddress: "10.0.0.1" } as const;
+    const remote = { method: "POST", url, payload: MINIMAL_REQUEST, remoteAddress: "10.0.0.1" } as const;
     expect((await api.app.inject(remote)).statusCode).toBe(403);
   });
 
   test("an internal error does not expose its message", async () => {
     api.bootstrap.validate = () => Promise.reject(new Error("the disk said: redis"));
-    const answer = await validate("create_cluster", SMALLEST);
-    expect([answer.statusCode, answer.json().error_code]).toEqual([500, "internal_error"]);
-    expect(answer.body).not.toContain("disk said");
+    const response = await validate("create_cluster", MINIMAL_REQUEST);
+    expect([response.statusCode, response.json().error_code]).toEqual([500, "internal_error"]);
+    expect(response.body).not.toContain("disk said");
   });
 });

@@ -7,13 +7,15 @@ import { encodeState } from "#shared/registry/snapshot.ts";
 import { VIEWER } from "#test/support/fake-api.ts";
 import { FakePasswords } from "#test/support/fake-passwords.ts";
 
-import { Clustering, PROFILE } from "./clustering.ts";
+import { SenlinFixture, PROFILE } from "./clustering.ts";
 
-let api: Clustering;
+let api: SenlinFixture;
 beforeEach(async () => {
-  api = await Clustering.started();
-  await api.must("POST", "/v1/profiles", { profile: { name: "p1", spec: PROFILE } });
-  await api.must("POST", "/v1/clusters", { cluster: { name: "c1", profile_id: "p1", desired_capacity: 1 } });
+  api = await SenlinFixture.started();
+  await api.requestOk("POST", "/v1/profiles", { profile: { name: "p1", spec: PROFILE } });
+  await api.requestOk("POST", "/v1/clusters", {
+    cluster: { name: "c1", profile_id: "p1", desired_capacity: 1 },
+  });
 });
 afterEach(() => api[Symbol.asyncDispose]());
 
@@ -23,62 +25,64 @@ const RECEIVER = { name: "r", type: "webhook", cluster_id: "c1", action: "CLUSTE
 
 test("a viewer can list clusters but not receivers, and cannot run actions", async () => {
   await api.addViewer();
-  await api.must("POST", "/v1/receivers", { receiver: RECEIVER });
+  await api.requestOk("POST", "/v1/receivers", { receiver: RECEIVER });
   const statuses = [];
   for (const path of ["clusters", "nodes", "actions", "events", "receivers", "services"])
-    statuses.push((await api.ask("GET", `/v1/${path}`, undefined, { headers: VIEWER })).statusCode);
+    statuses.push((await api.request("GET", `/v1/${path}`, undefined, { headers: VIEWER })).statusCode);
   expect(statuses).toEqual([200, 200, 200, 200, 403, 403]);
-  const answer = await api.ask("POST", "/v1/clusters/c1/actions", { check: {} }, { headers: VIEWER });
+  const response = await api.request("POST", "/v1/clusters/c1/actions", { check: {} }, { headers: VIEWER });
   const message = "You are not authorized to complete this operation.";
-  expect(answer.json()).toMatchObject({ code: 403, error: { type: "Forbidden", message } });
+  expect(response.json()).toMatchObject({ code: 403, error: { type: "Forbidden", message } });
 });
 
 test("receiver ids appear in neither logs nor events", async () => {
   const changes: string[] = [];
   using _ = api.registry.onChange((some) => changes.push(...some.map(({ id }) => id)));
-  const made = await api.must<{ receiver: { id: string } }>("POST", "/v1/receivers", { receiver: RECEIVER });
+  const made = await api.requestOk<{ receiver: { id: string } }>("POST", "/v1/receivers", {
+    receiver: RECEIVER,
+  });
   const { id } = made.receiver;
-  const answer = await api.app.inject({ method: "POST", url: `/v1/webhooks/${id}/trigger?V=2` });
-  expect(answer.statusCode).toBe(202);
+  const response = await api.app.inject({ method: "POST", url: `/v1/webhooks/${id}/trigger?V=2` });
+  expect(response.statusCode).toBe(202);
   await api.settle();
-  await api.ask("DELETE", `/v1/receivers/${id}`);
+  await api.request("DELETE", `/v1/receivers/${id}`);
   expect(JSON.stringify([api.log.lines, changes])).not.toContain(id);
 });
 
 test("a profile's admin_pass is never stored or returned", async () => {
   await api.addViewer();
   const spec = { ...PROFILE, properties: { ...PROFILE.properties, admin_pass: "hunter2" } };
-  const answers = [
-    await api.ask("POST", "/v1/profiles", { profile: { name: "p2", spec } }),
-    await api.ask("POST", "/v1/profiles/validate", { profile: { spec } }),
-    await api.ask("GET", "/v1/profiles/p2", undefined, { headers: VIEWER }),
-    await api.ask("GET", "/v1/profiles", undefined, { headers: VIEWER }),
+  const responses = [
+    await api.request("POST", "/v1/profiles", { profile: { name: "p2", spec } }),
+    await api.request("POST", "/v1/profiles/validate", { profile: { spec } }),
+    await api.request("GET", "/v1/profiles/p2", undefined, { headers: VIEWER }),
+    await api.request("GET", "/v1/profiles", undefined, { headers: VIEWER }),
   ];
-  expect(answers.map(({ statusCode }) => statusCode)).toEqual([201, 200, 200, 200]);
+  expect(responses.map(({ statusCode }) => statusCode)).toEqual([201, 200, 200, 200]);
   const kept = encodeState(api.registry.state);
-  expect([...answers.map(({ body }) => body), kept, JSON.stringify(api.log.lines)].join("\n")).not.toContain(
-    "hunter2",
-  );
+  expect(
+    [...responses.map(({ body }) => body), kept, JSON.stringify(api.log.lines)].join("\n"),
+  ).not.toContain("hunter2");
 });
 
 test("user_data is masked for viewers", async () => {
   await api.addViewer();
-  const told = { user_data: "password: hunter2", colour: "red" };
+  const guestParams = { user_data: "password: hunter2", colour: "red" };
   const specs = {
-    own: { ...PROFILE, properties: { ...PROFILE.properties, user_data: told.user_data } },
-    adopted: { ...PROFILE, properties: { ...PROFILE.properties, metadata: told } },
-    native: { type: "muster.instance", version: "1.0", properties: { system: "i", params: told } },
+    own: { ...PROFILE, properties: { ...PROFILE.properties, user_data: guestParams.user_data } },
+    adopted: { ...PROFILE, properties: { ...PROFILE.properties, metadata: guestParams } },
+    native: { type: "muster.instance", version: "1.0", properties: { system: "i", params: guestParams } },
   };
   for (const [name, spec] of Object.entries(specs)) {
-    await api.must("POST", "/v1/profiles", { profile: { name, spec } });
+    await api.requestOk("POST", "/v1/profiles", { profile: { name, spec } });
     const path = `/v1/profiles/${name}`;
-    expect(await api.must("GET", path)).toMatchObject({ profile: { spec } });
-    const hidden: unknown = JSON.parse(JSON.stringify(spec).replace(told.user_data, "********"));
-    const seen = await api.ask("GET", path, undefined, { headers: VIEWER });
+    expect(await api.requestOk("GET", path)).toMatchObject({ profile: { spec } });
+    const hidden: unknown = JSON.parse(JSON.stringify(spec).replace(guestParams.user_data, "********"));
+    const seen = await api.request("GET", path, undefined, { headers: VIEWER });
     expect(seen.json()).toMatchObject({ profile: { spec: hidden } });
   }
-  expect((await api.ask("GET", "/v1/profiles")).body).toContain("hunter2");
-  const { statusCode, body } = await api.ask("GET", "/v1/profiles", undefined, { headers: VIEWER });
+  expect((await api.request("GET", "/v1/profiles")).body).toContain("hunter2");
+  const { statusCode, body } = await api.request("GET", "/v1/profiles", undefined, { headers: VIEWER });
   expect([statusCode, body.includes("hunter2")]).toEqual([200, false]);
 });
 
@@ -89,7 +93,12 @@ test.each<[string, readonly Command[]]>([
 ])("a webhook returns 403 when its creator %s", async (_what, changes) => {
   await api.registry.submit(ANN, { by: "admin" });
   const authorization = `Basic ${Buffer.from("ann:other").toString("base64")}`;
-  const made = await api.ask("POST", "/v1/receivers", { receiver: RECEIVER }, { headers: { authorization } });
+  const made = await api.request(
+    "POST",
+    "/v1/receivers",
+    { receiver: RECEIVER },
+    { headers: { authorization } },
+  );
   const { id } = made.json<{ receiver: { id: string } }>().receiver;
   const trigger = () => api.app.inject({ method: "POST", url: `/v1/webhooks/${id}/trigger?V=2` });
   expect((await trigger()).statusCode).toBe(202);
@@ -103,15 +112,15 @@ test.each<[string, readonly Command[]]>([
 
 test("a cached list reflects an update", async () => {
   const list = async () =>
-    (await api.ask("GET", "/v1/clusters?name=c1")).json<{ clusters: { timeout: number }[] }>();
+    (await api.request("GET", "/v1/clusters?name=c1")).json<{ clusters: { timeout: number }[] }>();
   expect((await list()).clusters).toMatchObject([{ timeout: 3600 }]);
-  await api.must("PATCH", "/v1/clusters/c1", { cluster: { timeout: 60 } });
+  await api.requestOk("PATCH", "/v1/clusters/c1", { cluster: { timeout: 60 } });
   expect((await list()).clusters).toMatchObject([{ timeout: 60 }]);
 });
 
 test("docs/api/senlin.md lists exactly the dialect's paths", async () => {
   const page = readFileSync(new URL("../../../docs/api/senlin.md", import.meta.url), "utf8");
-  const other = new Clustering();
+  const other = new SenlinFixture();
   await using _ = other;
   const routes = new Set<string>();
   other.app.addHook("onRoute", ({ url, config }) => {

@@ -1,20 +1,20 @@
 import type { LightMyRequestResponse } from "fastify";
 
-import { ElasticClusters } from "#agent/duties/elastic-clusters.ts";
-import { Jobs } from "#agent/duties/jobs.ts";
+import { ElasticClusterController } from "#agent/duties/elastic-clusters.ts";
+import { JobController } from "#agent/duties/jobs.ts";
 import type { RestApiOptions } from "#agent/api/rest-api.ts";
-import { farewells } from "#agent/jobs/farewells.ts";
+import { deletionHookHandler } from "#agent/jobs/farewells.ts";
 import { HostTasks } from "#agent/jobs/host-tasks.ts";
 import type { Network } from "#agent/outbound/open-addresses.ts";
 import type { HostInstances, InstanceReport } from "#shared/model/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import { breaches } from "#shared/registry/invariants.ts";
-import { planAtOnce } from "#test/support/plan-at-once.ts";
+import { invariantViolations } from "#shared/registry/invariants.ts";
+import { startPlanner } from "#test/support/plan-at-once.ts";
 import { ADMIN, FakeApi, seedFacts, SELF_PEER } from "#test/support/fake-api.ts";
 
 const MIB = 1024 * 1024;
 
-interface Ask {
+interface RequestOptions {
   /** Value of the `OpenStack-API-Version` header; null omits it. */
   readonly version?: string | null;
   readonly headers?: Record<string, string>;
@@ -23,15 +23,15 @@ interface Ask {
 type Method = "GET" | "POST" | "PATCH" | "DELETE" | "PUT";
 
 /** A leader agent with a fake host that immediately reports instances in their desired state. */
-export class Clustering extends FakeApi {
+export class SenlinFixture extends FakeApi {
   /** Failure reasons by UUID, for instances to report as failed. */
   readonly broken = new Map<string, string>();
   /** Instance systems (images) that the host offers. */
   systems = ["cirros-0.3.5-x86_64-disk", "i"];
   /** The host's load balancer address, or null if it has none. */
   balancer: string | null = null;
-  readonly #nodes = new ElasticClusters(this);
-  readonly #jobs = new Jobs(this);
+  readonly #nodes = new ElasticClusterController(this);
+  readonly #jobs = new JobController(this);
   #tasks: HostTasks | null = null;
   #nowMs = 0;
 
@@ -43,16 +43,16 @@ export class Clustering extends FakeApi {
   }: Partial<RestApiOptions> & {
     readonly webhooksTo?: readonly Network[];
     readonly level?: 2 | 3;
-  } = {}): Promise<Clustering> {
-    const clustering = new Clustering(options);
+  } = {}): Promise<SenlinFixture> {
+    const clustering = new SenlinFixture(options);
     await clustering.createCluster();
     await clustering.registry.submit({ type: "level.raise", to: 2 }, { by: "agent" });
     if (level > 2) await clustering.registry.submit({ type: "level.raise", to: level }, { by: "agent" });
-    clustering.#tell();
-    const works = [farewells(clustering, { allowed: webhooksTo })];
+    clustering.#publishReport();
+    const works = [deletionHookHandler(clustering, { allowed: webhooksTo })];
     clustering.#tasks = new HostTasks(clustering, { self: SELF_PEER, works });
     clustering.#tasks.start();
-    planAtOnce(clustering);
+    startPlanner(clustering);
     return clustering;
   }
 
@@ -61,8 +61,13 @@ export class Clustering extends FakeApi {
     await super[Symbol.asyncDispose]();
   }
 
-  ask(method: Method, path: string, body?: unknown, ask: Ask = {}): Promise<LightMyRequestResponse> {
-    const { version = "clustering 1.14", headers = {} } = ask;
+  request(
+    method: Method,
+    path: string,
+    body?: unknown,
+    options: RequestOptions = {},
+  ): Promise<LightMyRequestResponse> {
+    const { version = "clustering 1.14", headers = {} } = options;
     return this.app.inject({
       method,
       url: path,
@@ -78,11 +83,12 @@ export class Clustering extends FakeApi {
   }
 
   /** Sends a request that must succeed, lets the resulting work finish, and returns the body. */
-  async must<T>(method: Method, path: string, body?: unknown): Promise<T> {
-    const answer = await this.ask(method, path, body);
-    if (answer.statusCode >= 300) throw new Error(`${method} ${path}: ${answer.statusCode} ${answer.body}`);
+  async requestOk<T>(method: Method, path: string, body?: unknown): Promise<T> {
+    const response = await this.request(method, path, body);
+    if (response.statusCode >= 300)
+      throw new Error(`${method} ${path}: ${response.statusCode} ${response.body}`);
     await this.settle();
-    return (answer.body === "" ? null : answer.json()) as T;
+    return (response.body === "" ? null : response.json()) as T;
   }
 
   /** Runs the host and the leader's controllers until idle, and for at least `seconds` of virtual time. */
@@ -90,7 +96,7 @@ export class Clustering extends FakeApi {
     let untilMs = this.#nowMs + Math.max(5000, seconds * 1000);
     while (this.#nowMs < untilMs) {
       const { index } = this.registry.state;
-      await this.#work();
+      await this.#reconcileInstances();
       this.#nowMs += 200;
       const view = { state: this.registry.state, nowMs: this.#nowMs, alive: new Set([SELF_PEER]) };
       this.#jobs.run(view);
@@ -99,19 +105,19 @@ export class Clustering extends FakeApi {
       await new Promise((resolve) => setImmediate(resolve));
       if (this.registry.state.index > index) untilMs = Math.max(untilMs, this.#nowMs + 5000);
     }
-    const wrong = breaches(this.registry.state);
+    const wrong = invariantViolations(this.registry.state);
     if (wrong.length > 0) throw new Error(wrong.join("\n"));
   }
 
   /** Emulates the host's agent: confirms instance deletions and reports instance states. */
-  async #work(): Promise<void> {
+  async #reconcileInstances(): Promise<void> {
     for (const { uuid, term, deleting } of this.registry.state.instances.values()) {
       if (deleting) await this.registry.submit({ type: "instance.deleted", uuid, term }, { by: "agent" });
     }
-    this.#tell();
+    this.#publishReport();
   }
 
-  #tell(): void {
+  #publishReport(): void {
     const { name, apiUrls, meshAddrs, registry, systems, balancer } = this;
     const facts = seedFacts();
     const { live, static: fixed } = facts;
@@ -128,12 +134,12 @@ export class Clustering extends FakeApi {
       ...(balancer === null ? {} : { balancer }),
       instances: [...registry.state.instances.values()].map((one) => this.#report(one)),
     };
-    this.membership.hear({ peer: SELF_PEER, name, facts: rich, apiUrls, meshAddrs, instances });
+    this.membership.receive({ peer: SELF_PEER, name, facts: rich, apiUrls, meshAddrs, instances });
   }
 
-  #report({ uuid, wanted, memory, vcpus }: Instance): InstanceReport {
+  #report({ uuid, wanted: desired, memory, vcpus }: Instance): InstanceReport {
     const why = this.broken.get(uuid) ?? "";
-    const state = why !== "" ? "failed" : wanted === "up" ? "up" : "down";
+    const state = why !== "" ? "failed" : desired === "up" ? "up" : "down";
     return { uuid, state, memory: memory.max, vcpus, port: 15_001, why };
   }
 

@@ -1,8 +1,8 @@
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { ElasticClusters } from "#agent/duties/elastic-clusters.ts";
+import { ElasticClusterController } from "#agent/duties/elastic-clusters.ts";
 
-import { Clustering, PROFILE } from "./clustering.ts";
+import { SenlinFixture, PROFILE } from "./clustering.ts";
 import recorded from "./recorded.json" with { type: "json" };
 
 // Checks that elastic cluster requests take effect on instances and are reported as in Senlin's API. The server,
@@ -33,39 +33,39 @@ interface Action {
   readonly status_reason: string;
 }
 
-let api: Clustering;
+let api: SenlinFixture;
 beforeEach(async () => {
   // At rules level 2, as with older agents present, the agent that receives a request also plans it.
-  api = await Clustering.started({ level: 2 });
-  await api.must("POST", "/v1/profiles", { profile: { name: "p1", spec: PROFILE } });
+  api = await SenlinFixture.started({ level: 2 });
+  await api.requestOk("POST", "/v1/profiles", { profile: { name: "p1", spec: PROFILE } });
 });
 afterEach(() => api[Symbol.asyncDispose]());
 
 async function create(more: object = {}): Promise<Cluster> {
-  const wish = { name: "c1", profile_id: "p1", ...more };
-  await api.must("POST", "/v1/clusters", { cluster: wish });
+  const spec = { name: "c1", profile_id: "p1", ...more };
+  await api.requestOk("POST", "/v1/clusters", { cluster: spec });
   return cluster();
 }
 
 async function cluster(name = "c1"): Promise<Cluster> {
-  return (await api.must<{ cluster: Cluster }>("GET", `/v1/clusters/${name}`)).cluster;
+  return (await api.requestOk<{ cluster: Cluster }>("GET", `/v1/clusters/${name}`)).cluster;
 }
 
 async function nodes(of = "c1"): Promise<readonly Node[]> {
-  return (await api.must<{ nodes: Node[] }>("GET", `/v1/nodes?cluster_id=${of}&sort=index`)).nodes;
+  return (await api.requestOk<{ nodes: Node[] }>("GET", `/v1/nodes?cluster_id=${of}&sort=index`)).nodes;
 }
 
 /** Runs a cluster action to completion and returns its final state. */
-async function act(what: object, of = "c1"): Promise<Action> {
-  const { action } = await api.must<{ action: string }>("POST", `/v1/clusters/${of}/actions`, what);
-  return (await api.must<{ action: Action }>("GET", `/v1/actions/${action}`)).action;
+async function runAction(what: object, of = "c1"): Promise<Action> {
+  const { action } = await api.requestOk<{ action: string }>("POST", `/v1/clusters/${of}/actions`, what);
+  return (await api.requestOk<{ action: Action }>("GET", `/v1/actions/${action}`)).action;
 }
 
 async function attach(type: string, properties: object, name = type): Promise<void> {
-  await api.must("POST", "/v1/policies", {
+  await api.requestOk("POST", "/v1/policies", {
     policy: { name, spec: { type: `senlin.policy.${type}`, version: "1.0", properties } },
   });
-  expect(await act({ policy_attach: { policy_id: name } })).toMatchObject({ status: "SUCCEEDED" });
+  expect(await runAction({ policy_attach: { policy_id: name } })).toMatchObject({ status: "SUCCEEDED" });
 }
 
 describe("a cluster", () => {
@@ -88,19 +88,19 @@ describe("a cluster", () => {
 
   test("grows and shrinks, and stays within its limits", async () => {
     await create({ desired_capacity: 2, min_size: 1, max_size: 4 });
-    expect(await act({ scale_out: { count: "2" } })).toMatchObject({ status: "SUCCEEDED" });
+    expect(await runAction({ scale_out: { count: "2" } })).toMatchObject({ status: "SUCCEEDED" });
     expect(await cluster()).toMatchObject({ desired_capacity: 4, status: "ACTIVE" });
-    expect(await act({ scale_out: {} })).toMatchObject({
+    expect(await runAction({ scale_out: {} })).toMatchObject({
       status: "FAILED",
       status_reason: "The target capacity (5) is greater than the cluster's max_size (4).",
     });
-    expect(await act({ scale_in: { count: 3 } })).toMatchObject({ status: "SUCCEEDED" });
-    expect(await act({ scale_in: {} })).toMatchObject({
+    expect(await runAction({ scale_in: { count: 3 } })).toMatchObject({ status: "SUCCEEDED" });
+    expect(await runAction({ scale_in: {} })).toMatchObject({
       status: "FAILED",
       status_reason: "The target capacity (0) is less than the cluster's min_size (1).",
     });
     const resize = { adjustment_type: "CHANGE_IN_PERCENTAGE", number: 300, strict: false, max_size: 6 };
-    expect(await act({ resize })).toMatchObject({ status: "SUCCEEDED" });
+    expect(await runAction({ resize })).toMatchObject({ status: "SUCCEEDED" });
     expect(await cluster()).toMatchObject({ desired_capacity: 4, max_size: 6, status: "ACTIVE" });
     expect(api.registry.state.instances.size).toBe(4);
     expect((await nodes()).map(({ index }) => index).at(-1), "numbers are never given twice").toBe(7);
@@ -109,41 +109,43 @@ describe("a cluster", () => {
   test("with a policy needs force to delete, which removes its nodes and instances", async () => {
     await create({ desired_capacity: 2 });
     await attach("deletion", {});
-    const refused = await api.ask("DELETE", "/v1/clusters/c1");
+    const refused = await api.request("DELETE", "/v1/clusters/c1");
     expect([refused.statusCode, refused.json()]).toMatchObject([409, { error: { type: "ResourceInUse" } }]);
-    const gone = await api.ask("DELETE", "/v1/clusters/c1", { force: true });
+    const gone = await api.request("DELETE", "/v1/clusters/c1", { force: true });
     expect([gone.statusCode, gone.body]).toEqual([202, "null"]);
     const action = String(gone.headers["location"]).split("/").at(-1);
     await api.settle();
-    expect((await api.ask("GET", "/v1/clusters/c1")).statusCode).toBe(404);
+    expect((await api.request("GET", "/v1/clusters/c1")).statusCode).toBe(404);
     const { instances, elasticNodes } = api.registry.state;
     expect([instances.size, elasticNodes.size]).toEqual([0, 0]);
-    expect(await api.must("GET", `/v1/actions/${action}`)).toMatchObject({ action: { status: "SUCCEEDED" } });
+    expect(await api.requestOk("GET", `/v1/actions/${action}`)).toMatchObject({
+      action: { status: "SUCCEEDED" },
+    });
   });
 
   test("can be deleted with policies and receivers attached if deletesInUse is set", async () => {
     await api[Symbol.asyncDispose]();
-    api = await Clustering.started({ deletesInUse: true });
-    await api.must("POST", "/v1/profiles", { profile: { name: "p1", spec: PROFILE } });
+    api = await SenlinFixture.started({ deletesInUse: true });
+    await api.requestOk("POST", "/v1/profiles", { profile: { name: "p1", spec: PROFILE } });
     await create({ desired_capacity: 1 });
     await attach("deletion", {});
     const receiver = { name: "r", type: "webhook", cluster_id: "c1", action: "CLUSTER_CHECK" };
-    await api.must("POST", "/v1/receivers", { receiver });
-    expect((await api.ask("DELETE", "/v1/clusters/c1")).statusCode).toBe(202);
+    await api.requestOk("POST", "/v1/receivers", { receiver });
+    expect((await api.request("DELETE", "/v1/clusters/c1")).statusCode).toBe(202);
     await api.settle();
     const { elasticClusters, receivers, policies } = api.registry.state;
     expect([elasticClusters.size, receivers.size, policies.size]).toEqual([0, 0, 1]);
-    expect((await api.ask("DELETE", "/v1/policies/deletion")).statusCode).toBe(204);
+    expect((await api.request("DELETE", "/v1/policies/deletion")).statusCode).toBe(204);
   });
 
   test("schedules a node reconcile right after creation", async () => {
-    const leader = new ElasticClusters(api);
-    const looks: number[] = [];
+    const leader = new ElasticClusterController(api);
+    const delaysMs: number[] = [];
     // Run the controller once while idle, as on an established leader.
-    leader.run({ state: api.registry.state, nowMs: 0, runAgain: (inMs) => void looks.push(inMs) });
+    leader.run({ state: api.registry.state, nowMs: 0, runAgain: (inMs) => void delaysMs.push(inMs) });
     const cluster = { name: "c1", profile_id: "p1", desired_capacity: 1 };
-    expect((await api.ask("POST", "/v1/clusters", { cluster })).statusCode).toBe(202);
-    expect(Math.min(...looks)).toBeLessThan(100);
+    expect((await api.request("POST", "/v1/clusters", { cluster })).statusCode).toBe(202);
+    expect(Math.min(...delaysMs)).toBeLessThan(100);
   });
 
   test("reports ERROR and a failed action if its nodes cannot start", async () => {
@@ -151,21 +153,21 @@ describe("a cluster", () => {
     await api.settle();
     const made = await create({ desired_capacity: 2, min_size: 1 });
     expect(made).toMatchObject({ status: "ERROR", nodes: [expect.any(String), expect.any(String)] });
-    const { actions } = await api.must<{ actions: Action[] }>("GET", "/v1/actions");
+    const { actions } = await api.requestOk<{ actions: Action[] }>("GET", "/v1/actions");
     expect(actions).toMatchObject([{ status: "FAILED", status_reason: "Failed in creating nodes." }]);
     expect(await nodes()).toMatchObject([{ status: "ERROR" }, { status: "ERROR" }]);
     api.systems = ["i"];
     await api.settle();
-    expect(await act({ recover: {} })).toMatchObject({ status: "SUCCEEDED" });
+    expect(await runAction({ recover: {} })).toMatchObject({ status: "SUCCEEDED" });
     expect(await cluster()).toMatchObject({ status: "ACTIVE" });
   });
 
   test("is locked during an action and unlocked when it is canceled", async () => {
     await create({ desired_capacity: 1 });
-    const begun = await api.ask("POST", "/v1/clusters/c1/actions", { scale_out: {} });
+    const begun = await api.request("POST", "/v1/clusters/c1/actions", { scale_out: {} });
     const { action } = begun.json<{ action: string }>();
     const { id } = api.registry.state.elasticClusters.values().next().value ?? { id: "" };
-    const second = await api.ask("POST", "/v1/clusters/c1/actions", { resize: { max_size: 9 } });
+    const second = await api.request("POST", "/v1/clusters/c1/actions", { resize: { max_size: 9 } });
     expect([second.statusCode, second.headers["retry-after"], second.json()]).toMatchObject([
       409,
       "1",
@@ -176,12 +178,14 @@ describe("a cluster", () => {
         },
       },
     ]);
-    const canceled = await api.ask("PATCH", `/v1/actions/${action}`, { action: { status: "CANCELLED" } });
+    const canceled = await api.request("PATCH", `/v1/actions/${action}`, { action: { status: "CANCELLED" } });
     expect(canceled.statusCode).toBe(202);
     await api.settle();
-    expect(await api.must("GET", `/v1/actions/${action}`)).toMatchObject({ action: { status: "CANCELLED" } });
-    expect(await act({ check: {} })).toMatchObject({ status: "SUCCEEDED" });
-    const late = await api.ask("PATCH", `/v1/actions/${action}`, { action: { status: "CANCELLED" } });
+    expect(await api.requestOk("GET", `/v1/actions/${action}`)).toMatchObject({
+      action: { status: "CANCELLED" },
+    });
+    expect(await runAction({ check: {} })).toMatchObject({ status: "SUCCEEDED" });
+    const late = await api.request("PATCH", `/v1/actions/${action}`, { action: { status: "CANCELLED" } });
     expect(late.json()).toMatchObject({ error: { code: 409, type: "ActionImmutable" } });
   });
 });
@@ -190,34 +194,38 @@ describe("nodes", () => {
   test("can be added, replaced and deleted", async () => {
     await create({ desired_capacity: 1 });
     for (const name of ["n1", "n2"])
-      await api.must("POST", "/v1/nodes", {
+      await api.requestOk("POST", "/v1/nodes", {
         node: { name, profile_id: "p1", cluster_id: null, role: "master" },
       });
-    expect(await act({ add_nodes: { nodes: ["n1"] } })).toMatchObject({ status: "SUCCEEDED" });
+    expect(await runAction({ add_nodes: { nodes: ["n1"] } })).toMatchObject({ status: "SUCCEEDED" });
     expect(await cluster()).toMatchObject({ desired_capacity: 2 });
-    expect(await act({ replace_nodes: { nodes: { n1: "n2" } } })).toMatchObject({ status: "SUCCEEDED" });
-    expect((await nodes()).map(({ name }) => name)).toContain("n2");
-    expect(await act({ del_nodes: { nodes: ["n2"], destroy_after_deletion: true } })).toMatchObject({
+    expect(await runAction({ replace_nodes: { nodes: { n1: "n2" } } })).toMatchObject({
       status: "SUCCEEDED",
     });
-    expect((await api.ask("GET", "/v1/nodes/n2")).statusCode).toBe(404);
-    expect(await api.must("GET", "/v1/nodes/n1?show_details=true")).toMatchObject({
+    expect((await nodes()).map(({ name }) => name)).toContain("n2");
+    expect(await runAction({ del_nodes: { nodes: ["n2"], destroy_after_deletion: true } })).toMatchObject({
+      status: "SUCCEEDED",
+    });
+    expect((await api.request("GET", "/v1/nodes/n2")).statusCode).toBe(404);
+    expect(await api.requestOk("GET", "/v1/nodes/n1?show_details=true")).toMatchObject({
       node: { cluster_id: "", index: -1, status: "ACTIVE", details: { status: "ACTIVE", image: "i" } },
     });
-    const { location } = (await api.ask("DELETE", "/v1/nodes/n1")).headers;
+    const { location } = (await api.request("DELETE", "/v1/nodes/n1")).headers;
     await api.settle();
     const action = String(location).split("/").at(-1);
-    expect(await api.must("GET", `/v1/actions/${action}`)).toMatchObject({ action: { status: "SUCCEEDED" } });
+    expect(await api.requestOk("GET", `/v1/actions/${action}`)).toMatchObject({
+      action: { status: "SUCCEEDED" },
+    });
   });
 
   test("get a generated name in a cluster and respect max_size", async () => {
     await create({ desired_capacity: 1, max_size: 2 });
     const node = { name: "any", profile_id: "p1", cluster_id: "c1", role: "slave" };
-    const made = await api.must<{ node: Node }>("POST", "/v1/nodes", { node });
+    const made = await api.requestOk<{ node: Node }>("POST", "/v1/nodes", { node });
     expect(made.node).toMatchObject({ index: 2, role: "slave", status: "INIT", physical_id: null });
     expect(made.node.name).toMatch(/^node-[A-Za-z]\w{7}$/);
     expect(await cluster()).toMatchObject({ desired_capacity: 2, status: "ACTIVE" });
-    const more = await api.ask("POST", "/v1/nodes", { node });
+    const more = await api.request("POST", "/v1/nodes", { node });
     expect(more.json()).toMatchObject({
       error: { message: "The target capacity (3) is greater than the cluster's max_size (2)." },
     });
@@ -225,28 +233,30 @@ describe("nodes", () => {
 
   test("support operations and attribute queries", async () => {
     await create({ desired_capacity: 2, config: { "node.name.format": "n$I" } });
-    const ops = await api.must<{ action: string }>("POST", "/v1/clusters/c1/ops", {
+    const ops = await api.requestOk<{ action: string }>("POST", "/v1/clusters/c1/ops", {
       reboot: { type: "SOFT" },
     });
-    expect(await api.must("GET", `/v1/actions/${ops.action}`)).toMatchObject({
+    expect(await api.requestOk("GET", `/v1/actions/${ops.action}`)).toMatchObject({
       action: { status: "SUCCEEDED" },
     });
-    const told = await api.must<{ cluster_attributes: { value: unknown }[] }>(
+    const attributes = await api.requestOk<{ cluster_attributes: { value: unknown }[] }>(
       "GET",
       "/v1/clusters/c1/attrs/%24.details%5B%22status%22%5D",
     );
-    expect(told.cluster_attributes.map(({ value }) => value)).toEqual(["ACTIVE", "ACTIVE"]);
+    expect(attributes.cluster_attributes.map(({ value }) => value)).toEqual(["ACTIVE", "ACTIVE"]);
     const [first] = await nodes();
-    await api.must("POST", `/v1/nodes/${first?.id}/ops`, { stop: {} });
-    expect(await api.must("GET", `/v1/nodes/${first?.id}`)).toMatchObject({ node: { status: "WARNING" } });
+    await api.requestOk("POST", `/v1/nodes/${first?.id}/ops`, { stop: {} });
+    expect(await api.requestOk("GET", `/v1/nodes/${first?.id}`)).toMatchObject({
+      node: { status: "WARNING" },
+    });
     expect(await cluster()).toMatchObject({ status: "WARNING" });
   });
 
   test("cannot be adopted from an instance that already backs a node", async () => {
     await create({ desired_capacity: 1 });
     const [node] = await nodes();
-    await act({ del_nodes: { nodes: [node?.id] } });
-    const taken = await api.ask("POST", "/v1/nodes/adopt", {
+    await runAction({ del_nodes: { nodes: [node?.id] } });
+    const taken = await api.request("POST", "/v1/nodes/adopt", {
       identity: node?.physical_id,
       type: "muster.instance-1.0",
     });
@@ -259,8 +269,8 @@ describe("policies", () => {
     await create({ desired_capacity: 3 });
     await attach("deletion", { criteria: "OLDEST_FIRST", destroy_after_deletion: false, grace_period: 1 });
     const [oldest] = await nodes();
-    await act({ scale_in: {} });
-    expect(await api.must("GET", `/v1/nodes/${oldest?.id}`)).toMatchObject({ node: { cluster_id: "" } });
+    await runAction({ scale_in: {} });
+    expect(await api.requestOk("GET", `/v1/nodes/${oldest?.id}`)).toMatchObject({ node: { cluster_id: "" } });
     expect(await cluster()).toMatchObject({ desired_capacity: 2, status: "ACTIVE" });
   });
 
@@ -268,10 +278,10 @@ describe("policies", () => {
     await create({ desired_capacity: 1, max_size: 4 });
     const adjustment = { number: 5, best_effort: true, cooldown: 3600 };
     await attach("scaling", { event: "CLUSTER_SCALE_OUT", adjustment });
-    await act({ scale_out: { count: null } });
+    await runAction({ scale_out: { count: null } });
     expect(await cluster()).toMatchObject({ desired_capacity: 4, status: "ACTIVE" });
     api.clock.jumpWall(api.registry.state.at + 1000 - api.clock.now());
-    const again = await api.ask("POST", "/v1/clusters/c1/actions", { scale_out: {} });
+    const again = await api.request("POST", "/v1/clusters/c1/actions", { scale_out: {} });
     expect(again.json()).toMatchObject({ error: { code: 409, type: "ActionCooldown" } });
     expect(Number(again.headers["retry-after"])).toBeGreaterThan(3000);
   });
@@ -280,7 +290,7 @@ describe("policies", () => {
     await create({ desired_capacity: 1 });
     await attach("scaling", { event: "CLUSTER_SCALE_IN", adjustment: { best_effort: false } });
     const limit = "The target capacity (-1) is less than the cluster's min_size (0).";
-    expect(await act({ scale_in: { count: 2 } })).toMatchObject({
+    expect(await runAction({ scale_in: { count: 2 } })).toMatchObject({
       status: "FAILED",
       status_reason: `Policy check failure: Failed policy 'scaling': ${limit}`,
     });
@@ -289,7 +299,7 @@ describe("policies", () => {
 
   test("a health policy recreates failed nodes", async () => {
     await create({ desired_capacity: 2 });
-    await api.must("POST", "/v1/policies", {
+    await api.requestOk("POST", "/v1/policies", {
       policy: {
         name: "h",
         spec: {
@@ -302,7 +312,7 @@ describe("policies", () => {
         },
       },
     });
-    await act({ policy_attach: { policy_id: "h" } });
+    await runAction({ policy_attach: { policy_id: "h" } });
     const [victim] = await nodes();
     api.broken.set(victim?.physical_id ?? "", "killed");
     api.clock.jumpWall(api.registry.state.at + 5000 - api.clock.now());
@@ -321,42 +331,45 @@ describe("policies", () => {
     const properties = { vip: { protocol_port: 8080 } };
     const spec = { type: "senlin.policy.loadbalance", version: "1.3", properties };
     const policy = { name: "lb", spec };
-    const made = await api.must<{ policy: { id: string } }>("POST", "/v1/policies", { policy });
-    expect(await act({ policy_attach: { policy_id: "lb" } })).toMatchObject({
+    const made = await api.requestOk<{ policy: { id: string } }>("POST", "/v1/policies", { policy });
+    expect(await runAction({ policy_attach: { policy_id: "lb" } })).toMatchObject({
       status: "FAILED",
       status_reason: "No host has a load balancer: install haproxy and set balancer_listen.",
     });
     api.balancer = "10.9.8.7";
     await api.settle();
-    expect(await act({ policy_attach: { policy_id: "lb" } })).toMatchObject({ status: "SUCCEEDED" });
+    expect(await runAction({ policy_attach: { policy_id: "lb" } })).toMatchObject({ status: "SUCCEEDED" });
     expect(await cluster()).toMatchObject({
       data: { loadbalancers: { [made.policy.id]: { vip_address: "10.9.8.7" } } },
     });
     const members = async () => {
-      const { nodes: all } = (await api.ask("GET", "/v1/nodes")).json<{ nodes: { data: object }[] }>();
+      const { nodes: all } = (await api.request("GET", "/v1/nodes")).json<{ nodes: { data: object }[] }>();
       return all.filter(({ data }) => "lb_member" in data);
     };
     expect(await members()).toHaveLength(2);
 
-    await api.ask("POST", "/v1/clusters/c1/actions", { scale_in: {} });
+    await api.request("POST", "/v1/clusters/c1/actions", { scale_in: {} });
     expect(await members()).toHaveLength(1);
-    expect([...api.registry.state.instances.values()].map(({ wanted }) => wanted)).toEqual(["up", "up"]);
+    expect([...api.registry.state.instances.values()].map(({ wanted: desired }) => desired)).toEqual([
+      "up",
+      "up",
+    ]);
     await api.settle();
     expect([await members(), await nodes()]).toMatchObject([[{ cluster_id: id }], [{ cluster_id: id }]]);
 
     // A rolling update also removes each batch from the load balancer first.
-    await act({ scale_out: { count: 2 } });
+    await runAction({ scale_out: { count: 2 } });
     await attach("batch", { min_in_service: 2, pause_time: 1 });
-    await api.must("POST", "/v1/profiles", { profile: { name: "p2", spec: PROFILE } });
+    await api.requestOk("POST", "/v1/profiles", { profile: { name: "p2", spec: PROFILE } });
     const before = new Set(api.registry.state.instances.keys());
-    await api.ask("PATCH", "/v1/clusters/c1", { cluster: { profile_id: "p2" } });
+    await api.request("PATCH", "/v1/clusters/c1", { cluster: { profile_id: "p2" } });
     expect([(await members()).length, new Set(api.registry.state.instances.keys())]).toEqual([2, before]);
     await api.settle(20);
     expect(await members()).toHaveLength(3);
     expect(before.intersection(new Set(api.registry.state.instances.keys())).size).toBe(0);
 
-    await api.must("POST", "/v1/clusters", { cluster: { name: "c2", profile_id: "p1" } });
-    expect(await act({ policy_attach: { policy_id: "lb" } }, "c2")).toMatchObject({
+    await api.requestOk("POST", "/v1/clusters", { cluster: { name: "c2", profile_id: "p1" } });
+    expect(await runAction({ policy_attach: { policy_id: "lb" } }, "c2")).toMatchObject({
       status: "FAILED",
       status_reason: expect.stringContaining("The port 8080 is that of the cluster c1 already"),
     });
@@ -364,20 +377,20 @@ describe("policies", () => {
 
   test("placement policies apply region caps and reject unknown zones", async () => {
     const [region, zone] = [[{ name: "RegionOne", cap: 2 }], [{ name: "Narnia" }]];
-    const wish = (type: string, properties: object) => ({
+    const spec = (type: string, properties: object) => ({
       policy: { name: type, spec: { type: `senlin.policy.${type}`, version: "1.0", properties } },
     });
-    const lost = await api.ask("POST", "/v1/policies", wish("zone_placement", { zones: zone }));
+    const lost = await api.request("POST", "/v1/policies", spec("zone_placement", { zones: zone }));
     expect(lost.json()).toMatchObject({
       error: { code: 400, message: "The specified zones '['Narnia']' could not be found." },
     });
     await create({ desired_capacity: 0 });
     await attach("region_placement", { regions: region });
-    await act({ scale_out: { count: 2 } });
+    await runAction({ scale_out: { count: 2 } });
     expect(await nodes()).toMatchObject(
       [1, 2].map(() => ({ data: { placement: { region_name: "RegionOne" } } })),
     );
-    expect(await act({ scale_out: {} })).toMatchObject({
+    expect(await runAction({ scale_out: {} })).toMatchObject({
       status: "FAILED",
       status_reason: "Policy check failure: There is no feasible plan to handle all nodes.",
     });
@@ -386,9 +399,9 @@ describe("policies", () => {
   test("a batch policy updates all nodes", async () => {
     await create({ desired_capacity: 3 });
     await attach("batch", { min_in_service: 2, pause_time: 2 });
-    await api.must("POST", "/v1/profiles", { profile: { name: "p2", spec: PROFILE } });
+    await api.requestOk("POST", "/v1/profiles", { profile: { name: "p2", spec: PROFILE } });
     const before = (await nodes()).map((node) => node.physical_id);
-    await api.must("PATCH", "/v1/clusters/c1", { cluster: { profile_id: "p2", name: null } });
+    await api.requestOk("PATCH", "/v1/clusters/c1", { cluster: { profile_id: "p2", name: null } });
     await api.settle(30);
     const after = await nodes();
     expect(after.map(({ status }) => status)).toEqual(["ACTIVE", "ACTIVE", "ACTIVE"]);
@@ -401,9 +414,9 @@ describe("policies", () => {
   ])("a rolling update stops when the first updated nodes %s", async (_when, afterS) => {
     await create({ desired_capacity: 3 });
     await attach("batch", { min_in_service: 2, pause_time: 20 });
-    await api.must("POST", "/v1/profiles", { profile: { name: "p2", spec: PROFILE } });
+    await api.requestOk("POST", "/v1/profiles", { profile: { name: "p2", spec: PROFILE } });
     const before = await nodes();
-    await api.ask("PATCH", "/v1/clusters/c1", { cluster: { profile_id: "p2" } });
+    await api.request("PATCH", "/v1/clusters/c1", { cluster: { profile_id: "p2" } });
     if (afterS > 0) await api.settle(afterS);
     for (const { uuid } of api.registry.state.instances.values())
       if (before.every((node) => node.physical_id !== uuid)) api.broken.set(uuid, "it ends at once");
@@ -411,11 +424,14 @@ describe("policies", () => {
     const isSame = (node: Node): boolean => before.some((one) => one.physical_id === node.physical_id);
     const after = (await nodes()).map((node) => `${node.status} ${isSame(node) ? "as before" : "anew"}`);
     expect(after.toSorted()).toEqual(["ACTIVE as before", "ACTIVE as before", "ERROR anew"]);
-    const { actions } = await api.must<{ actions: Action[] }>("GET", "/v1/actions?action=CLUSTER_UPDATE");
+    const { actions } = await api.requestOk<{ actions: Action[] }>(
+      "GET",
+      "/v1/actions?action=CLUSTER_UPDATE",
+    );
     expect(actions).toMatchObject([{ status: "FAILED", status_reason: "Failed in updating nodes." }]);
     // After the failed update, new nodes use the old profile.
     expect(await cluster()).toMatchObject({ profile_name: "p1", status: "WARNING" });
-    expect(await act({ scale_out: { count: 1 } })).toMatchObject({ status: "SUCCEEDED" });
+    expect(await runAction({ scale_out: { count: 1 } })).toMatchObject({ status: "SUCCEEDED" });
   });
 });
 
@@ -428,13 +444,17 @@ test("a webhook receiver scales a cluster without a login", async () => {
     action: "CLUSTER_SCALE_OUT",
     params: { count: "2" },
   };
-  const made = await api.must<{ receiver: { channel: { alarm_url: string } } }>("POST", "/v1/receivers", {
-    receiver,
-  });
+  const made = await api.requestOk<{ receiver: { channel: { alarm_url: string } } }>(
+    "POST",
+    "/v1/receivers",
+    {
+      receiver,
+    },
+  );
   const { pathname, search } = new URL(made.receiver.channel.alarm_url);
   const url = pathname + search;
-  const answer = await api.app.inject({ method: "POST", url });
-  expect([answer.statusCode, answer.json()]).toEqual([202, { action: expect.any(String) }]);
+  const response = await api.app.inject({ method: "POST", url });
+  expect([response.statusCode, response.json()]).toEqual([202, { action: expect.any(String) }]);
   await api.settle();
   expect(await cluster()).toMatchObject({ desired_capacity: 3 });
   const other = pathname.replace(/[^/]+(?=\/trigger)/, crypto.randomUUID());
@@ -444,11 +464,11 @@ test("a webhook receiver scales a cluster without a login", async () => {
 describe("webhook caller parameters", () => {
   const trigger = async (action: string, params: object, body: object) => {
     const receiver = { name: "r", type: "webhook", cluster_id: "c1", action, params };
-    const made = await api.must<{ receiver: { id: string } }>("POST", "/v1/receivers", { receiver });
+    const made = await api.requestOk<{ receiver: { id: string } }>("POST", "/v1/receivers", { receiver });
     const url = `/v1/webhooks/${made.receiver.id}/trigger?V=2`;
-    const answer = await api.app.inject({ method: "POST", url, payload: body });
+    const response = await api.app.inject({ method: "POST", url, payload: body });
     await api.settle();
-    return answer.statusCode;
+    return response.statusCode;
   };
   beforeEach(() => create({ desired_capacity: 1, max_size: 5 }));
 
@@ -489,15 +509,15 @@ describe("responses compared with Senlin recordings", () => {
   test("have the same fields", async () => {
     const { id } = await create({ desired_capacity: 1 });
     await attach("deletion", {});
-    const { actions } = await api.must<{ actions: Action[] }>("GET", "/v1/actions");
+    const { actions } = await api.requestOk<{ actions: Action[] }>("GET", "/v1/actions");
     const [node] = await nodes();
-    const answers = recorded.answers as Record<string, { readonly body: unknown }>;
+    const responses = recorded.answers as Record<string, { readonly body: unknown }>;
     for (const [name, path] of Object.entries(ENTITIES)) {
       const own = path
         .replace("NODE", node?.id ?? "")
         .replace("ACTION", actions[0]?.id ?? "")
         .replace("/c1", `/${id}`);
-      expect(fieldsOf(await api.must("GET", own)), name).toEqual(fieldsOf(answers[name]?.body));
+      expect(fieldsOf(await api.requestOk("GET", own)), name).toEqual(fieldsOf(responses[name]?.body));
     }
   });
 });

@@ -1,15 +1,15 @@
 import { afterAll, beforeAll, expect, test } from "vitest";
 
-import { Clustering, PROFILE } from "./clustering.ts";
+import { SenlinFixture, PROFILE } from "./clustering.ts";
 
 // Malformed requests are rejected before the resource is looked up, because OpenStack's acceptance tests use
 // nonexistent ids such as `cluster_id`.
 
-let api: Clustering;
+let api: SenlinFixture;
 beforeAll(async () => {
-  api = await Clustering.started();
+  api = await SenlinFixture.started();
   const spec = { ...PROFILE, properties: { ...PROFILE.properties, flavor: "huge" } };
-  await api.must("POST", "/v1/profiles", { profile: { name: "odd", spec } });
+  await api.requestOk("POST", "/v1/profiles", { profile: { name: "odd", spec } });
 });
 afterAll(() => api[Symbol.asyncDispose]());
 
@@ -73,8 +73,8 @@ test.each([
     "Value 'x' is not acceptable for field 'action'.",
   ],
 ] as const)("%s %s with %j returns 400", async (method, path, body, message) => {
-  const answer = await api.ask(method, `/v1${path}`, body);
-  expect([answer.statusCode, answer.json()]).toMatchObject([400, { error: { message } }]);
+  const response = await api.request(method, `/v1${path}`, body);
+  expect([response.statusCode, response.json()]).toMatchObject([400, { error: { message } }]);
 });
 
 test.each([
@@ -82,18 +82,18 @@ test.each([
   ["clusters", { scale_out: { count: 0 } }],
   ["nodes", { recover: { how: "well" } }],
 ])("returns 404 before validating action parameters: %s, %j", async (kind, body) => {
-  const answer = await api.ask("POST", `/v1/${kind}/none/actions`, body);
+  const response = await api.request("POST", `/v1/${kind}/none/actions`, body);
   const message = `The ${kind.slice(0, -1)} 'none' could not be found.`;
-  expect([answer.statusCode, answer.json()]).toMatchObject([404, { error: { message } }]);
+  expect([response.statusCode, response.json()]).toMatchObject([404, { error: { message } }]);
 });
 
 test("a profile with an unknown flavor is stored, and its nodes fail with the reason", async () => {
-  const wish = { node: { name: "n1", profile_id: "odd" } };
-  const made = await api.must<{ node: { id: string } }>("POST", "/v1/nodes", wish);
-  const { node } = await api.must<{ node: object }>("GET", `/v1/nodes/${made.node.id}`);
+  const request = { node: { name: "n1", profile_id: "odd" } };
+  const made = await api.requestOk<{ node: { id: string } }>("POST", "/v1/nodes", request);
+  const { node } = await api.requestOk<{ node: object }>("GET", `/v1/nodes/${made.node.id}`);
   const status_reason = "The flavor 'huge' is not known; VCPUSxMIB, such as 1x512, is any size.";
   expect(node).toMatchObject({ status: "ERROR", status_reason });
   const spec = { ...PROFILE, properties: { ...PROFILE.properties, flavor: "huge" } };
-  const tried = await api.ask("POST", "/v1/profiles/validate", { profile: { spec } });
+  const tried = await api.request("POST", "/v1/profiles/validate", { profile: { spec } });
   expect([tried.statusCode, tried.json()]).toMatchObject([400, { error: { message: status_reason } }]);
 });

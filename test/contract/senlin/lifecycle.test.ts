@@ -4,7 +4,7 @@ import { json } from "node:stream/consumers";
 
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 
-import { Clustering, PROFILE } from "./clustering.ts";
+import { SenlinFixture, PROFILE } from "./clustering.ts";
 
 // With a deletion hook, a node is deleted when a client completes its lifecycle action or the timeout expires, and the
 // webhook is called for each node. The server, reducers, controllers and tasks are real; the webhook is a test server.
@@ -21,32 +21,38 @@ interface Action {
 
 const LOOPBACK = { family: "ipv4", address: "127.0.0.0", prefixLength: 8 } as const;
 
-let api: Clustering;
+let api: SenlinFixture;
 const servers: Server[] = [];
 afterEach(() => api[Symbol.asyncDispose]());
 
 /** Creates a three-node cluster whose deletion policy has the given hooks. */
-async function begin(hooks: object, options: Parameters<typeof Clustering.started>[0] = {}): Promise<void> {
-  api = await Clustering.started(options);
-  await api.must("POST", "/v1/profiles", { profile: { name: "p1", spec: PROFILE } });
-  await api.must("POST", "/v1/clusters", {
+async function startWithHooks(
+  hooks: object,
+  options: Parameters<typeof SenlinFixture.started>[0] = {},
+): Promise<void> {
+  api = await SenlinFixture.started(options);
+  await api.requestOk("POST", "/v1/profiles", { profile: { name: "p1", spec: PROFILE } });
+  await api.requestOk("POST", "/v1/clusters", {
     cluster: { name: "c1", profile_id: "p1", desired_capacity: 3 },
   });
   const spec = { type: "senlin.policy.deletion", version: "1.1", properties: { hooks } };
-  await api.must("POST", "/v1/policies", { policy: { name: "d", spec } });
-  await api.must("POST", "/v1/clusters/c1/actions", { policy_attach: { policy_id: "d" } });
+  await api.requestOk("POST", "/v1/policies", { policy: { name: "d", spec } });
+  await api.requestOk("POST", "/v1/clusters/c1/actions", { policy_attach: { policy_id: "d" } });
 }
 
-const act = (what: object) => api.must<{ action: string }>("POST", "/v1/clusters/c1/actions", what);
+const act = (what: object) => api.requestOk<{ action: string }>("POST", "/v1/clusters/c1/actions", what);
 const actionOf = async (id: string): Promise<Action> =>
-  (await api.must<{ action: Action }>("GET", `/v1/actions/${id}`)).action;
+  (await api.requestOk<{ action: Action }>("GET", `/v1/actions/${id}`)).action;
 const waiting = async (): Promise<readonly Action[]> =>
-  (await api.must<{ actions: Action[] }>("GET", "/v1/actions?status=WAITING_LIFECYCLE_COMPLETION")).actions;
+  (await api.requestOk<{ actions: Action[] }>("GET", "/v1/actions?status=WAITING_LIFECYCLE_COMPLETION"))
+    .actions;
 const nodes = async (): Promise<readonly string[]> =>
-  (await api.must<{ nodes: { id: string }[] }>("GET", "/v1/nodes?cluster_id=c1")).nodes.map(({ id }) => id);
+  (await api.requestOk<{ nodes: { id: string }[] }>("GET", "/v1/nodes?cluster_id=c1")).nodes.map(
+    ({ id }) => id,
+  );
 
 describe("nodes held by a deletion hook", () => {
-  beforeEach(() => begin({ type: "zaqar", params: { queue: "q" }, timeout: 60 }));
+  beforeEach(() => startWithHooks({ type: "zaqar", params: { queue: "q" }, timeout: 60 }));
 
   test("each wait for their own complete_lifecycle", async () => {
     const { action } = await act({ scale_in: { count: 2 } });
@@ -58,11 +64,11 @@ describe("nodes held by a deletion hook", () => {
     expect(first?.depended_by).toEqual([action]);
 
     const done = { complete_lifecycle: { lifecycle_action_token: first?.id } };
-    const old = await api.ask("POST", "/v1/clusters/c1/actions", done, { version: "clustering 1.8" });
+    const old = await api.request("POST", "/v1/clusters/c1/actions", done, { version: "clustering 1.8" });
     expect(old.json()).toMatchObject({ error: { code: 400, type: "MethodVersionNotFound" } });
-    const answer = await api.ask("POST", "/v1/clusters/c1/actions", done);
-    expect([answer.statusCode, answer.json()]).toEqual([202, { action: first?.id }]);
-    expect(answer.headers["location"]).toMatch(new RegExp(`/v1/actions/${first?.id}$`));
+    const reply = await api.request("POST", "/v1/clusters/c1/actions", done);
+    expect([reply.statusCode, reply.json()]).toEqual([202, { action: first?.id }]);
+    expect(reply.headers["location"]).toMatch(new RegExp(`/v1/actions/${first?.id}$`));
     await api.settle();
     expect(await nodes()).not.toContain(first?.target);
     expect(await nodes()).toHaveLength(2);
@@ -73,7 +79,7 @@ describe("nodes held by a deletion hook", () => {
     await act(done);
     await act({ complete_lifecycle: { lifecycle_action_token: second?.id } });
     expect(await actionOf(action)).toMatchObject({ status: "SUCCEEDED", depends_on: [] });
-    const { cluster } = await api.must<{ cluster: object }>("GET", "/v1/clusters/c1");
+    const { cluster } = await api.requestOk<{ cluster: object }>("GET", "/v1/clusters/c1");
     expect(cluster).toMatchObject({ status: "ACTIVE", desired_capacity: 1 });
   });
 
@@ -88,7 +94,7 @@ describe("nodes held by a deletion hook", () => {
   test("remain if the action is canceled, even after complete_lifecycle", async () => {
     const { action } = await act({ scale_in: {} });
     const [one] = await waiting();
-    await api.must("PATCH", `/v1/actions/${one?.id}`, { action: { status: "CANCELLED" } });
+    await api.requestOk("PATCH", `/v1/actions/${one?.id}`, { action: { status: "CANCELLED" } });
     expect(await actionOf(action)).toMatchObject({ status: "CANCELLED" });
     await act({ complete_lifecycle: { lifecycle_action_token: one?.id } });
     expect(await nodes()).toHaveLength(3);
@@ -97,30 +103,30 @@ describe("nodes held by a deletion hook", () => {
   test("an unknown lifecycle token returns 404", async () => {
     const token = crypto.randomUUID();
     const body = { complete_lifecycle: { lifecycle_action_token: token } };
-    const answer = await api.ask("POST", "/v1/clusters/c1/actions", body);
-    expect(answer.json()).toMatchObject({
+    const reply = await api.request("POST", "/v1/clusters/c1/actions", body);
+    expect(reply.json()).toMatchObject({
       error: { code: 404, message: `The action '${token}' could not be found.` },
     });
   });
 
   test("include directly deleted nodes, unless forced", async () => {
     const [first, second] = await nodes();
-    await api.must("DELETE", `/v1/nodes/${first}`);
+    await api.requestOk("DELETE", `/v1/nodes/${first}`);
     const [one] = await waiting();
     expect(one?.target).toBe(first);
     await act({ complete_lifecycle: { lifecycle_action_token: one?.id } });
-    await api.must("DELETE", `/v1/nodes/${second}`, { force: true });
+    await api.requestOk("DELETE", `/v1/nodes/${second}`, { force: true });
     expect(await nodes()).toHaveLength(1);
   });
 });
 
 /** Starts a webhook server that records requests and gets each response from the callback. */
-async function listening(answer: (n: number) => readonly [status: number, location?: string]) {
+async function startWebhookServer(respond: (n: number) => readonly [status: number, location?: string]) {
   const heard: { readonly token: string; readonly node: string }[] = [];
   const take = async (request: IncomingMessage, response: ServerResponse): Promise<void> => {
     const body = (await json(request)) as Record<string, string>;
     heard.push({ token: body["lifecycle_action_token"] ?? "", node: body["node_id"] ?? "" });
-    const [status, location] = answer(heard.length);
+    const [status, location] = respond(heard.length);
     response.writeHead(status, location === undefined ? {} : { location }).end("secret");
   };
   const server = createServer((request, response) => void take(request, response));
@@ -136,8 +142,8 @@ describe("a webhook", () => {
   });
 
   test("is called for each node and retried on failure; jobs omit its query and response", async () => {
-    const { heard, port } = await listening((n) => (n === 1 ? [503] : [204]));
-    await begin(hook(`http://localhost:${port}/drain?key=hidden`), { webhooksTo: [LOOPBACK] });
+    const { heard, port } = await startWebhookServer((n) => (n === 1 ? [503] : [204]));
+    await startWithHooks(hook(`http://localhost:${port}/drain?key=hidden`), { webhooksTo: [LOOPBACK] });
     const { action } = await act({ scale_in: { count: 2 } });
     await vi.waitFor(async () => {
       await api.clock.advance(1000);
@@ -148,15 +154,15 @@ describe("a webhook", () => {
     expect(new Set(heard.map(({ node }) => node))).toEqual(new Set(going.map(({ target }) => target)));
     for (const { id } of going) await act({ complete_lifecycle: { lifecycle_action_token: id } });
     expect(await actionOf(action)).toMatchObject({ status: "SUCCEEDED" });
-    const told = JSON.stringify([...api.registry.state.jobs.values()]);
-    expect(told).not.toMatch(/hidden|secret/);
+    const storedJobs = JSON.stringify([...api.registry.state.jobs.values()]);
+    expect(storedJobs).not.toMatch(/hidden|secret/);
     expect(JSON.stringify(api.log.lines)).not.toContain("hidden");
   });
 
   test("cannot redirect the agent", async () => {
-    const other = await listening(() => [204]);
-    const { heard, port } = await listening(() => [307, `http://127.0.0.1:${other.port}/`]);
-    await begin(hook(`http://127.0.0.1:${port}/`), { webhooksTo: [LOOPBACK] });
+    const other = await startWebhookServer(() => [204]);
+    const { heard, port } = await startWebhookServer(() => [307, `http://127.0.0.1:${other.port}/`]);
+    await startWithHooks(hook(`http://127.0.0.1:${port}/`), { webhooksTo: [LOOPBACK] });
     await act({ scale_in: {} });
     await vi.waitFor(() => expect(heard).not.toEqual([]));
     await api.settle(25);
@@ -167,8 +173,8 @@ describe("a webhook", () => {
   test.each(["127.0.0.1", "localhost"])(
     "at %s is not called unless senlin.webhooks_to allows it",
     async (host) => {
-      const { heard, port } = await listening(() => [204]);
-      await begin(hook(`http://${host}:${port}/`));
+      const { heard, port } = await startWebhookServer(() => [204]);
+      await startWithHooks(hook(`http://${host}:${port}/`));
       const { action } = await act({ scale_in: {} });
       const logs = (): string => JSON.stringify([...api.registry.state.jobs.values()].map(({ log }) => log));
       await vi.waitFor(() => expect(logs()).toContain("senlin.webhooks_to"));
@@ -179,9 +185,9 @@ describe("a webhook", () => {
   );
 
   test.each(["ftp://a/", "http://me:secret@a/", "drain", ""])("cannot have the URL %j", async (url) => {
-    api = await Clustering.started();
+    api = await SenlinFixture.started();
     const spec = { type: "senlin.policy.deletion", version: "1.1", properties: { hooks: hook(url) } };
-    const answer = await api.ask("POST", "/v1/policies", { policy: { name: "d", spec } });
-    expect([answer.statusCode, answer.body]).toEqual([400, expect.stringContaining("'url' of a webhook")]);
+    const reply = await api.request("POST", "/v1/policies", { policy: { name: "d", spec } });
+    expect([reply.statusCode, reply.body]).toEqual([400, expect.stringContaining("'url' of a webhook")]);
   });
 });

@@ -3,37 +3,37 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import { basic } from "#test/support/fake-api.ts";
 import { FakePasswords } from "#test/support/fake-passwords.ts";
 
-import { Clustering, PROFILE } from "./clustering.ts";
+import { SenlinFixture, PROFILE } from "./clustering.ts";
 
 const POLICY = { type: "senlin.policy.deletion", version: "1.0", properties: {} };
 
-let api: Clustering;
+let api: SenlinFixture;
 /** Creates cluster `c` with nodes `in` and `spare` and policy `bound`, plus a standalone node `apart`. */
 beforeAll(async () => {
-  api = await Clustering.started();
+  api = await SenlinFixture.started();
   const verifier = new FakePasswords().verifier("operates");
   await api.registry.submit(
     { type: "user.create", name: "otto", role: "operator", verifier },
     { by: "local" },
   );
-  await api.must("POST", "/v1/profiles", { profile: { name: "p", spec: PROFILE } });
+  await api.requestOk("POST", "/v1/profiles", { profile: { name: "p", spec: PROFILE } });
   const cluster = { name: "c", profile_id: "p", desired_capacity: 2, max_size: 4 };
-  await api.must("POST", "/v1/clusters", { cluster });
+  await api.requestOk("POST", "/v1/clusters", { cluster });
   const [first, second] = api.registry.state.elasticNodes.keys();
   for (const [id, name] of [
     [first, "in"],
     [second, "spare"],
   ])
-    await api.must("PATCH", `/v1/nodes/${id}`, { node: { name } });
-  await api.must("POST", "/v1/nodes", { node: { name: "apart", profile_id: "p" } });
+    await api.requestOk("PATCH", `/v1/nodes/${id}`, { node: { name } });
+  await api.requestOk("POST", "/v1/nodes", { node: { name: "apart", profile_id: "p" } });
   for (const name of ["bound", "loose"])
-    await api.must("POST", "/v1/policies", { policy: { name, spec: POLICY } });
-  await api.must("POST", "/v1/clusters/c/actions", { policy_attach: { policy_id: "bound" } });
+    await api.requestOk("POST", "/v1/policies", { policy: { name, spec: POLICY } });
+  await api.requestOk("POST", "/v1/clusters/c/actions", { policy_attach: { policy_id: "bound" } });
 });
 afterAll(() => api[Symbol.asyncDispose]());
 
 const asOperator = (path: string, body: object) =>
-  api.ask("POST", `/v1/${path}`, body, { headers: basic("otto", "operates") });
+  api.request("POST", `/v1/${path}`, body, { headers: basic("otto", "operates") });
 
 test.each<[string, object]>([
   ["clusters/c/actions", { policy_attach: { policy_id: "loose" } }],
@@ -47,8 +47,8 @@ test.each<[string, object]>([
   ["nodes/apart/actions", { recover: {} }],
 ])("an operator cannot reconfigure a cluster or wipe a standalone node: %s %j", async (path, body) => {
   const { index } = api.registry.state;
-  const answer = await asOperator(path, body);
-  expect([answer.statusCode, api.registry.state.index], answer.body).toEqual([403, index]);
+  const response = await asOperator(path, body);
+  expect([response.statusCode, api.registry.state.index], response.body).toEqual([403, index]);
 });
 
 test.each<[string, object]>([
@@ -65,9 +65,11 @@ test.each<[string, object]>([
   ["clusters/c/actions", { resize: { adjustment_type: "EXACT_CAPACITY", number: 4, max_size: 4 } }],
   ["clusters/c/actions", { scale_in: {} }],
 ])("an operator can scale and repair: %s %j", async (path, body) => {
-  const answer = await asOperator(path, body);
-  expect(answer.statusCode, answer.body).toBe(202);
+  const response = await asOperator(path, body);
+  expect(response.statusCode, response.body).toBe(202);
   await api.settle();
-  const { action } = answer.json<{ action: string }>();
-  expect(await api.must("GET", `/v1/actions/${action}`)).toMatchObject({ action: { status: "SUCCEEDED" } });
+  const { action } = response.json<{ action: string }>();
+  expect(await api.requestOk("GET", `/v1/actions/${action}`)).toMatchObject({
+    action: { status: "SUCCEEDED" },
+  });
 });

@@ -2,11 +2,11 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { seedFacts, SELF_PEER } from "#test/support/fake-api.ts";
 
-import { Clustering } from "./clustering.ts";
+import { SenlinFixture } from "./clustering.ts";
 
-let api: Clustering;
+let api: SenlinFixture;
 beforeEach(async () => {
-  api = await Clustering.started();
+  api = await SenlinFixture.started();
 });
 afterEach(() => api[Symbol.asyncDispose]());
 
@@ -18,119 +18,124 @@ interface Node {
 }
 
 /** Recreates the fixture at rules level 2, as in a cluster with an older agent. */
-async function early(): Promise<void> {
+async function restartAtLevel2(): Promise<void> {
   await api[Symbol.asyncDispose]();
-  api = await Clustering.started({ level: 2 });
+  api = await SenlinFixture.started({ level: 2 });
 }
 
-async function profile(name: string, type: string, properties: object) {
-  return api.ask("POST", "/v1/profiles", { profile: { name, spec: { type, version: "1.0", properties } } });
+async function createProfile(name: string, type: string, properties: object) {
+  return api.request("POST", "/v1/profiles", {
+    profile: { name, spec: { type, version: "1.0", properties } },
+  });
 }
 
-async function node(name: string, profile_id: string): Promise<Node> {
-  await api.must("POST", "/v1/nodes", { node: { name, profile_id } });
-  return (await api.must<{ node: Node }>("GET", `/v1/nodes/${name}`)).node;
+async function createNode(name: string, profile_id: string): Promise<Node> {
+  await api.requestOk("POST", "/v1/nodes", { node: { name, profile_id } });
+  return (await api.requestOk<{ node: Node }>("GET", `/v1/nodes/${name}`)).node;
 }
 
 const DOCKER = "container.dockerinc.docker";
 
 test("a container profile maps image to the instance's system and passes the command", async () => {
-  const made = await profile("web", DOCKER, { image: "i", command: "serve 80", name: "any" });
+  const made = await createProfile("web", DOCKER, { image: "i", command: "serve 80", name: "any" });
   expect([made.statusCode, made.json()]).toMatchObject([201, { profile: { type: `${DOCKER}-1.0` } }]);
-  const { id, status, physical_id } = await node("n1", "web");
+  const { id, status, physical_id } = await createNode("n1", "web");
   expect(status).toBe("ACTIVE");
   expect(api.registry.state.instances.get(physical_id ?? "")).toMatchObject({
     system: "i",
     params: { command: "serve 80" },
   });
-  const { operations } = await api.must<{ operations: object }>("GET", `/v1/profile-types/${DOCKER}-1.0/ops`);
+  const { operations } = await api.requestOk<{ operations: object }>(
+    "GET",
+    `/v1/profile-types/${DOCKER}-1.0/ops`,
+  );
   expect(Object.keys(operations)).toEqual(["restart", "start", "stop"]);
-  await api.must("POST", `/v1/nodes/${id}/ops`, { restart: { timeout: 5 } });
-  expect(await api.must("GET", "/v1/nodes/n1")).toMatchObject({ node: { status: "ACTIVE" } });
-  await api.must("POST", `/v1/nodes/${id}/ops`, { stop: {} });
+  await api.requestOk("POST", `/v1/nodes/${id}/ops`, { restart: { timeout: 5 } });
+  expect(await api.requestOk("GET", "/v1/nodes/n1")).toMatchObject({ node: { status: "ACTIVE" } });
+  await api.requestOk("POST", `/v1/nodes/${id}/ops`, { stop: {} });
   expect(api.registry.state.instances.get(physical_id ?? "")?.wanted).toBe("down");
-  const refused = await api.ask("POST", `/v1/nodes/${id}/ops`, { pause: {} });
+  const refused = await api.request("POST", `/v1/nodes/${id}/ops`, { pause: {} });
   const message = `The requested operation 'pause' is not supported by the profile type '${DOCKER}-1.0'.`;
   expect(refused.json()).toMatchObject({ error: { code: 400, message } });
 });
 
 test("a container runs on its host_node's host, and deleting that node needs force", async () => {
-  const unknown = await profile("lost", DOCKER, { image: "i", host_node: "bed" });
+  const unknown = await createProfile("lost", DOCKER, { image: "i", host_node: "bed" });
   const message = "Failed in creating profile lost: The host_node 'bed' could not be found.";
   expect(unknown.json()).toMatchObject({ error: { code: 400, type: "InvalidSpec", message } });
 
-  await profile("plain", "muster.instance", { system: "i" });
-  const bed = await node("bed", "plain");
+  await createProfile("plain", "muster.instance", { system: "i" });
+  const hostNode = await createNode("bed", "plain");
   const other = await api.addMember();
   await api.registry.submit({ type: "member.activate", peer: other }, { by: "agent" });
   const { report } = api.membership.view(SELF_PEER);
   // The second host has more free capacity, so placement would otherwise prefer it.
   const { facts, instances = null } = report ?? { facts: seedFacts() };
   const empty = instances === null ? {} : { instances: { ...instances, used: 0, instances: [] } };
-  api.membership.hear({ peer: other, name: "host-2", facts, apiUrls: [], meshAddrs: [], ...empty });
-  await profile("beside", DOCKER, { image: "i", host_node: "bed" });
-  const { physical_id, status } = await node("n1", "beside");
+  api.membership.receive({ peer: other, name: "host-2", facts, apiUrls: [], meshAddrs: [], ...empty });
+  await createProfile("beside", DOCKER, { image: "i", host_node: "bed" });
+  const { physical_id, status } = await createNode("n1", "beside");
   expect([status, api.registry.state.instances.get(physical_id ?? "")?.host]).toEqual(["ACTIVE", SELF_PEER]);
 
-  const kept = await api.ask("DELETE", "/v1/nodes/bed");
-  expect(kept.json()).toMatchObject({ error: { code: 409, type: "ResourceInUse" } });
-  await api.must("DELETE", "/v1/nodes/bed?force=true");
-  expect((await api.ask("GET", `/v1/nodes/${bed.id}`)).statusCode).toBe(404);
-  expect(await node("n2", "beside")).toMatchObject({
+  const rejected = await api.request("DELETE", "/v1/nodes/bed");
+  expect(rejected.json()).toMatchObject({ error: { code: 409, type: "ResourceInUse" } });
+  await api.requestOk("DELETE", "/v1/nodes/bed?force=true");
+  expect((await api.request("GET", `/v1/nodes/${hostNode.id}`)).statusCode).toBe(404);
+  expect(await createNode("n2", "beside")).toMatchObject({
     status: "ERROR",
     status_reason: "The host_node 'bed' could not be found.",
   });
 });
 
 test("a container fails while its host_cluster has no nodes", async () => {
-  await profile("plain", "muster.instance", { system: "i" });
-  await api.must("POST", "/v1/clusters", { cluster: { name: "beds", profile_id: "plain" } });
-  await profile("beside", DOCKER, { image: "i", host_cluster: "beds" });
-  expect(await node("n1", "beside")).toMatchObject({ status: "ERROR", physical_id: null });
-  await api.must("POST", "/v1/clusters/beds/actions", { scale_out: {} });
-  expect(await node("n2", "beside")).toMatchObject({ status: "ACTIVE" });
-  const kept = await api.ask("DELETE", "/v1/clusters/beds");
-  expect(kept.json()).toMatchObject({ error: { code: 409, type: "ResourceInUse" } });
+  await createProfile("plain", "muster.instance", { system: "i" });
+  await api.requestOk("POST", "/v1/clusters", { cluster: { name: "beds", profile_id: "plain" } });
+  await createProfile("beside", DOCKER, { image: "i", host_cluster: "beds" });
+  expect(await createNode("n1", "beside")).toMatchObject({ status: "ERROR", physical_id: null });
+  await api.requestOk("POST", "/v1/clusters/beds/actions", { scale_out: {} });
+  expect(await createNode("n2", "beside")).toMatchObject({ status: "ACTIVE" });
+  const rejected = await api.request("DELETE", "/v1/clusters/beds");
+  expect(rejected.json()).toMatchObject({ error: { code: 409, type: "ResourceInUse" } });
 });
 
 test("a Heat stack profile is accepted, but its nodes fail", async () => {
   const template = { heat_template_version: "2014-10-16" };
-  const bare = await profile("s", "os.heat.stack", { parameters: {} });
+  const bare = await createProfile("s", "os.heat.stack", { parameters: {} });
   expect(bare.json()).toMatchObject({ error: { code: 400, type: "InvalidSpec" } });
-  expect((await profile("s", "os.heat.stack", { template })).statusCode).toBe(201);
-  expect(await node("n1", "s")).toMatchObject({
+  expect((await createProfile("s", "os.heat.stack", { template })).statusCode).toBe(201);
+  expect(await createNode("n1", "s")).toMatchObject({
     status: "ERROR",
     status_reason: "There is no Heat here that could make a stack.",
   });
-  await profile("plain", "muster.instance", { system: "i" });
-  await api.must("POST", "/v1/clusters", { cluster: { name: "c1", profile_id: "plain" } });
-  const changed = await api.ask("PATCH", "/v1/clusters/c1", { cluster: { profile_id: "s" } });
+  await createProfile("plain", "muster.instance", { system: "i" });
+  await api.requestOk("POST", "/v1/clusters", { cluster: { name: "c1", profile_id: "plain" } });
+  const changed = await api.request("PATCH", "/v1/clusters/c1", { cluster: { profile_id: "s" } });
   const message = "Cannot update a cluster to a different profile type, operation aborted.";
   expect(changed.json()).toMatchObject({ error: { code: 400, message } });
 });
 
 test("timeout_member_data requires rules level 3", async () => {
-  await early();
+  await restartAtLevel2();
   const properties = { vip: { timeout_member_data: 7_200_000 } };
   const spec = { type: "senlin.policy.loadbalance", version: "1.3", properties };
-  const make = () => api.ask("POST", "/v1/policies", { policy: { name: "slow", spec } });
+  const make = () => api.request("POST", "/v1/policies", { policy: { name: "slow", spec } });
   expect((await make()).statusCode).toBe(503);
   await api.registry.submit({ type: "level.raise", to: 3 }, { by: "agent" });
   expect((await make()).statusCode).toBe(201);
 });
 
 test("user_data is limited to 1 KiB below rules level 3 and to 64 KiB from it", async () => {
-  await early();
+  await restartAtLevel2();
   const make = (name: string, length: number) =>
-    profile(name, "os.nova.server", { image: "i", flavor: "m1.nano", user_data: "x".repeat(length) });
+    createProfile(name, "os.nova.server", { image: "i", flavor: "m1.nano", user_data: "x".repeat(length) });
   expect((await make("early", 2000)).statusCode).toBe(201);
-  expect(await node("n1", "early")).toMatchObject({
+  expect(await createNode("n1", "early")).toMatchObject({
     status: "ERROR",
     status_reason: expect.stringContaining("The 'user_data' may have 1024 characters until") as string,
   });
   await api.registry.submit({ type: "level.raise", to: 3 }, { by: "agent" });
   expect((await make("long", 65_536)).statusCode).toBe(201);
-  expect(await node("n2", "long")).toMatchObject({ status: "ACTIVE" });
+  expect(await createNode("n2", "long")).toMatchObject({ status: "ACTIVE" });
   const refused = await make("longer", 65_537);
   expect(refused.statusCode).toBe(400);
   expect(refused.payload).toContain("The 'user_data' may have 65536 characters at most");

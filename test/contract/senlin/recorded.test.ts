@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
-import { Clustering, PROFILE } from "./clustering.ts";
+import { SenlinFixture, PROFILE } from "./clustering.ts";
 import recorded from "./recorded.json" with { type: "json" };
 
 // Checks that errors match a real Senlin 14.0.0 in format and wording, except as listed in docs/api/senlin.md. Recorded
@@ -15,37 +15,40 @@ interface RecordedError {
   readonly message?: string;
 }
 
-let api: Clustering;
+let api: SenlinFixture;
 /** Id of the cluster substituted into recorded paths. */
 let cluster: string;
 
 beforeAll(async () => {
-  api = await Clustering.started();
-  await api.must("POST", "/v1/profiles", { profile: { name: "mp", spec: PROFILE } });
-  await api.must("POST", "/v1/profiles", { profile: { name: "p2", spec: PROFILE } });
-  const made = await api.must<{ cluster: { id: string } }>("POST", "/v1/clusters", {
+  api = await SenlinFixture.started();
+  await api.requestOk("POST", "/v1/profiles", { profile: { name: "mp", spec: PROFILE } });
+  await api.requestOk("POST", "/v1/profiles", { profile: { name: "p2", spec: PROFILE } });
+  const made = await api.requestOk<{ cluster: { id: string } }>("POST", "/v1/clusters", {
     cluster: { name: "k3", profile_id: "mp", min_size: 1 },
   });
   cluster = made.cluster.id;
   const deletion = { type: "senlin.policy.deletion", version: "1.0", properties: {} };
-  await api.must("POST", "/v1/policies", { policy: { name: "d1", spec: deletion } });
+  await api.requestOk("POST", "/v1/policies", { policy: { name: "d1", spec: deletion } });
 });
 afterAll(() => api[Symbol.asyncDispose]());
 
 /** Recorded errors that need state this fixture lacks; separate tests cover them. */
-const ELSEWHERE =
+const TESTED_ELSEWHERE =
   /cooldown|already locked|conflicts with|is in status|still referenced|still attached|Authentication required|Multiple results|greater than the cluster's|not members|to be replaced|is not attached|NovaClient|Notifying non-message|not authorized/;
 /** Requests whose responses deliberately differ from Senlin's. See "Differences" in docs/api/senlin.md. */
-const DIFFERENT =
+const INTENDED_DIFFERENCES =
   /attach_policy|GET \/v1\/clusters\/ |attrs\/ |webhooks|^GET \/clusters|"\{|GET \/v2|clusters\/ |0\.9$/;
 
 /** Identifies a recorded request whose body never reached Senlin. */
-const LOST = '{"profile":{"name":"mp","spec"';
+const UNDELIVERED_BODY = '{"profile":{"name":"mp","spec"';
 
 const errors = (recorded.errors as readonly RecordedError[]).filter((one) => {
   const text = `${one.request} ${JSON.stringify(one.body)} ${one.version}`;
   return (
-    one.status !== 401 && !text.includes(LOST) && !ELSEWHERE.test(one.message ?? "") && !DIFFERENT.test(text)
+    one.status !== 401 &&
+    !text.includes(UNDELIVERED_BODY) &&
+    !TESTED_ELSEWHERE.test(one.message ?? "") &&
+    !INTENDED_DIFFERENCES.test(text)
   );
 });
 
@@ -58,11 +61,11 @@ describe("returns the recorded errors", () => {
     const [method = "", path = ""] = one.request.split(" ");
     const isMissing = one.message?.includes("00000000") === true;
     const own = path.replace("<uuid>", isMissing ? "00000000-0000-0000-0000-000000000000" : cluster);
-    const answer = await api.ask(method as "GET", own, one.body, { version: one.version });
+    const response = await api.request(method as "GET", own, one.body, { version: one.version });
     // Requests that crashed Senlin with 500 return 400 in muster.
     const status = one.status === 500 ? 400 : one.status;
-    const { error } = answer.json<{ error?: { message: string; type: string } }>();
-    expect([answer.statusCode, masked(error?.message)]).toEqual([status, masked(one.message)]);
+    const { error } = response.json<{ error?: { message: string; type: string } }>();
+    expect([response.statusCode, masked(error?.message)]).toEqual([status, masked(one.message)]);
     if (one.status !== 500) expect(error?.type).toBe(one.type);
   });
 });

@@ -5,18 +5,18 @@ import type { Readable, Writable } from "node:stream";
 
 import { afterAll, beforeAll, expect, test } from "vitest";
 
-import { Clustering } from "./clustering.ts";
+import { SenlinFixture } from "./clustering.ts";
 
 // Checks that openstacksdk's clustering proxy, which the OpenStack CLI uses, discovers the API and parses every
 // response. Uses Debian's python3-openstacksdk over HTTP with Basic auth.
 
 const SCRIPT = new URL("../../support/clustering-sdk.py", import.meta.url).pathname;
 
-let api: Clustering;
+let api: SenlinFixture;
 let child: ChildProcessByStdio<Writable, Readable, null>;
 let lines: AsyncIterator<string>;
 beforeAll(async () => {
-  api = await Clustering.started();
+  api = await SenlinFixture.started();
   const url = await api.app.listen({ host: "127.0.0.1", port: 0 });
   child = spawn("/usr/bin/python3", [SCRIPT, `${url}/v1`, "admin", "secret"], {
     stdio: ["pipe", "pipe", "inherit"],
@@ -35,12 +35,12 @@ async function sdk<T>(method: string, args: readonly unknown[] = [], named: obje
   child.stdin.write(`${JSON.stringify([method, args, named])}\n`);
   const { value } = await lines.next();
   await api.settle();
-  const said = JSON.parse(String(value)) as T & { readonly error?: string; readonly message?: string };
-  if (said?.error !== undefined) throw new Error(`${method}: ${said.error}: ${said.message}`);
-  return said;
+  const result = JSON.parse(String(value)) as T & { readonly error?: string; readonly message?: string };
+  if (result?.error !== undefined) throw new Error(`${method}: ${result.error}: ${result.message}`);
+  return result;
 }
 
-interface Thing {
+interface Resource {
   readonly id: string;
   readonly name: string;
   readonly status: string;
@@ -51,7 +51,7 @@ test("the SDK creates, scales, inspects and deletes a cluster", async () => {
   expect(await sdk("create_profile", [], { name: "web", spec })).toMatchObject({
     type: "muster.instance-1.0",
   });
-  const made = await sdk<Thing>("create_cluster", [], {
+  const made = await sdk<Resource>("create_cluster", [], {
     name: "farm",
     profile_id: "web",
     desired_capacity: 2,
@@ -70,17 +70,17 @@ test("the SDK creates, scales, inspects and deletes a cluster", async () => {
     status: "SUCCEEDED",
   });
   await sdk("resize_cluster", [made.id], { adjustment_type: "EXACT_CAPACITY", number: 1 });
-  const nodes = await sdk<Thing[]>("nodes", [], { cluster_id: "farm" });
+  const nodes = await sdk<Resource[]>("nodes", [], { cluster_id: "farm" });
   expect(nodes).toMatchObject([{ status: "ACTIVE" }]);
 
   const deletion = { type: "senlin.policy.deletion", version: "1.1", properties: {} };
-  const policy = await sdk<Thing>("create_policy", [], { name: "gone", spec: deletion });
+  const policy = await sdk<Resource>("create_policy", [], { name: "gone", spec: deletion });
   await sdk("attach_policy_to_cluster", [made.id, policy.id], { enabled: true });
   expect(await sdk("cluster_policies", [made.id])).toMatchObject([{ policy_name: "gone", is_enabled: true }]);
   await sdk("detach_policy_from_cluster", [made.id, policy.id]);
 
   const receiver = { name: "r", type: "webhook", cluster_id: "farm", action: "CLUSTER_SCALE_OUT" };
-  const { id } = await sdk<Thing>("create_receiver", [], receiver);
+  const { id } = await sdk<Resource>("create_receiver", [], receiver);
   await sdk("delete_receiver", [id]);
   expect(await sdk("collect_cluster_attrs", [made.id, "name"])).toMatchObject([
     { attr_value: nodes[0]?.name },
@@ -92,9 +92,9 @@ test("the SDK creates, scales, inspects and deletes a cluster", async () => {
 test("the SDK follows pagination to the end", async () => {
   const spec = { type: "muster.instance", version: "1.0", properties: { system: "i" } };
   for (const name of ["a", "b", "c"]) await sdk("create_profile", [], { name: `page-${name}`, spec });
-  const profiles = await sdk<Thing[]>("profiles", [], { limit: 2, sort: "name:desc" });
+  const profiles = await sdk<Resource[]>("profiles", [], { limit: 2, sort: "name:desc" });
   expect(profiles.map(({ name }) => name)).toEqual(["web", "page-c", "page-b", "page-a"]);
-  expect((await sdk<Thing[]>("events", [], { limit: 3 })).length).toBeGreaterThan(6);
+  expect((await sdk<Resource[]>("events", [], { limit: 3 })).length).toBeGreaterThan(6);
   expect(await sdk("services")).toMatchObject([{ state: "up" }]);
   expect(await sdk("profile_types")).toHaveLength(4);
 });

@@ -15,20 +15,20 @@ const VOLUME = { "openstack-api-version": "volume 3.7" };
 const call = (method: "POST" | "PUT", url: string, payload: object) =>
   api.app.inject({ method, url, payload, headers: { ...ADMIN, ...(url.startsWith("/v3") ? VOLUME : {}) } });
 
-async function done(method: "POST" | "PUT", url: string, payload: object): Promise<void> {
-  const answer = await call(method, url, payload);
-  expect(answer.statusCode, answer.body).toBeLessThan(300);
+async function expectSuccess(method: "POST" | "PUT", url: string, payload: object): Promise<void> {
+  const response = await call(method, url, payload);
+  expect(response.statusCode, response.body).toBeLessThan(300);
 }
 
 test("trims a bootstrap request's fields, except the password", async () => {
   const cluster = { name: " my.cluster\t", nodes: [" 10.0.0.1 ", ""] };
   const credentials = { username: " me@example.com ", password: " a b " };
-  const answer = await api.app.inject({
+  const response = await api.app.inject({
     method: "POST",
     url: "/v1/bootstrap/join_cluster",
     payload: { action: "join_cluster", cluster, credentials },
   });
-  expect([answer.statusCode, answer.body]).toEqual([200, ""]);
+  expect([response.statusCode, response.body]).toEqual([200, ""]);
   expect(api.bootstrap.started[0]?.request).toMatchObject({
     clusterName: "my.cluster",
     nodes: ["10.0.0.1"],
@@ -40,14 +40,18 @@ test("trims names and addresses in every API, but not cfg or metadata", async ()
   await api.createCluster();
   const { registry } = api;
   await registry.submit({ type: "level.raise", to: 2 }, { by: "agent" });
-  await done("POST", "/v1/users", { email: " bob@example.com ", password: " pass ", role: "viewer" });
+  await expectSuccess("POST", "/v1/users", {
+    email: " bob@example.com ",
+    password: " pass ",
+    role: "viewer",
+  });
   expect(registry.state.users.has("bob@example.com")).toBe(true);
 
-  await done("POST", "/api/v1/zone", { name: " zone 1 " });
+  await expectSuccess("POST", "/api/v1/zone", { name: " zone 1 " });
   expect(registry.state.zones.get(1)).toMatchObject({ name: "zone 1" });
   const [member] = registry.state.members.values();
   const cfg = { custom_proc_title: " mine " };
-  await done("POST", "/api/v1/registry/node", {
+  await expectSuccess("POST", "/api/v1/registry/node", {
     zone_id: 1,
     uuid: `${member?.uuid} `,
     uri: " h:3301\n",
@@ -55,8 +59,8 @@ test("trims names and addresses in every API, but not cfg or metadata", async ()
   });
   expect(registry.state.nodes.get(member?.uuid ?? "")).toMatchObject({ uri: "h:3301", cfg });
 
-  await done("POST", "/2/groups", { name: " hall " });
-  await done("POST", "/muster/v1/groups", { name: "cellar " });
+  await expectSuccess("POST", "/2/groups", { name: " hall " });
+  await expectSuccess("POST", "/muster/v1/groups", { name: "cellar " });
   expect(
     registry.state.groups
       .values()
@@ -66,13 +70,13 @@ test("trims names and addresses in every API, but not cfg or metadata", async ()
 
   const cluster = { name: "web", binary: "nginx", hosts: [1] };
   await registry.submit({ type: "servicecluster.report", clusters: [cluster] }, { by: "agent" });
-  await done("PUT", "/v3/clusters/disable", { name: " web ", binary: "nginx " });
+  await expectSuccess("PUT", "/v3/clusters/disable", { name: " web ", binary: "nginx " });
 
   const spec = { type: "muster.instance", version: 1, properties: { system: "web", memory: 64 } };
-  await done("POST", "/clustering/v1/profiles", {
+  await expectSuccess("POST", "/clustering/v1/profiles", {
     profile: { name: " p ", spec, metadata: { name: " x " } },
   });
-  await done("POST", "/clustering/v1/clusters", { cluster: { name: "farm ", profile_id: " p" } });
+  await expectSuccess("POST", "/clustering/v1/clusters", { cluster: { name: "farm ", profile_id: " p" } });
   expect(registry.state.profiles.values().toArray()).toMatchObject([
     { name: "p", metadata: { name: " x " } },
   ]);

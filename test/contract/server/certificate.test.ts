@@ -7,11 +7,11 @@ import { join } from "node:path";
 
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { calledBy, CertificateKeeper } from "#agent/api/certificate-keeper.ts";
+import { configuredApiNames, CertificateRenewer } from "#agent/api/certificate-keeper.ts";
 import { type CertificateOptions, ensureCertificate, type TlsIdentity } from "#agent/api/certificate.ts";
 import { makeCertificate } from "#agent/api/x509.ts";
 import { epochMs } from "#shared/lib/time.ts";
-import { issue } from "#test/support/certificates.ts";
+import { issueTestCertificate } from "#test/support/certificates.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 import { syncsDuring } from "#test/support/watched-syncs.ts";
@@ -45,14 +45,14 @@ async function put(pair: Partial<TlsIdentity>): Promise<void> {
   }
 }
 
-function fits({ certificate, key }: TlsIdentity): boolean {
+function keyMatches({ certificate, key }: TlsIdentity): boolean {
   return new X509Certificate(certificate).checkPrivateKey(createPrivateKey(key));
 }
 
 describe("the generated certificate", () => {
   test("is self-signed ECDSA P-256, valid ten years, for the host's names and addresses", async () => {
-    const made = await ensure();
-    const x509 = new X509Certificate(made.certificate);
+    const generated = await ensure();
+    const x509 = new X509Certificate(generated.certificate);
     for (const name of ["host-1.example", "localhost", "api.example"])
       expect(x509.checkHost(name)).toBe(name);
     for (const address of ["127.0.0.1", "::1", "10.0.0.1", "2001:db8::1", "10.0.0.9"]) {
@@ -61,7 +61,7 @@ describe("the generated certificate", () => {
     expect(x509.ca).toBe(false);
     expect(x509.publicKey.asymmetricKeyDetails?.namedCurve).toBe("prime256v1");
     expect(x509.verify(x509.publicKey)).toBe(true);
-    expect(fits(made)).toBe(true);
+    expect(keyMatches(generated)).toBe(true);
     const days = (x509.validToDate.getTime() - Date.now()) / DAY_MS;
     expect(days).toBeGreaterThan(3650);
     expect(x509.validFromDate.getTime()).toBeLessThan(Date.now());
@@ -74,9 +74,9 @@ describe("the generated certificate", () => {
   });
 
   test("has a 0600 key and is reused after a hostname change", async () => {
-    const made = await ensure();
+    const generated = await ensure();
     expect(((await stat(pathOf("key"))).mode & 0o777).toString(8)).toBe("600");
-    expect(await ensure({ hostname: "other", addresses: [] })).toEqual(made);
+    expect(await ensure({ hostname: "other", addresses: [] })).toEqual(generated);
   });
 
   test("is fsynced before its rename, and made durable before the key", async () => {
@@ -92,11 +92,11 @@ describe("the generated certificate", () => {
   });
 
   test("is regenerated if a crash left it without a key", async () => {
-    const made = await ensure();
+    const generated = await ensure();
     await rm(pathOf("key"));
     const again = await ensure();
-    expect(again.key).not.toBe(made.key);
-    expect(fits(again)).toBe(true);
+    expect(again.key).not.toBe(generated.key);
+    expect(keyMatches(again)).toBe(true);
   });
 
   test.each<[string, number, Partial<CertificateOptions>]>([
@@ -117,28 +117,28 @@ describe("the generated certificate", () => {
     const renewed = await ensure(changes);
     expect(renewed.key).toBe(former.key);
     expect(renewed.certificate).not.toBe(former.certificate);
-    expect(fits(renewed)).toBe(true);
+    expect(keyMatches(renewed)).toBe(true);
     expect(await ensure(changes)).toEqual(renewed);
   });
 });
 
 describe("operator-provided certificate files", () => {
   test("are used even if expired or issued for other names", async () => {
-    const own = await issue({ name: "elsewhere.example", from: -9, to: -1, keys: "rsa" });
+    const own = await issueTestCertificate({ name: "elsewhere.example", from: -9, to: -1, keys: "rsa" });
     await put(own);
     expect(await ensure()).toEqual({ certificate: own.certificate, key: own.key });
   });
 
   test("may have a BOM and CRLF line endings", async () => {
-    const made = await ensure();
+    const generated = await ensure();
     for (const file of ["certificate", "key"] as const) {
-      await writeFile(pathOf(file), `\uFEFF${made[file].replaceAll("\n", "\r\n")}`);
+      await writeFile(pathOf(file), `\uFEFF${generated[file].replaceAll("\n", "\r\n")}`);
     }
-    expect(fits(await ensure())).toBe(true);
+    expect(keyMatches(await ensure())).toBe(true);
   });
 
   test("are not overwritten if they appear during generation", async () => {
-    const own = await issue({ name: "host-1.example" });
+    const own = await issueTestCertificate({ name: "host-1.example" });
     const onChild = (): void => {
       unsubscribe("child_process", onChild);
       for (const which of ["certificate", "key"] as const) writeFileSync(pathOf(which), own[which]);
@@ -149,7 +149,7 @@ describe("operator-provided certificate files", () => {
   });
 
   test("are untouched if one is missing, and the error names it", async () => {
-    const own = await issue({ name: "host-1.example" });
+    const own = await issueTestCertificate({ name: "host-1.example" });
     for (const [there, missing] of [
       ["certificate", "key"],
       ["key", "certificate"],
@@ -170,7 +170,7 @@ describe("operator-provided certificate files", () => {
 
   test("are untouched and reported if mismatched or unparsable", async () => {
     await ensure();
-    await put({ key: (await issue({ name: "other" })).key });
+    await put({ key: (await issueTestCertificate({ name: "other" })).key });
     await expect(ensure()).rejects.toThrow(`${pathOf("key")}: it is not the key of`);
     await put({ key: "scribble" });
     await expect(ensure()).rejects.toThrow("cannot be read; remove both");
@@ -182,43 +182,43 @@ describe("certificate reloading", () => {
   const clock = new FakeClock(Date.now());
   let log: RecordingLog;
   let served: TlsIdentity[];
-  let keeper: CertificateKeeper;
+  let renewer: CertificateRenewer;
   beforeEach(() => {
     log = new RecordingLog();
     served = [];
     const options = { directory, hostname: "host-1.example", calledBy: [], addresses: () => [] };
-    keeper = new CertificateKeeper({ log, clock, serve: (tls) => served.push(tls) }, options);
+    renewer = new CertificateRenewer({ log, clock, serve: (tls) => served.push(tls) }, options);
   });
-  afterEach(() => keeper[Symbol.dispose]());
+  afterEach(() => renewer[Symbol.dispose]());
 
   test("serves a replaced certificate and updates notAfter", async () => {
-    expect(keeper.notAfter).toBeNull();
-    await keeper.start();
-    await keeper.reload();
+    expect(renewer.notAfter).toBeNull();
+    await renewer.start();
+    await renewer.reload();
     expect(served).toEqual([]);
-    const own = await issue({ name: "host-1.example", to: 90 });
+    const own = await issueTestCertificate({ name: "host-1.example", to: 90 });
     await put(own);
-    await keeper.reload();
+    await renewer.reload();
     expect(served).toEqual([{ certificate: own.certificate, key: own.key }]);
-    expect(keeper.notAfter).toBe(new X509Certificate(own.certificate).validToDate.getTime());
+    expect(renewer.notAfter).toBe(new X509Certificate(own.certificate).validToDate.getTime());
     expect(log.lines.filter(({ level }) => level !== "info")).toEqual([]);
   });
 
   test("keeps the current certificate and logs an error if the files are invalid", async () => {
-    await keeper.start();
+    await renewer.start();
     await put({ certificate: "half a fi" });
-    await keeper.reload();
+    await renewer.reload();
     expect(served).toEqual([]);
     expect(log.lines).toMatchObject([{ level: "error", fields: { err: { kind: "path_error" } } }]);
-    const own = await issue({ name: "host-1.example" });
+    const own = await issueTestCertificate({ name: "host-1.example" });
     await put(own);
-    await keeper.reload();
+    await renewer.reload();
     expect(served).toHaveLength(1);
   });
 
   test("checks daily and warns about expiry", async () => {
-    await put(await issue({ name: "host-1.example", to: 0.5 }));
-    await keeper.start();
+    await put(await issueTestCertificate({ name: "host-1.example", to: 0.5 }));
+    await renewer.start();
     expect(log.lines).toEqual([]);
     await clock.advance(DAY_MS);
     await expect.poll(() => log.lines).toHaveLength(1);
@@ -239,5 +239,10 @@ test("certificate names include listen and advertised addresses, but no wildcard
     { type: "unix", path: "/run/s" } as const,
   ];
   const advertise = ["https://api.example.:9443", "https://[2001:db8::2]", "https://10.0.0.1:1"];
-  expect(calledBy({ listen, advertise })).toEqual(["10.0.0.1", "2001:db8::1", "api.example", "2001:db8::2"]);
+  expect(configuredApiNames({ listen, advertise })).toEqual([
+    "10.0.0.1",
+    "2001:db8::1",
+    "api.example",
+    "2001:db8::2",
+  ]);
 });

@@ -35,17 +35,17 @@ const ZONE = { method: "POST", url: "/api/v1/zone", payload: { name: "z" } } as 
 
 describe("before there is a cluster", () => {
   test("cluster routes return 503 in their dialect's format", async () => {
-    const answer = await get("/api/v1/registry/node", ADMIN);
-    expect(answer.statusCode).toBe(503);
-    expect(answer.json()).toMatchObject({ status: false, error: { message: "not_in_cluster" } });
+    const response = await get("/api/v1/registry/node", ADMIN);
+    expect(response.statusCode).toBe(503);
+    expect(response.json()).toMatchObject({ status: false, error: { message: "not_in_cluster" } });
     expect((await get("/muster/v1/members")).json().error.code).toBe("not_in_cluster");
   });
 
   test("host details are served to loopback clients only", async () => {
     expect((await get("/muster/v1/status", {}, "127.0.0.1")).statusCode).toBe(200);
     expect((await get("/muster/v1/hosts", {}, "::1")).statusCode).toBe(200);
-    const stranger = await get("/muster/v1/status");
-    expect([stranger.statusCode, stranger.json().error.code]).toEqual([403, "forbidden"]);
+    const remote = await get("/muster/v1/status");
+    expect([remote.statusCode, remote.json().error.code]).toEqual([403, "forbidden"]);
   });
 });
 
@@ -118,8 +118,8 @@ describe("in a cluster", () => {
     ["none", 200],
   ])("with Sec-Fetch-Site %s, a write returns %i and a read succeeds", async (site, status) => {
     const headers = { ...ADMIN, "sec-fetch-site": site };
-    const answer = await api.app.inject({ ...ZONE, headers });
-    expect([answer.statusCode, api.registry.state.zones.size]).toEqual([status, status === 200 ? 1 : 0]);
+    const response = await api.app.inject({ ...ZONE, headers });
+    expect([response.statusCode, api.registry.state.zones.size]).toEqual([status, status === 200 ? 1 : 0]);
     expect((await get("/api/v1/zone", headers)).statusCode).toBe(200);
   });
 
@@ -157,8 +157,8 @@ describe("in a cluster", () => {
       await registry.submit({ type: "user.update", name: "eve", role: "viewer" }, { by: "admin" });
       return registry.state.index;
     };
-    const answer = await api.app.inject({ method, url, headers: basic("eve", "look") });
-    expect(answer.statusCode).toBe(403);
+    const response = await api.app.inject({ method, url, headers: basic("eve", "look") });
+    expect(response.statusCode).toBe(403);
     expect([api.leaves, api.removals]).toEqual([[], []]);
     expect((await api.app.inject({ method, url, headers: ADMIN })).statusCode).toBeLessThan(300);
   });
@@ -183,8 +183,8 @@ describe("in a cluster", () => {
   test("returns 503 instead of 401 until the registry is loaded", async () => {
     api.registry.state.cluster = null;
     api.registry.state.users.clear();
-    const answer = await get("/v1/bootstrap", ADMIN);
-    expect([answer.statusCode, answer.json().error_code]).toEqual([503, "quorum_lost"]);
+    const response = await get("/v1/bootstrap", ADMIN);
+    expect([response.statusCode, response.json().error_code]).toEqual([503, "quorum_lost"]);
   });
 
   test("Idempotency-Key deduplicates a write and rejects a different one", async () => {
@@ -196,15 +196,15 @@ describe("in a cluster", () => {
   });
 
   test.each(["", "a b", "ü", "x".repeat(129)])("rejects the invalid Idempotency-Key %j", async (key) => {
-    const answer = await api.app.inject({ ...ZONE, headers: { ...ADMIN, "idempotency-key": key } });
-    expect([answer.statusCode, answer.body.includes("Idempotency-Key")]).toEqual([400, true]);
+    const response = await api.app.inject({ ...ZONE, headers: { ...ADMIN, "idempotency-key": key } });
+    expect([response.statusCode, response.body.includes("Idempotency-Key")]).toEqual([400, true]);
   });
 });
 
 describe("login throttling", () => {
   beforeEach(() => api.createCluster());
 
-  async function guess(times: number, remoteAddress: string, user = "admin"): Promise<number> {
+  async function failLogins(times: number, remoteAddress: string, user = "admin"): Promise<number> {
     let last = 0;
     for (let i = 0; i < times; i += 1) {
       last = (await get("/muster/v1/status", basic(user, `wrong-${i}`), remoteAddress)).statusCode;
@@ -213,30 +213,30 @@ describe("login throttling", () => {
   }
 
   /** Returns the status code if the request completes without advancing time, or null if it is delayed. */
-  async function atOnce(answer: Promise<{ readonly statusCode: number }>): Promise<number | null> {
+  async function immediateStatus(response: Promise<{ readonly statusCode: number }>): Promise<number | null> {
     let status: number | null = null;
-    void answer.then(({ statusCode }) => (status = statusCode));
+    void response.then(({ statusCode }) => (status = statusCode));
     await api.clock.advance(0);
     return status;
   }
 
   test("limits a repeatedly failing source to one attempt per two seconds", async () => {
-    expect(await guess(11, "10.0.0.9")).toBe(401);
+    expect(await failLogins(11, "10.0.0.9")).toBe(401);
     const next = get("/muster/v1/status", basic("admin", "x"), "10.0.0.9");
-    expect(await atOnce(next)).toBeNull();
+    expect(await immediateStatus(next)).toBeNull();
     expect(api.passwords.hashes).toBe(11);
     await api.clock.advance(2000);
     expect((await next).statusCode).toBe(401);
   });
 
   test("a correct password succeeds from a throttled address", async () => {
-    await guess(10, "10.0.0.9");
-    const guesses = Array.from({ length: 20 }, (_, i) => guess(1, "10.0.0.9", `user-${i}`));
+    await failLogins(10, "10.0.0.9");
+    const guesses = Array.from({ length: 20 }, (_, i) => failLogins(1, "10.0.0.9", `user-${i}`));
     await api.clock.advance(0);
     const known = get("/muster/v1/status", ADMIN, "10.0.0.9");
-    expect(await atOnce(known)).toBeNull();
+    expect(await immediateStatus(known)).toBeNull();
     await api.clock.advance(2000);
-    expect(await atOnce(known)).toBe(200);
+    expect(await immediateStatus(known)).toBe(200);
     await api.clock.advance(60_000);
     await Promise.all(guesses);
   });
@@ -248,7 +248,7 @@ describe("login throttling", () => {
     await api.clock.advance(0);
     const known = get("/muster/v1/status", ADMIN, "10.0.0.1");
     await api.clock.advance(2000);
-    expect(await atOnce(known)).toBe(200);
+    expect(await immediateStatus(known)).toBe(200);
     await api.clock.advance(600_000);
     // The last login attempts overflow the queue, whether or not they were throttled.
     expect(new Set((await Promise.all(guesses)).map(({ statusCode }) => statusCode))).toEqual(
@@ -260,22 +260,22 @@ describe("login throttling", () => {
     addViewer("eve", "look");
     const EVE = basic("eve", "look");
     for (const who of [ADMIN, EVE]) expect((await get("/muster/v1/status", who)).statusCode).toBe(200);
-    for (const source of ["10.0.0.7", "10.0.0.8", "10.0.0.9"]) await guess(10, source);
-    await guess(1, "10.0.0.9", "nobody"); // This failure starts the login delay.
-    expect(await atOnce(get("/muster/v1/status", ADMIN, "10.0.0.9"))).toBeNull();
+    for (const source of ["10.0.0.7", "10.0.0.8", "10.0.0.9"]) await failLogins(10, source);
+    await failLogins(1, "10.0.0.9", "nobody"); // This failure starts the login delay.
+    expect(await immediateStatus(get("/muster/v1/status", ADMIN, "10.0.0.9"))).toBeNull();
     // Not delayed: an untargeted user at the same address (as behind a proxy), or the targeted user at another address.
-    expect(await atOnce(get("/muster/v1/status", EVE, "10.0.0.9"))).toBe(200);
-    expect(await atOnce(get("/muster/v1/status", ADMIN))).toBe(200);
+    expect(await immediateStatus(get("/muster/v1/status", EVE, "10.0.0.9"))).toBe(200);
+    expect(await immediateStatus(get("/muster/v1/status", ADMIN))).toBe(200);
     await api.clock.advance(2000);
   });
 
   test("repeating one wrong password costs one hash and triggers no throttling", async () => {
     for (let i = 0; i < 50; i += 1) {
-      const answer = await get("/muster/v1/status", basic("admin", "old"), "10.0.0.9");
-      expect(answer.statusCode).toBe(401);
+      const response = await get("/muster/v1/status", basic("admin", "old"), "10.0.0.9");
+      expect(response.statusCode).toBe(401);
     }
     expect(api.passwords.hashes).toBe(1);
-    expect(await atOnce(get("/muster/v1/status", ADMIN, "10.0.0.9"))).toBe(200);
+    expect(await immediateStatus(get("/muster/v1/status", ADMIN, "10.0.0.9"))).toBe(200);
   });
 
   test("a previously rejected password works once it is set", async () => {
@@ -287,9 +287,9 @@ describe("login throttling", () => {
   });
 
   test("addresses in one IPv6 /64 count as one source", async () => {
-    for (let i = 0; i < 11; i += 1) await guess(1, `2001:db8::${i + 1}`, `user-${i}`);
-    expect(await atOnce(get("/muster/v1/status", basic("x", "x"), "2001:db8::ffff"))).toBeNull();
-    expect(await atOnce(get("/muster/v1/status", basic("x", "x"), "2001:db8:0:1::1"))).toBe(401);
+    for (let i = 0; i < 11; i += 1) await failLogins(1, `2001:db8::${i + 1}`, `user-${i}`);
+    expect(await immediateStatus(get("/muster/v1/status", basic("x", "x"), "2001:db8::ffff"))).toBeNull();
+    expect(await immediateStatus(get("/muster/v1/status", basic("x", "x"), "2001:db8:0:1::1"))).toBe(401);
     await api.clock.advance(2000);
   });
 });
@@ -308,10 +308,10 @@ describe("password verification cache", () => {
 
   test("concurrent requests share one hash", async () => {
     api.passwords.hold();
-    const answers = Promise.all(Array.from({ length: 20 }, () => get("/muster/v1/status", ADMIN)));
+    const responses = Promise.all(Array.from({ length: 20 }, () => get("/muster/v1/status", ADMIN)));
     await new Promise((resolve) => setImmediate(resolve));
     api.passwords.release();
-    expect(new Set((await answers).map(({ statusCode }) => statusCode))).toEqual(new Set([200]));
+    expect(new Set((await responses).map(({ statusCode }) => statusCode))).toEqual(new Set([200]));
     expect(api.passwords.hashes).toBe(1);
   });
 
@@ -326,24 +326,24 @@ describe("password verification cache", () => {
 
   test("rejects the old password if it changes during verification", async () => {
     api.passwords.hold();
-    const answer = get("/muster/v1/status", ADMIN);
+    const response = get("/muster/v1/status", ADMIN);
     await new Promise((resolve) => setImmediate(resolve));
     const user = api.registry.state.users.get("admin");
     if (user === undefined) throw new Error("no admin");
     api.registry.state.users.set("admin", { ...user, verifier: api.passwords.verifier("new") });
     api.passwords.release();
-    expect((await answer).statusCode).toBe(401);
+    expect((await response).statusCode).toBe(401);
     expect((await get("/muster/v1/status", ADMIN)).statusCode).toBe(401);
     expect((await get("/muster/v1/status", basic("admin", "new"))).statusCode).toBe(200);
   });
 
   test("rejects a user deleted during verification", async () => {
     api.passwords.hold();
-    const answer = get("/muster/v1/status", ADMIN);
+    const response = get("/muster/v1/status", ADMIN);
     await new Promise((resolve) => setImmediate(resolve));
     api.registry.state.users.delete("admin");
     api.passwords.release();
-    expect((await answer).statusCode).toBe(401);
+    expect((await response).statusCode).toBe(401);
   });
 
   test("a verification error does not count as a failed login", async () => {

@@ -31,8 +31,8 @@ describe("freshness headers", () => {
 
   test("are set on error responses", async () => {
     api.registry.quorum = false;
-    const answer = await get("/muster/v1/members?consistency=linearizable");
-    expect([answer.statusCode, answer.headers["x-muster-index"]]).toEqual([503, "1"]);
+    const response = await get("/muster/v1/members?consistency=linearizable");
+    expect([response.statusCode, response.headers["x-muster-index"]]).toEqual([503, "1"]);
   });
 
   test("name a non-member leader by peer id, and omit an unknown age or leader", async () => {
@@ -49,10 +49,10 @@ describe("freshness headers", () => {
     api.app.addHook("preSerialization", async () => {
       if (api.registry.state.index === 1) await api.addMember();
     });
-    const answer = await get("/muster/v1/members");
+    const response = await get("/muster/v1/members");
     expect(api.registry.state.index).toBe(2);
-    expect(answer.json().members).toHaveLength(1);
-    expect(answer.headers["x-muster-index"]).toBe("1");
+    expect(response.json().members).toHaveLength(1);
+    expect(response.headers["x-muster-index"]).toBe("1");
   });
 
   test("carry a write's index", async () => {
@@ -66,8 +66,8 @@ describe("freshness headers", () => {
   });
 
   test("are omitted for unauthenticated clients", async () => {
-    const answer = await api.app.inject({ method: "GET", url: "/muster/v1/members" });
-    expect(Object.keys(answer.headers).filter((name) => name.startsWith("x-muster"))).toEqual([]);
+    const response = await api.app.inject({ method: "GET", url: "/muster/v1/members" });
+    expect(Object.keys(response.headers).filter((name) => name.startsWith("x-muster"))).toEqual([]);
   });
 });
 
@@ -129,17 +129,17 @@ describe("read consistency parameters", () => {
       await api.addMember();
       return index;
     };
-    const answer = await get("/muster/v1/members?min_index=2&wait=500ms");
+    const response = await get("/muster/v1/members?min_index=2&wait=500ms");
     expect(waits).toEqual([[2, 500]]);
-    expect(answer.json().members).toHaveLength(2);
-    expect(answer.headers["x-muster-index"]).toBe("2");
+    expect(response.json().members).toHaveLength(2);
+    expect(response.headers["x-muster-index"]).toBe("2");
     await get("/muster/v1/members?min_index=3");
     expect(waits[1]).toEqual([3, 5000]);
   });
 
   test("returns 503 if the index is not reached in time", async () => {
-    const answer = await get("/muster/v1/members?min_index=99&wait=1ms");
-    expect([answer.statusCode, answer.json().error]).toEqual([
+    const response = await get("/muster/v1/members?min_index=99&wait=1ms");
+    expect([response.statusCode, response.json().error]).toEqual([
       503,
       {
         code: "index_not_reached",
@@ -164,14 +164,14 @@ describe("limits and error formats", () => {
     ["/v1x", "error"],
   ] as const;
   test.each(FORMS)("%s returns 404 in its dialect's format", async (path, key) => {
-    const answer = await get(path);
-    expect(answer.statusCode).toBe(404);
-    expect(answer.json()).toHaveProperty(key);
+    const response = await get(path);
+    expect(response.statusCode).toBe(404);
+    expect(response.json()).toHaveProperty(key);
   });
 
   test("a 404 outside all dialects also has Ganeti's error fields", async () => {
-    const answer = await get("/nothing");
-    expect(answer.json()).toMatchObject({
+    const response = await get("/nothing");
+    expect(response.json()).toMatchObject({
       error: { code: "not_found" },
       code: 404,
       message: expect.any(String),
@@ -181,37 +181,37 @@ describe("limits and error formats", () => {
 
   test("each dialect returns 405 with Allow", async () => {
     for (const url of ["/v1/bootstrap", "/api/v1/zone", "/muster/v1/members"]) {
-      const answer = await api.app.inject({ method: "PATCH", url, headers: ADMIN });
-      expect([url, answer.statusCode]).toEqual([url, 405]);
-      expect(answer.headers["allow"]).toMatch(/GET|POST/);
+      const response = await api.app.inject({ method: "PATCH", url, headers: ADMIN });
+      expect([url, response.statusCode]).toEqual([url, 405]);
+      expect(response.headers["allow"]).toMatch(/GET|POST/);
     }
   });
 
   test("a path that cannot be decoded is 400 in its dialect's form", async () => {
-    const answer = await get("/api/v1/zone/%zz");
-    expect([answer.statusCode, answer.json().status]).toEqual([400, false]);
+    const response = await get("/api/v1/zone/%zz");
+    expect([response.statusCode, response.json().status]).toEqual([400, false]);
   });
 
   test("an oversized body returns 413", async () => {
     const payload = JSON.stringify({ name: "x".repeat(HTTP_BODY_BYTES_MAX) });
-    const answer = await api.app.inject({ method: "POST", url: "/api/v1/zone", payload, headers: ADMIN });
-    expect([answer.statusCode, answer.json().error.message]).toEqual([413, "too_large"]);
+    const response = await api.app.inject({ method: "POST", url: "/api/v1/zone", payload, headers: ADMIN });
+    expect([response.statusCode, response.json().error.message]).toEqual([413, "too_large"]);
   });
 
   test("an overlong URL returns 413", async () => {
-    const answer = await get(`/muster/v1/members?x=${"y".repeat(HTTP_URL_BYTES_MAX)}`);
-    expect([answer.statusCode, answer.json().error.code]).toEqual([413, "too_large"]);
+    const response = await get(`/muster/v1/members?x=${"y".repeat(HTTP_URL_BYTES_MAX)}`);
+    expect([response.statusCode, response.json().error.code]).toEqual([413, "too_large"]);
   });
 
   test("a body is never coerced", async () => {
     for (const payload of [{ name: 5 }, { name: true }, { name: null }, { name: ["z"] }, "z"]) {
-      const answer = await api.app.inject({
+      const response = await api.app.inject({
         method: "POST",
         url: "/api/v1/zone",
         payload: JSON.stringify(payload),
         headers: ADMIN,
       });
-      expect(answer.statusCode).toBe(400);
+      expect(response.statusCode).toBe(400);
     }
   });
 
@@ -221,8 +221,11 @@ describe("limits and error formats", () => {
       [65, "must not nest deeper than 64 levels"],
     ] as const) {
       const payload = "[".repeat(levels) + "]".repeat(levels);
-      const answer = await api.app.inject({ method: "POST", url: "/api/v1/zone", payload, headers: ADMIN });
-      expect([answer.statusCode, answer.json().error.details]).toEqual([400, expect.stringContaining(rule)]);
+      const response = await api.app.inject({ method: "POST", url: "/api/v1/zone", payload, headers: ADMIN });
+      expect([response.statusCode, response.json().error.details]).toEqual([
+        400,
+        expect.stringContaining(rule),
+      ]);
     }
   });
 
@@ -246,12 +249,12 @@ describe("limits and error formats", () => {
       throw new TypeError("secret detail");
     };
     await api.addMember();
-    const answer = await get("/muster/v1/members");
-    expect(answer.statusCode).toBe(500);
-    expect(answer.body).not.toContain("secret detail");
+    const response = await get("/muster/v1/members");
+    expect(response.statusCode).toBe(500);
+    expect(response.body).not.toContain("secret detail");
     const [line] = api.log.matching("request failed");
     const { incident, err } = (line?.fields ?? {}) as { incident: string; err: Error };
-    expect(answer.json().error.facts).toEqual({ incident });
+    expect(response.json().error.facts).toEqual({ incident });
     expect(err.message).toBe("secret detail");
   });
 
@@ -295,19 +298,19 @@ describe("limits and error formats", () => {
     api.app.addHook("onRoute", ({ url }) => void routes.push(url));
     expect((await get("/muster/v1/health/live")).statusCode).toBe(200);
     expect(routes.filter((url) => !url.startsWith("/muster/"))).toEqual([]);
-    const answers = await Promise.all(["/version", "//version", "/%76ersion?a=/v1"].map((url) => get(url)));
-    expect(answers.map(({ body }) => body.trim())).toEqual(["2", "2", "2"]);
+    const responses = await Promise.all(["/version", "//version", "/%76ersion?a=/v1"].map((url) => get(url)));
+    expect(responses.map(({ body }) => body.trim())).toEqual(["2", "2", "2"]);
     expect(routes.filter((url) => url === "/version" || url.startsWith("/v1"))).toEqual(["/version"]);
   });
 
   test("an AppError is returned in the dialect's format", async () => {
     api.registry.submit = () => Promise.reject(new AppError("outcome_unknown", { key: "k-9" }));
-    const answer = await api.app.inject({
+    const response = await api.app.inject({
       method: "DELETE",
       url: `/muster/v1/members/${SELF_PEER}`,
       headers: ADMIN,
     });
-    expect([answer.statusCode, answer.json().error.facts]).toEqual([504, { key: "k-9" }]);
+    expect([response.statusCode, response.json().error.facts]).toEqual([504, { key: "k-9" }]);
   });
 });
 
@@ -324,10 +327,10 @@ describe("ambiguous or unprintable bodies", () => {
     ["half a surrogate pair", Buffer.from('{"name":"\\ud800"}'), "must be visible text"],
     ["a change of direction", Buffer.from('{"name":"a\\u202eb"}'), "must be visible text"],
   ])("%s: returns 400 with the violated rule", async (_what, payload, rule) => {
-    const answer = await api.app.inject({ method: "POST", url: "/api/v1/zone", headers: ADMIN, payload });
-    expect(answer.statusCode).toBe(400);
-    expect(answer.json().status).toBe(false);
-    expect(answer.body).toContain(rule);
+    const response = await api.app.inject({ method: "POST", url: "/api/v1/zone", headers: ADMIN, payload });
+    expect(response.statusCode).toBe(400);
+    expect(response.json().status).toBe(false);
+    expect(response.body).toContain(rule);
     expect(api.registry.state.zones.size).toBe(0);
   });
 });

@@ -54,10 +54,10 @@ async function open(
   return listeners;
 }
 
-function certificateIn(folder: string): Promise<TlsIdentity> {
+function certificateIn(directory: string): Promise<TlsIdentity> {
   const addresses = ["10.0.0.1"];
   const options = {
-    directory: folder,
+    directory,
     hostname: "host-1",
     calledBy: [],
     addresses,
@@ -70,13 +70,16 @@ function portOf(url: string | undefined): number {
   return Number(new URL(url ?? "").port);
 }
 
-interface Answer {
+interface HttpResult {
   readonly status: number;
   readonly body: string;
   readonly headers: IncomingMessage["headers"];
 }
 
-async function call(request: typeof httpRequest, options: RequestOptions & { ca?: string }): Promise<Answer> {
+async function call(
+  request: typeof httpRequest,
+  options: RequestOptions & { ca?: string },
+): Promise<HttpResult> {
   const sent = request(options);
   sent.end();
   const [response] = (await once(sent, "response")) as [IncomingMessage];
@@ -151,12 +154,12 @@ describe("listeners", () => {
     expect(listeners.sockets).toEqual([path]);
     const ca = await readFile(join(directory, "api-certificate.pem"), "utf8");
     const url = "/v1/bootstrap";
-    const answers = [
+    const responses = [
       await call(httpsRequest, { host: "127.0.0.1", port: portOf(https), path: url, ca, agent: false }),
       await call(httpRequest, { host: "127.0.0.1", port: portOf(http), path: url }),
       await call(httpRequest, { socketPath: path, path: url }),
     ];
-    expect(answers.map(({ status }) => status)).toEqual([200, 200, 200]);
+    expect(responses.map(({ status }) => status)).toEqual([200, 200, 200]);
   });
 
   test("reports the actual port for port 0, and host addresses for a wildcard", async () => {
@@ -242,31 +245,31 @@ describe("listeners", () => {
 
   test("a new certificate applies to new connections and keeps existing ones open", async () => {
     const listeners = await open([HTTPS]);
-    const shownTo = async (): Promise<[TLSSocket, string]> => {
+    const connectForFingerprint = async (): Promise<[TLSSocket, string]> => {
       const socket = tlsConnect({ port: portOf(listeners.urls[0]), rejectUnauthorized: false });
       await once(socket, "secureConnect");
       return [socket, socket.getPeerX509Certificate()?.fingerprint256 ?? ""];
     };
-    const [early, former] = await shownTo();
+    const [early, former] = await connectForFingerprint();
     const other = await certificateIn(await mkdtemp(join(directory, "other-")));
-    listeners.secure(other);
-    const [late, shown] = await shownTo();
+    listeners.setCertificate(other);
+    const [late, shown] = await connectForFingerprint();
     expect(shown).toBe(new X509Certificate(other.certificate).fingerprint256);
     expect(shown).not.toBe(former);
     early.write("GET /v1/bootstrap HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
-    const [answer] = (await once(early, "data")) as [Buffer];
-    expect(answer.toString()).toContain("HTTP/1.1 200");
+    const [response] = (await once(early, "data")) as [Buffer];
+    expect(response.toString()).toContain("HTTP/1.1 200");
     for (const socket of [early, late]) socket.destroy();
   });
 
   test("plain HTTP on the HTTPS port gets 400 with a hint", async () => {
     const { urls } = await open([HTTPS]);
-    const answer = await call(httpRequest, {
+    const response = await call(httpRequest, {
       host: "127.0.0.1",
       port: portOf(urls[0]),
       path: "/v1/bootstrap",
     });
-    expect([answer.status, answer.body]).toEqual([
+    expect([response.status, response.body]).toEqual([
       400,
       expect.stringContaining("begin the URL with https://"),
     ]);
@@ -282,8 +285,8 @@ describe("listeners", () => {
     await once(socket, "secureConnect");
     expect(socket.alpnProtocol).toBe("http/1.0");
     socket.write("GET /v1/bootstrap HTTP/1.0\r\n\r\n");
-    const [answer] = (await once(socket, "data")) as [Buffer];
-    expect(answer.toString()).toContain("200 OK");
+    const [response] = (await once(socket, "data")) as [Buffer];
+    expect(response.toString()).toContain("200 OK");
     socket.destroy();
   });
 
@@ -375,7 +378,7 @@ describe("the unix socket", () => {
 });
 
 /** Blocks linearizable reads until `go` is called. `handled` resolves once a read is blocked. */
-function slow(): { readonly handled: Promise<void>; readonly go: () => void } {
+function blockReadBarrier(): { readonly handled: Promise<void>; readonly go: () => void } {
   const [handled, go] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
   const readBarrier = api.registry.readBarrier.bind(api.registry);
   api.registry.readBarrier = async () => {
@@ -390,13 +393,13 @@ describe("shutdown", () => {
   test("a running request is finished, then the connection is closed", async () => {
     const { urls } = await open([HTTP]);
     const agent = new Agent({ keepAlive: true });
-    const { handled, go } = slow();
+    const { handled, go } = blockReadBarrier();
     const options = { host: "127.0.0.1", port: portOf(urls[0]), agent };
-    const answer = call(httpRequest, { ...options, path: "/v1/bootstrap?consistency=linearizable" });
+    const response = call(httpRequest, { ...options, path: "/v1/bootstrap?consistency=linearizable" });
     await handled;
     const closed = opened[0]?.close(10_000);
     go();
-    const { status, headers } = await answer;
+    const { status, headers } = await response;
     expect([status, headers.connection]).toEqual([200, "close"]);
     await closed;
     await expect(call(httpRequest, { ...options, path: "/v1/bootstrap" })).rejects.toThrow("ECONNREFUSED");
@@ -407,7 +410,7 @@ describe("shutdown", () => {
     const path = join(directory, "muster.sock");
     const listeners = await open([{ type: "unix", path }, HTTP]);
     const callers = [connect({ path }), connect({ host: "127.0.0.1", port: portOf(listeners.urls[0]) })];
-    const answers = callers.map(async (caller) => {
+    const responses = callers.map(async (caller) => {
       caller.write("GET /muster/v1/health/live HTTP/1.1\r\nhost: any\r\n\r\n");
       let text = "";
       for await (const chunk of caller) text += String(chunk);
@@ -416,18 +419,18 @@ describe("shutdown", () => {
     // The clients connect on the next tick; the server accepts them one event loop iteration later.
     await new Promise((resolve) => process.nextTick(resolve));
     await listeners.close(10_000);
-    for (const answer of await Promise.all(answers)) {
-      expect(answer).toMatch(/^HTTP\/1\.1 200 /);
-      expect(answer).toMatch(/^connection: close\r$/im);
+    for (const response of await Promise.all(responses)) {
+      expect(response).toMatch(/^HTTP\/1\.1 200 /);
+      expect(response).toMatch(/^connection: close\r$/im);
     }
   });
 
   test("aborts a request that exceeds the grace period", async () => {
     const { urls } = await open([HTTP]);
-    const { handled, go } = slow();
+    const { handled, go } = blockReadBarrier();
     const path = "/v1/bootstrap?consistency=linearizable";
-    const answer = call(httpRequest, { host: "127.0.0.1", port: portOf(urls[0]), path });
-    const cut = expect(answer).rejects.toThrow(/hang up|ECONNRESET/);
+    const response = call(httpRequest, { host: "127.0.0.1", port: portOf(urls[0]), path });
+    const cut = expect(response).rejects.toThrow(/hang up|ECONNRESET/);
     await handled;
     await opened[0]?.close(50);
     await cut;
@@ -472,7 +475,7 @@ describe("listener handover on restart", () => {
   const path = (): string => join(directory, "muster.sock");
 
   /** Resolves once `count` more requests have arrived, whether or not they are handled. */
-  function arrived(count: number): Promise<void> {
+  function waitForRequests(count: number): Promise<void> {
     return new Promise((resolve) => {
       let left = count;
       const seen = (): void => {
@@ -486,7 +489,7 @@ describe("listener handover on restart", () => {
   }
 
   /** Hands the listeners over to a new app, which is identifiable by its bootstrap idle reason. */
-  async function nextLife(former: Listeners): Promise<FakeApi> {
+  async function startNextApp(former: Listeners): Promise<FakeApi> {
     const later = new FakeApi();
     later.bootstrap.state = { name: "idle", reason: "another life" };
     const deps = { app: later.app, clock: new SystemClock(), log: later.log };
@@ -496,7 +499,7 @@ describe("listener handover on restart", () => {
     return later;
   }
 
-  const reasonIn = ({ body }: Answer): unknown => JSON.parse(body).bootstrap_status.reason;
+  const reasonIn = ({ body }: HttpResult): unknown => JSON.parse(body).bootstrap_status.reason;
 
   test("the old app finishes its requests, the new app gets held ones, and sockets stay open", async () => {
     const listeners = await open([{ type: "unix", path: path() }, HTTP]);
@@ -506,26 +509,26 @@ describe("listener handover on restart", () => {
     const inode = (await stat(path())).ino;
     expect(reasonIn(await call(httpRequest, kept))).toBeUndefined();
 
-    const { handled, go } = slow();
+    const { handled, go } = blockReadBarrier();
     const before = call(httpRequest, {
       socketPath: path(),
       path: "/v1/bootstrap?consistency=linearizable",
     });
     await handled;
     listeners.hold();
-    const came = arrived(2);
+    const arrival = waitForRequests(2);
     const between = [
       call(httpRequest, kept),
       call(httpRequest, { socketPath: path(), path: "/v1/bootstrap" }),
     ];
-    await came;
-    const handedOn = listeners.handOn(10_000);
+    await arrival;
+    const handedOn = listeners.handOver(10_000);
     go();
     expect(reasonIn(await before)).toBeUndefined();
     await handedOn;
     between.push(call(httpRequest, { ...kept, agent: false }));
 
-    await nextLife(listeners);
+    await startNextApp(listeners);
     expect((await Promise.all(between)).map(reasonIn)).toEqual(Array(3).fill("another life"));
     expect(reasonIn(await call(httpRequest, kept))).toBe("another life");
     expect([opened[1]?.urls, opened[1]?.sockets]).toEqual([urls, sockets]);
@@ -535,49 +538,49 @@ describe("listener handover on restart", () => {
 
   test("aborts an old request that exceeds the grace period", async () => {
     const listeners = await open([HTTP]);
-    const { handled, go } = slow();
+    const { handled, go } = blockReadBarrier();
     const options = { host: "127.0.0.1", port: portOf(listeners.urls[0]) };
-    const answer = call(httpRequest, { ...options, path: "/v1/bootstrap?consistency=linearizable" });
-    const cut = expect(answer).rejects.toThrow(/hang up|ECONNRESET/);
+    const response = call(httpRequest, { ...options, path: "/v1/bootstrap?consistency=linearizable" });
+    const cut = expect(response).rejects.toThrow(/hang up|ECONNRESET/);
     await handled;
-    await listeners.handOn(50);
+    await listeners.handOver(50);
     await cut;
-    await nextLife(listeners);
+    await startNextApp(listeners);
     expect(reasonIn(await call(httpRequest, { ...options, path: "/v1/bootstrap" }))).toBe("another life");
     go();
   });
 
   test("drops a held request whose client has disconnected", async () => {
     const listeners = await open([HTTP]);
-    await listeners.handOn(1000);
+    await listeners.handOver(1000);
     const body = JSON.stringify({
       cluster: { name: "my.cluster" },
       credentials: { username: "a", password: "b" },
     });
     const caller = connect({ host: "127.0.0.1", port: portOf(listeners.urls[0]) });
-    const came = arrived(1);
+    const arrival = waitForRequests(1);
     const head = [
       "POST /v1/bootstrap/create_cluster HTTP/1.1",
       "host: any",
       "content-type: application/json",
     ];
     caller.write(`${head.join("\r\n")}\r\ncontent-length: ${body.length}\r\n\r\n${body}`);
-    await came;
+    await arrival;
     const closed = once(caller, "close");
     caller.resume().end();
     await closed; // The server has detected the disconnect and closed the socket.
-    const later = await nextLife(listeners);
+    const later = await startNextApp(listeners);
     expect(later.bootstrap.started).toEqual([]);
   });
 
   test("serves held requests if a shutdown follows instead", async () => {
     const listeners = await open([{ type: "unix", path: path() }]);
     listeners.hold();
-    const came = arrived(1);
-    const answer = call(httpRequest, { socketPath: path(), path: "/v1/bootstrap" });
-    await came;
+    const arrival = waitForRequests(1);
+    const response = call(httpRequest, { socketPath: path(), path: "/v1/bootstrap" });
+    await arrival;
     await listeners.close(10_000);
-    const { status, headers } = await answer;
+    const { status, headers } = await response;
     expect([status, headers.connection]).toEqual([200, "close"]);
   });
 
@@ -587,13 +590,13 @@ describe("listener handover on restart", () => {
     opened.push(listeners);
     await listeners.start();
     listeners.hold();
-    const came = arrived(1);
+    const arrival = waitForRequests(1);
     const options = { host: "127.0.0.1", port: portOf(listeners.urls[0]), path: "/v1/bootstrap" };
-    const answers = [call(httpRequest, options)];
-    const hungUp = (answer: Promise<Answer> | undefined) =>
-      expect(answer).rejects.toThrow(/hang up|ECONNRESET/);
-    const first = hungUp(answers[0]);
-    await came;
+    const responses = [call(httpRequest, options)];
+    const hungUp = (response: Promise<HttpResult> | undefined) =>
+      expect(response).rejects.toThrow(/hang up|ECONNRESET/);
+    const first = hungUp(responses[0]);
+    await arrival;
     await api.clock.advance(20_000);
     await first;
     await hungUp(call(httpRequest, options));
@@ -675,13 +678,13 @@ describe("malformed requests", () => {
     const port = portOf(urls[0]);
     expect(await raw(port, "GET / HTTP/1.1\r\nhost: a\r\n\r\n").catch(() => "")).not.toContain("200");
     const ca = await readFile(join(directory, "api-certificate.pem"), "utf8");
-    const answer = await call(httpsRequest, {
+    const response = await call(httpsRequest, {
       host: "127.0.0.1",
       port,
       path: "/v1/bootstrap",
       ca,
       agent: false,
     });
-    expect(answer.status).toBe(200);
+    expect(response.status).toBe(200);
   });
 });

@@ -1,25 +1,25 @@
 import type { InjectOptions } from "fastify";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { DryRun, RISKY_COMMANDS } from "#agent/cli/losses.ts";
+import { DryRunExit, RISKY_COMMANDS } from "#agent/cli/losses.ts";
 import { musterCommand } from "#agent/cli/program.ts";
 import type { RecoveryPlan } from "#shared/bootstrap/recovery.ts";
 import type { Losses } from "#shared/contract/losses.ts";
 import type { EngineReport } from "#shared/model/engines.ts";
 import type { Command } from "#shared/registry/commands.ts";
-import { breaches } from "#shared/registry/invariants.ts";
+import { invariantViolations } from "#shared/registry/invariants.ts";
 import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
-import { Clustering, PROFILE } from "#test/contract/senlin/clustering.ts";
-import { CommandLine } from "#test/support/command-line.ts";
+import { SenlinFixture, PROFILE } from "#test/contract/senlin/clustering.ts";
+import { CliRunner } from "#test/support/command-line.ts";
 import { ADMIN, FakeApi, SELF_PEER } from "#test/support/fake-api.ts";
-import { wantInstance } from "#test/support/instances.ts";
+import { makeInstanceSpec } from "#test/support/instances.ts";
 
 const MIB = 2 ** 20;
 const SHOP = "00000000-0000-4000-8000-000000000001";
 const CACHE = "00000000-0000-4000-8000-000000000002";
 const NODES = ["shop-a", "shop-b", "cache-a"];
 
-let api: Clustering;
+let api: SenlinFixture;
 
 async function submit(...commands: readonly Command[]): Promise<void> {
   for (const command of commands)
@@ -84,21 +84,21 @@ const raise = () => submit({ type: "level.raise", to: 4 });
 
 /** Configuration version 1 contains the database `shop`; version 2 adds `cache`. */
 beforeEach(async () => {
-  api = await Clustering.started();
+  api = await SenlinFixture.started();
   const engines = NODES.map((uuid) => ({ uuid, name: uuid, engine: "redis" as const }));
   await submit({ type: "member.update", peer: SELF_PEER, engines }, { type: "zone.create", name: "default" });
   await create(SHOP, "shop", 10_000);
   await create(CACHE, "cache", 10_001);
   report({ keys: 6000, memory: 60 * MIB });
   const disks = ["d-0", "d-1"].map((uuid) => ({ uuid, name: null, size: 128 }));
-  const web = wantInstance(1, { name: "web", kind: "vm", disks, disk_template: "file" });
+  const web = makeInstanceSpec(1, { name: "web", kind: "vm", disks, disk_template: "file" });
   await submit(
     { type: "instance.create", ...web, nics: [], host: SELF_PEER },
     { type: "instance.made", uuid: web.uuid },
   );
 });
 afterEach(async () => {
-  expect(breaches(api.registry.state)).toEqual([]);
+  expect(invariantViolations(api.registry.state)).toEqual([]);
   await api[Symbol.asyncDispose]();
 });
 
@@ -106,8 +106,8 @@ describe("a dry run", () => {
   beforeEach(async () => {
     await raise();
     for (const name of ["old", "new"])
-      await api.must("POST", "/v1/profiles", { profile: { name, spec: PROFILE } });
-    await api.must("POST", "/v1/clusters", {
+      await api.requestOk("POST", "/v1/profiles", { profile: { name, spec: PROFILE } });
+    await api.requestOk("POST", "/v1/clusters", {
       cluster: { name: "farm", profile_id: "old", desired_capacity: 1 },
     });
   });
@@ -150,22 +150,22 @@ describe("a dry run", () => {
     ];
     const before = structuredClone(api.registry.state);
     for (const [request, loss, body] of cases) {
-      const answer = await call(request.replace(" ", " /muster/v1/dry-run"), body);
-      const texts = answer.json<Partial<Losses>>().losses?.map(({ text }) => text);
-      expect.soft(texts?.join(" ") ?? answer.body, request).toMatch(loss);
+      const response = await call(request.replace(" ", " /muster/v1/dry-run"), body);
+      const texts = response.json<Partial<Losses>>().losses?.map(({ text }) => text);
+      expect.soft(texts?.join(" ") ?? response.body, request).toMatch(loss);
     }
     expect([api.registry.state, api.removals, api.leaves]).toEqual([before, [], []]);
   });
 
   test("of a webhook names the instance that would be deleted", async () => {
-    await api.must("POST", "/v1/receivers", {
+    await api.requestOk("POST", "/v1/receivers", {
       receiver: { name: "shrink", type: "webhook", cluster_id: "farm", action: "CLUSTER_SCALE_IN" },
     });
     const { index, receivers } = api.registry.state;
-    const answer = await call(
+    const response = await call(
       `POST /muster/v1/dry-run/v1/webhooks/${[...receivers.values()][0]?.id}/trigger?V=2`,
     );
-    expect([answer.body, api.registry.state.index]).toEqual([
+    expect([response.body, api.registry.state.index]).toEqual([
       expect.stringMatching(/Instance .* is deleted/),
       index,
     ]);
@@ -177,19 +177,19 @@ describe("a dry run", () => {
       ok: true,
       recovery: { losses: ["host-2 may be ahead"] } as unknown as RecoveryPlan,
     };
-    const answer = await idle.app.inject({
+    const response = await idle.app.inject({
       method: "POST",
       url: "/muster/v1/dry-run/v1/bootstrap/recover_cluster",
       payload: { cluster: { nodes: ["127.0.0.2"] }, credentials: { username: "admin", password: "secret" } },
     });
-    expect([answer.json(), idle.bootstrap.started]).toMatchObject([
+    expect([response.json(), idle.bootstrap.started]).toMatchObject([
       { losses: [{ text: "host-2 may be ahead" }] },
       [],
     ]);
   });
 
   test("is honored by every command that offers it", async () => {
-    await using muster = await CommandLine.over(api, (program) => {
+    await using muster = await CliRunner.start(api, (program) => {
       for (const command of musterCommand().commands) program.addCommand(command);
     });
     await submit({ type: "instance.stop", uuid: "i-1" });
@@ -213,7 +213,7 @@ describe("a dry run", () => {
     for (const words of RISKY_COMMANDS) {
       const own = (operands[words.join(" ")] ?? operands[words[0] ?? ""])?.split(" ") ?? [];
       const end = await muster.run(...words, ...own, "--dry-run").catch((error: unknown) => error);
-      if (!(end instanceof DryRun)) refused.push(words.join(" "));
+      if (!(end instanceof DryRunExit)) refused.push(words.join(" "));
     }
     // These commands fail because the test cluster has no backup, second host or mirrored disks.
     expect(refused).toEqual([
@@ -294,9 +294,9 @@ test("below rules level 4, rejects a rollback or clean that would affect a manag
 describe("managed databases", () => {
   beforeEach(raise);
   const diff = async () => (await call("GET /api/v1/version/diff")).json().data.changes;
-  const master = () => api.registry.state.masters.get(SHOP);
+  const primary = () => api.registry.state.masters.get(SHOP);
   const release = (next: string | null) =>
-    submit({ type: "master.release", replicaset: SHOP, term: master()?.term ?? 0, next, version: 2 });
+    submit({ type: "master.release", replicaset: SHOP, term: primary()?.term ?? 0, next, version: 2 });
 
   test("are spared by a rollback, even a forced one, and named", async () => {
     await submit(
@@ -359,10 +359,10 @@ describe("managed databases", () => {
 
   test("a failover is not a staged change, and unrelated versions do not revert it", async () => {
     await release("shop-b");
-    await submit({ type: "master.released", replicaset: SHOP, term: master()?.term ?? 0, position: "1" });
+    await submit({ type: "master.released", replicaset: SHOP, term: primary()?.term ?? 0, position: "1" });
     expect(await diff()).toEqual([]);
     await submit({ type: "config.apply_set", uuid: CACHE });
-    expect(master()).toMatchObject({ node: "shop-b", version: 3 });
+    expect(primary()).toMatchObject({ node: "shop-b", version: 3 });
     await call("POST /api/v1/version/1/rollback");
     expect(appliedConfiguration(api.registry.state)?.replicaSets[0]?.master).toBe("shop-b");
     await submit({ type: "replicaset.set_master", uuid: SHOP, node: "shop-a" });
@@ -372,12 +372,12 @@ describe("managed databases", () => {
   test("without a primary, only a forced switch counts as giving up data", async () => {
     await release(null);
     await submit({ type: "config.apply_set", uuid: CACHE });
-    expect(master()?.endedIn).toBe(3);
-    const answer = await call("POST /muster/v1/dry-run/muster/v1/databases/sets/shop/switch", {
+    expect(primary()?.endedIn).toBe(3);
+    const response = await call("POST /muster/v1/dry-run/muster/v1/databases/sets/shop/switch", {
       to: "shop-b",
       force: true,
     });
-    expect(answer.body).toContain("Writes that this replica lacks are lost");
+    expect(response.body).toContain("Writes that this replica lacks are lost");
   });
 });
 

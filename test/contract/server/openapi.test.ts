@@ -12,7 +12,7 @@ import { FakeApi } from "#test/support/fake-api.ts";
 
 // All API tests validate responses against the OpenAPI documents; see test/support/described.ts.
 
-const FOLDER = "/muster/v1/openapi";
+const OPENAPI_PATH = "/muster/v1/openapi";
 
 /** Lints an OpenAPI document with Redocly's strictest ruleset and a few extra rules. */
 async function problemsIn(source: string): Promise<string[]> {
@@ -30,7 +30,7 @@ async function problemsIn(source: string): Promise<string[]> {
 }
 
 /** OpenStack's version lists return 300, so those operations have no 2xx response. */
-const EXPECTED: Partial<Record<ServerName, string[]>> = {
+const EXPECTED_PROBLEMS: Partial<Record<ServerName, string[]>> = {
   senlin: ["operation-2xx-response #/paths/~1clustering/get/responses"],
   cinder: ["operation-2xx-response #/paths/~1volume/get/responses"],
 };
@@ -46,14 +46,14 @@ describe.each(Object.keys(DESCRIPTIONS) as ServerName[])("the API %s", (name) =>
       { consoles: {} as never, usages: {} as never, lastDay: {} as never },
     );
     await api.createCluster();
-    text = (await api.app.inject(`${FOLDER}/${name}.json`)).body;
+    text = (await api.app.inject(`${OPENAPI_PATH}/${name}.json`)).body;
     document = JSON.parse(text) as Document;
   });
   afterAll(() => api[Symbol.asyncDispose]());
 
   test("has a public OpenAPI document that passes the linter", async () => {
     expect(document.openapi).toBe("3.1.0");
-    expect(await problemsIn(text)).toEqual(EXPECTED[name] ?? []);
+    expect(await problemsIn(text)).toEqual(EXPECTED_PROBLEMS[name] ?? []);
   });
 
   test("describes only existing routes", () => {
@@ -72,7 +72,7 @@ describe.each(Object.keys(DESCRIPTIONS) as ServerName[])("the API %s", (name) =>
   });
 
   test("has an HTML page with every operation and no scripts or external resources", async () => {
-    const { body, headers } = await api.app.inject(`${FOLDER}/${name}`);
+    const { body, headers } = await api.app.inject(`${OPENAPI_PATH}/${name}`);
     expect(headers["content-type"]).toBe("text/html; charset=utf-8");
     const style = /<style>(.*)<\/style>/s.exec(body)?.[1] ?? "";
     expect(headers["content-security-policy"]).toBe(
@@ -95,7 +95,7 @@ test("an undescribed route is documented from its schemas and gate", async () =>
     app.post("/muster/v1/things/:thing/parts", { schema, config: WRITE }, async () => ({ size: 1 }));
     app.get("/muster/v1/things", { config: READ_CLUSTER }, async () => []);
   });
-  const { body: text } = await api.app.inject(`${FOLDER}/native.json`);
+  const { body: text } = await api.app.inject(`${OPENAPI_PATH}/native.json`);
   const size = { content: { "application/json": { schema: { properties: { size: { type: "integer" } } } } } };
   expect((JSON.parse(text) as Document).paths["/muster/v1/things/{thing}/parts"]?.["post"]).toMatchObject({
     operationId: "postThingsByThingParts",
@@ -106,16 +106,16 @@ test("an undescribed route is documented from its schemas and gate", async () =>
     responses: { 201: size, 401: {}, 503: {}, 504: {} },
   });
   expect(await problemsIn(text)).toEqual([]);
-  expect((await api.app.inject(FOLDER)).body).toContain("&#60;b&#62;Large");
+  expect((await api.app.inject(OPENAPI_PATH)).body).toContain("&#60;b&#62;Large");
 });
 
 test("a document starts only its own API's server; an unknown name lists the valid ones", async () => {
   await using api = new FakeApi();
   let servers = 0;
   api.app.onServer(() => (servers += 1));
-  const missing = await api.app.inject(`${FOLDER}/constructor.json`);
+  const missing = await api.app.inject(`${OPENAPI_PATH}/constructor.json`);
   expect([missing.statusCode, servers]).toEqual([404, 1]);
   expect(missing.json().error.message).toContain("native, redis");
-  await api.app.inject(`${FOLDER}/ganeti.json`);
+  await api.app.inject(`${OPENAPI_PATH}/ganeti.json`);
   expect(servers).toBe(2);
 });

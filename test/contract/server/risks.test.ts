@@ -4,7 +4,7 @@ import { RISKS } from "#agent/api/risks.ts";
 import type { Route } from "#agent/api/routes.ts";
 import { ADMIN, FakeApi, VIEWER } from "#test/support/fake-api.ts";
 
-const under = (bases: readonly string[], routes: string): string[] =>
+const prefixRoutes = (bases: readonly string[], routes: string): string[] =>
   bases.flatMap((base) => routes.split(",").map((route) => route.trim().replace(" ", ` ${base}`)));
 
 /**
@@ -12,7 +12,7 @@ const under = (bases: readonly string[], routes: string): string[] =>
  * orchestrator routes only stage changes.
  */
 const HARMLESS = [
-  ...under(
+  ...prefixRoutes(
     ["/muster/v1"],
     `PATCH /members/:name, POST /groups, PATCH /groups/:name, DELETE /groups/:name, PATCH /cluster, POST /leader,
      POST /tokens, DELETE /tokens/:id, POST /login-tokens, DELETE /login-tokens/:id, POST /users/:name/revoke,
@@ -21,56 +21,56 @@ const HARMLESS = [
      POST /session, DELETE /session, PUT /live/:id,
      POST /instances/:instance/console, POST /consoles/:session, DELETE /consoles/:session`,
   ),
-  ...under(
+  ...prefixRoutes(
     ["/v1/bootstrap", "/v1/boostrap", "/bootstrap"],
     `POST /create_cluster, POST /join_cluster, POST /:action, POST /validate/:action,
      POST /validate/create_cluster, POST /validate/join_cluster, POST /validate/recover_cluster`,
   ),
-  ...under(
+  ...prefixRoutes(
     ["/v1"],
     `PUT /nodes/:uid, PUT /cluster, PUT /cluster/policy, PUT /cluster/policy/restore_default, PUT /license,
      POST /users, PUT /users/:uid, DELETE /users/:uid, PUT /users/password, POST /users/password, DELETE /users/password,
      POST /bdbs, POST /bdbs/dry-run`,
   ),
-  ...under(
+  ...prefixRoutes(
     ["/api/v1"],
     `POST /zone, PUT /zone/:zone, DELETE /zone/:zone, POST /zones/weights, POST /routers, DELETE /routers/:node,
      POST /registry/node, PUT /registry/node/:node, DELETE /registry/node/:node,
      POST /replicaset, PUT /replicaset/:replicaset, DELETE /replicaset/:replicaset,
      POST /replicaset/:replicaset/master, POST /replicaset/:replicaset/node, POST /clean/cfg, POST /clean/all, POST /sharding/cfg`,
   ),
-  ...under(
+  ...prefixRoutes(
     ["/2", "/2/nodes/:node", "/2/groups/:group", "/2/instances/:instance", "/2/networks/:network"],
     "PUT /tags, DELETE /tags",
   ),
-  ...under(
+  ...prefixRoutes(
     ["/2"],
     `PUT /redistribute-config, PUT /modify, POST /nodes, POST /instances, POST /instances-multi-alloc, DELETE /jobs/:job,
      POST /groups, DELETE /groups/:group, POST /networks, DELETE /networks/:network,
      POST /filters, PUT /filters/:filter, DELETE /filters/:filter, PUT /query/:resource`,
   ),
-  ...under(
+  ...prefixRoutes(
     ["/2/nodes/:node"],
     "PUT /role, POST /modify, POST /powercycle, PUT /storage/modify, PUT /storage/repair",
   ),
-  ...under(["/2/groups/:group"], "PUT /rename, PUT /modify, PUT /assign-nodes"),
-  ...under(["/2/networks/:network"], "PUT /rename, PUT /modify, PUT /connect, PUT /disconnect"),
-  ...under(
+  ...prefixRoutes(["/2/groups/:group"], "PUT /rename, PUT /modify, PUT /assign-nodes"),
+  ...prefixRoutes(["/2/networks/:network"], "PUT /rename, PUT /modify, PUT /connect, PUT /disconnect"),
+  ...prefixRoutes(
     ["/2/instances/:instance"],
     "PUT /startup, PUT /rename, POST /disk/:disk/grow, PUT /activate-disks, PUT /deactivate-disks, PUT /prepare-export",
   ),
-  ...under(
+  ...prefixRoutes(
     ["/clustering/v1"],
     `POST /profiles, POST /profiles/validate, PATCH /profiles/:id, DELETE /profiles/:id,
      POST /policies, POST /policies/validate, PATCH /policies/:id, DELETE /policies/:id,
      POST /clusters, POST /nodes, POST /nodes/adopt, POST /nodes/adopt-preview, POST /actions, PATCH /actions/:id,
      POST /receivers, PATCH /receivers/:id, DELETE /receivers/:id`,
   ),
-  ...under(
+  ...prefixRoutes(
     ["/v3", "/v3/:project", "/volume/v3", "/volume/v3/:project"],
     "PUT /clusters/disable, PUT /clusters/enable, PUT /clusters/:name, PUT /os-services/:action",
   ),
-  ...under(["/v3/auth"], "POST /tokens, DELETE /tokens"),
+  ...prefixRoutes(["/v3/auth"], "POST /tokens, DELETE /tokens"),
 ];
 
 const routes: Route[][] = [];
@@ -93,8 +93,8 @@ test("every write is classified, once: in agent/api/risks.ts, or here as harmles
 test.each(["/muster/v1/dry-run/api/v1/zone", "/muster//v1/dry-run//api/v1/zone"])(
   "%s reports no loss, and does not write",
   async (url) => {
-    const answer = await api.app.inject({ method: "POST", url, headers: ADMIN, payload: { name: "hall" } });
-    expect([answer.json(), api.registry.state.zones.size]).toEqual([{ losses: [] }, 0]);
+    const response = await api.app.inject({ method: "POST", url, headers: ADMIN, payload: { name: "hall" } });
+    expect([response.json(), api.registry.state.zones.size]).toEqual([{ losses: [] }, 0]);
   },
 );
 

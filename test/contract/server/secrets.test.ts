@@ -44,10 +44,10 @@ test("secret options of a node are masked, and masks that are written back chang
 
 test("secret instance parameters are masked, including in jobs", async () => {
   const job = async (method: "GET" | "POST" | "PUT", path: string, body?: object): Promise<void> => {
-    const { answer, text } = await cluster.job(
-      (await cluster.ask({ method, path, user: "writer", body })).answer,
+    const { answer: response, text } = await cluster.job(
+      (await cluster.request({ method, path, user: "writer", body })).answer,
     );
-    expect(answer, text).toMatchObject({ status: "success" });
+    expect(response, text).toMatchObject({ status: "success" });
     expect(text).not.toContain(SECRET);
   };
   const [path, osparams] = ["/2/instances/web", { user_data: SECRET, db_pass: SECRET }];

@@ -7,7 +7,7 @@ import { connect, createServer } from "node:tls";
 
 import { afterAll, beforeAll, expect, test } from "vitest";
 
-import { CertificateKeeper } from "#agent/api/certificate-keeper.ts";
+import { CertificateRenewer } from "#agent/api/certificate-keeper.ts";
 import type { TlsIdentity } from "#agent/api/certificate.ts";
 import { makeCertificate, type CertificateSubject } from "#agent/api/x509.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
@@ -33,13 +33,13 @@ const make = (more: Partial<CertificateSubject>) =>
 beforeAll(async () => {
   directory = await mkdtemp(join(tmpdir(), "muster-chain-"));
   authority = await make({ as: "authority" });
-  using keeper = new CertificateKeeper(
+  using renewer = new CertificateRenewer(
     { log: new RecordingLog(), clock: new FakeClock(Date.now()), serve: (tls) => served.push(tls) },
     { directory, hostname: "one.example", calledBy: [], addresses: () => ["10.0.0.1", "2001:db8::1"] },
   );
-  served.push(await keeper.start());
+  served.push(await renewer.start());
   copies.push(await readFile(join(directory, "api-certificate.pem"), "utf8"));
-  await keeper.useIssuer(authority);
+  await renewer.useIssuer(authority);
   copies.push(await readFile(join(directory, "api-certificate.pem"), "utf8"));
 });
 afterAll(() => rm(directory, { recursive: true }));

@@ -22,8 +22,8 @@ const call = (url: string, headers: Record<string, string> = {}, method: Method 
 test("a request for the clustering service never reaches the Redis API", async () => {
   const body = { email: "bob", password: "bob's" };
   const headers = { ...ADMIN, ...CLUSTERING };
-  const answer = await api.app.inject({ method: "POST", url: "/v1/users", headers, payload: body });
-  expect([answer.statusCode, answer.json()]).toMatchObject([404, { title: "Not Found" }]);
+  const response = await api.app.inject({ method: "POST", url: "/v1/users", headers, payload: body });
+  expect([response.statusCode, response.json()]).toMatchObject([404, { title: "Not Found" }]);
   expect(api.writes).toEqual([]);
 });
 
@@ -46,8 +46,11 @@ describe("GET /", () => {
   const KEYSTONEAUTH = { "user-agent": "openstacksdk/0.101.0 keystoneauth1/5.0.0 python-requests/2.28.1" };
 
   test("goes to Cinder for volume clients and to Ganeti for other programs", async () => {
-    const told = await call("/", { "OpenStack-API-Version": "volume 3.70" });
-    expect([told.statusCode, told.json()]).toMatchObject([300, { versions: [{ id: "v3.0" }] }]);
+    const volumeVersions = await call("/", { "OpenStack-API-Version": "volume 3.70" });
+    expect([volumeVersions.statusCode, volumeVersions.json()]).toMatchObject([
+      300,
+      { versions: [{ id: "v3.0" }] },
+    ]);
     const browser = { accept: "*/*", "sec-fetch-dest": "empty", "user-agent": "Mozilla/5.0" };
     for (const headers of [browser, { accept: "*/*", "user-agent": "curl/7.88.1" }]) {
       expect((await call("/", headers)).json()).toMatchObject([{ uri: "/2" }, { uri: "/version" }]);
@@ -83,7 +86,7 @@ describe("the clustering API", () => {
       await call("/v1/users", { ...CLUSTERING, authorization: "Basic eDp5" }),
       await call("/v1/users", CLUSTERING),
       await call("/v1/nodes", CLUSTERING, "DELETE"),
-    ].map((answer) => answer.json<{ title: string }>().title);
+    ].map((response) => response.json<{ title: string }>().title);
     expect(titles).toEqual(["Unauthorized", "Unauthorized", "Not Found", "Not Found"]);
     expect((await call("/v1/nodes", {}, "DELETE")).json()).toMatchObject({
       error_code: "method_not_allowed",

@@ -5,7 +5,7 @@ import { connect, type AddressInfo, type Socket } from "node:net";
 
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { answerUnreadable } from "#agent/api/unreadable.ts";
+import { handleMalformedRequests } from "#agent/api/unreadable.ts";
 
 const LIMIT_MS = 50;
 const REQUEST = "GET / HTTP/1.1\r\nhost: any\r\n\r\n";
@@ -23,7 +23,7 @@ beforeEach(async () => {
 afterEach(() => server.close());
 
 async function serve(): Promise<void> {
-  answerUnreadable(server, { lingerMs: LIMIT_MS });
+  handleMalformedRequests(server, { lingerMs: LIMIT_MS });
   server.listen(0, "127.0.0.1");
   await once(server, "listening");
 }
@@ -37,13 +37,13 @@ async function caller(): Promise<Socket> {
 }
 
 async function statusOf(socket: Socket): Promise<string | undefined> {
-  const [answer] = (await once(socket, "data")) as [Buffer];
+  const [response] = (await once(socket, "data")) as [Buffer];
   socket.destroy();
-  return String(answer).split("\r\n")[0];
+  return String(response).split("\r\n")[0];
 }
 
 /** Blocks the process for `ms`, as SIGSTOP would. */
-function standStill(ms: number): void {
+function blockEventLoop(ms: number): void {
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
 }
 
@@ -61,14 +61,14 @@ describe("the request timeout", () => {
   test("does not affect a request that arrived during a process stall", async () => {
     const socket = await caller();
     socket.write(REQUEST);
-    standStill(LIMIT_MS * 3);
+    blockEventLoop(LIMIT_MS * 3);
     expect(await statusOf(socket)).toBe("HTTP/1.1 200 OK");
   });
 
   test("returns 408 for a request that stays incomplete after a stall", async () => {
     const socket = await caller();
     socket.write(REQUEST.slice(0, -2));
-    standStill(LIMIT_MS * 3);
+    blockEventLoop(LIMIT_MS * 3);
     expect(await statusOf(socket)).toBe("HTTP/1.1 408 Request Timeout");
   });
 });
@@ -81,7 +81,7 @@ test("non-HTTP data gets 400", async () => {
 
 describe("the server closes a connection", () => {
   /** Connects a client that sends nothing and never disconnects. Resolves once the server closes the socket. */
-  async function outwait(): Promise<void> {
+  async function waitForServerClose(): Promise<void> {
     const known = once(server, "connection") as Promise<[Socket]>;
     const { port } = server.address() as AddressInfo;
     const caller = connect({ port, host: "127.0.0.1", allowHalfOpen: true }).resume();
@@ -91,13 +91,13 @@ describe("the server closes a connection", () => {
   }
 
   test("when the client stays connected after a 408", async () => {
-    await outwait();
+    await waitForServerClose();
   });
 
   test("when the TLS handshake times out", async () => {
     server.close();
     server = createHttpsServer({ handshakeTimeout: LIMIT_MS });
     await serve();
-    await outwait();
+    await waitForServerClose();
   });
 });

@@ -122,7 +122,7 @@ describe("the ETag", () => {
     const random = new Prng(seed);
     const bodies = new Map<string, string>();
     const reads: Promise<void>[] = [];
-    const look = async (url: string): Promise<void> => {
+    const readAndCompare = async (url: string): Promise<void> => {
       const { headers, body } = await call("GET", url);
       const key = `${url} ${String(headers.etag)}`;
       expect(bodies.get(key) ?? body).toBe(body);
@@ -136,7 +136,7 @@ describe("the ETag", () => {
     }
     for (let n = 0; n < 100; n += 1) {
       const url = n % 2 === 0 ? "/api/v1/zone" : "/api/v1/zone/1";
-      reads.push(look(url));
+      reads.push(readAndCompare(url));
       if (n % 7 === 0) await Promise.all(reads.splice(0));
     }
     await Promise.all(reads);
@@ -147,10 +147,10 @@ describe("the ETag", () => {
 describe("If-None-Match", () => {
   test.each(VERSIONED)("of %s: 304 without a body, with all headers", async (path) => {
     const { headers } = await call("GET", path);
-    const answer = await call("GET", path, { "if-none-match": headers.etag });
-    expect([answer.statusCode, answer.body]).toEqual([304, ""]);
+    const response = await call("GET", path, { "if-none-match": headers.etag });
+    expect([response.statusCode, response.body]).toEqual([304, ""]);
     for (const name of ["etag", "x-muster-index", "x-muster-leader", "x-muster-age-ms", "cache-control"]) {
-      expect(answer.headers[name], name).toBe(headers[name]);
+      expect(response.headers[name], name).toBe(headers[name]);
     }
     expect((await call("HEAD", path, { "if-none-match": headers.etag })).statusCode).toBe(304);
   });
@@ -165,8 +165,8 @@ describe("If-None-Match", () => {
   });
 
   test.each(["x", `"x`, "W/x", `"a" b`])("rejects the malformed value %j", async (header) => {
-    const answer = await call("GET", "/api/v1/zone", { "if-none-match": header });
-    expect([answer.statusCode, answer.json().error.message]).toEqual([400, "bad_request"]);
+    const response = await call("GET", "/api/v1/zone", { "if-none-match": header });
+    expect([response.statusCode, response.json().error.message]).toEqual([400, "bad_request"]);
   });
 
   test("returns 304 when a blocking read times out unchanged", async () => {
@@ -185,8 +185,8 @@ describe("If-None-Match", () => {
   });
 
   test("is rejected on writes", async () => {
-    const answer = await call("POST", "/api/v1/zone", { "if-none-match": "*" }, { name: "new" });
-    expect([answer.statusCode, answer.json().error.message]).toEqual([400, "bad_request"]);
+    const response = await call("POST", "/api/v1/zone", { "if-none-match": "*" }, { name: "new" });
+    expect([response.statusCode, response.json().error.message]).toEqual([400, "bad_request"]);
   });
 });
 
@@ -248,8 +248,8 @@ describe("If-Match", () => {
     const tag = await tagOf(write.read);
     await change(write.rival);
     const before = api.registry.state.index;
-    const answer = await send(write, tag);
-    expect([answer.statusCode, answer.json().error]).toMatchObject([
+    const response = await send(write, tag);
+    expect([response.statusCode, response.json().error]).toMatchObject([
       412,
       { code: 8, message: "precondition_failed" },
     ]);
@@ -280,19 +280,19 @@ describe("If-Match", () => {
   });
 
   test("member removal checks the ETag from the member list or host", async () => {
-    const seen = async (): Promise<string> =>
+    const memberTag = async (): Promise<string> =>
       (await call("GET", "/muster/v1/members")).json().members[1].etag;
-    const tag = await seen();
+    const tag = await memberTag();
     expect((await call("GET", "/muster/v1/hosts/host-2")).json().member.etag).toBe(tag);
     await change({ type: "member.activate", peer: "12D3KooWOther" });
     const url = "/muster/v1/members/host-2";
     const refused = await call("DELETE", url, { "if-match": tag });
     expect([refused.statusCode, refused.json().error]).toMatchObject([412, { code: "precondition_failed" }]);
     // A liveness change does not modify the member record or its ETag.
-    const heard = await seen();
+    const currentTag = await memberTag();
     api.membership.views.set("12D3KooWOther", { ...api.membership.view("12D3KooWOther"), liveness: "dead" });
-    expect(await seen()).toBe(heard);
-    expect((await call("DELETE", url, { "if-match": heard })).statusCode).toBe(204);
+    expect(await memberTag()).toBe(currentTag);
+    expect((await call("DELETE", url, { "if-match": currentTag })).statusCode).toBe(204);
   });
 
   test("* matches an existing record; a missing one returns 404", async () => {
@@ -313,8 +313,8 @@ describe("If-Match", () => {
   ])("%s is %i, and nothing is written", async (form, status) => {
     const header = form.replace("TAG", await tagOf("/api/v1/zone/1"));
     const { index } = api.registry.state;
-    const answer = await call("PUT", "/api/v1/zone/1", { "if-match": header }, { name: "x" });
-    expect([answer.statusCode, api.registry.state.index]).toEqual([status, index]);
+    const response = await call("PUT", "/api/v1/zone/1", { "if-match": header }, { name: "x" });
+    expect([response.statusCode, api.registry.state.index]).toEqual([status, index]);
   });
 
   test("a read returns 412 unless the ETag is current", async () => {

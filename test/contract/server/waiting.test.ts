@@ -9,17 +9,17 @@ import { SystemClock } from "#agent/clock/system-clock.ts";
 import { INDEX_WAITERS_MAX } from "#shared/lib/limits.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import type { Command } from "#shared/registry/commands.ts";
-import { drawnId } from "#shared/registry/queries/elastic.ts";
+import { deterministicId } from "#shared/registry/queries/elastic.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
 import { ADMIN as LOGIN, FakeApi, VIEWER } from "#test/support/fake-api.ts";
-import { wantInstance } from "#test/support/instances.ts";
+import { makeInstanceSpec } from "#test/support/instances.ts";
 import { RegistryLog } from "#test/support/registry-log.ts";
 
 /** The volume API needs the version header to expose clusters; the other APIs ignore it. */
 const ADMIN = { ...LOGIN, "openstack-api-version": "volume 3.7" };
 
 const MINUTE = 60_000;
-const LOOK_MS = 100;
+const DEADLINE_CHECK_INTERVAL_MS = 100;
 
 let api: FakeApi;
 beforeEach(async () => {
@@ -31,7 +31,7 @@ afterEach(async () => {
 
 const NODE = "00000000-0000-4000-8000-686f73742d32";
 const SET = "set-1";
-const NOBODY = [{ of: "opcode" as const, is: ["=", "OP_ID", "NONE"] }];
+const MATCH_NO_JOBS = [{ of: "opcode" as const, is: ["=", "OP_ID", "NONE"] }];
 const FILTER = "00000000-0000-4000-8000-000000000001";
 /** One sample command for each kind of registry change. */
 const CHANGES = {
@@ -59,7 +59,7 @@ const CHANGES = {
   services: { type: "servicecluster.disable", id: 1, reason: null },
   instance: { type: "instance.change", uuid: "i-1", auto_balance: false },
   network: { type: "network.update", uuid: "net-1", gateway: "10.0.0.1" },
-  filter: { type: "job_filter.set", uuid: FILTER, priority: 1, predicates: NOBODY, action: "pause" },
+  filter: { type: "job_filter.set", uuid: FILTER, priority: 1, predicates: MATCH_NO_JOBS, action: "pause" },
   profile: { type: "profile.update", id: "profile-1", metadata: { changed: "yes" } },
   policy: { type: "policy.rename", id: "policy-1", name: "other" },
   elasticCluster: { type: "elasticcluster.set", id: "farm-1", metadata: { changed: "yes" } },
@@ -80,9 +80,9 @@ const STAGED = [
   "version",
 ] as const;
 
-const AROUND_INSTANCES = ["instance", "member", "group", "network", "cluster"] as const;
-const AROUND_ACTIONS = ["job", "elasticCluster", "elasticNode"] as const;
-const AROUND_CLUSTERS = ["elasticCluster", "elasticNode", "profile"] as const;
+const INSTANCE_CHANGES = ["instance", "member", "group", "network", "cluster"] as const;
+const ACTION_CHANGES = ["job", "elasticCluster", "elasticNode"] as const;
+const CLUSTER_CHANGES = ["elasticCluster", "elasticNode", "profile"] as const;
 
 /** Every route that reads the registry, with the kinds of change that wake its blocking reads. */
 const ROUTES: Readonly<Record<string, { readonly path: string; readonly woken: readonly Kind[] }>> = {
@@ -106,16 +106,16 @@ const ROUTES: Readonly<Record<string, { readonly path: string; readonly woken: r
   "/api/v1/version/diff": { path: "/api/v1/version/diff", woken: STAGED },
   "/2/filters": { path: "/2/filters", woken: ["filter"] },
   "/2/filters/:filter": { path: `/2/filters/${FILTER}`, woken: ["filter"] },
-  "/2/instances": { path: "/2/instances", woken: AROUND_INSTANCES },
-  "/2/instances/:instance": { path: "/2/instances/web1.example.com", woken: AROUND_INSTANCES },
-  "/2/instances/:instance/tags": { path: "/2/instances/web1.example.com/tags", woken: AROUND_INSTANCES },
+  "/2/instances": { path: "/2/instances", woken: INSTANCE_CHANGES },
+  "/2/instances/:instance": { path: "/2/instances/web1.example.com", woken: INSTANCE_CHANGES },
+  "/2/instances/:instance/tags": { path: "/2/instances/web1.example.com/tags", woken: INSTANCE_CHANGES },
   "/2/networks": { path: "/2/networks", woken: ["network", "group", "cluster"] },
   "/2/networks/:network": { path: "/2/networks/lan", woken: ["network", "group", "cluster"] },
   "/2/networks/:network/tags": { path: "/2/networks/lan/tags", woken: ["network", "group", "cluster"] },
-  "/clustering/v1/actions": { path: "/clustering/v1/actions", woken: AROUND_ACTIONS },
-  "/clustering/v1/actions/:id": { path: "/clustering/v1/actions/action-1", woken: AROUND_ACTIONS },
-  "/clustering/v1/clusters": { path: "/clustering/v1/clusters", woken: AROUND_CLUSTERS },
-  "/clustering/v1/clusters/:id": { path: "/clustering/v1/clusters/farm-1", woken: AROUND_CLUSTERS },
+  "/clustering/v1/actions": { path: "/clustering/v1/actions", woken: ACTION_CHANGES },
+  "/clustering/v1/actions/:id": { path: "/clustering/v1/actions/action-1", woken: ACTION_CHANGES },
+  "/clustering/v1/clusters": { path: "/clustering/v1/clusters", woken: CLUSTER_CHANGES },
+  "/clustering/v1/clusters/:id": { path: "/clustering/v1/clusters/farm-1", woken: CLUSTER_CHANGES },
   "/clustering/v1/clusters/:id/policies": {
     path: "/clustering/v1/clusters/farm-1/policies",
     woken: ["elasticCluster", "policy"],
@@ -126,7 +126,7 @@ const ROUTES: Readonly<Record<string, { readonly path: string; readonly woken: r
   },
   "/clustering/v1/events": { path: "/clustering/v1/events", woken: ["job", "elasticCluster"] },
   "/clustering/v1/events/:id": {
-    path: `/clustering/v1/events/${drawnId("event", "action-1", 1)}`,
+    path: `/clustering/v1/events/${deterministicId("event", "action-1", 1)}`,
     woken: ["job", "elasticCluster"],
   },
   "/clustering/v1/nodes": {
@@ -198,7 +198,7 @@ const ALIASES = /^\/(?:volume\/v3|v3\/:project)\/./;
  * Read routes that do not block on registry changes: agent-local data, queries whose topics are not known in advance,
  * and the backup download.
  */
-const OTHERS = [
+const NON_REGISTRY_ROUTES = [
   "/",
   "/2",
   "/2/features",
@@ -276,7 +276,7 @@ async function populate(): Promise<void> {
   await change({ type: "config.apply" });
   await change(CHANGES.job);
   const host = api.registry.state.members.keys().next().value ?? "";
-  const instance = { ...wantInstance(1), nics: [], host, memory_room: 8192 };
+  const instance = { ...makeInstanceSpec(1), nics: [], host, memory_room: 8192 };
   await change({ type: "instance.create", ...instance });
   await change({ type: "network.create", uuid: "net-1", name: "lan", subnet: "10.0.0.0/24" });
   await change({ ...CHANGES.filter, priority: 0 });
@@ -347,8 +347,8 @@ async function change(command: Command): Promise<number> {
 }
 
 /** An in-flight read request. */
-class Pending {
-  readonly answer: Promise<LightMyRequestResponse>;
+class PendingRead {
+  readonly response: Promise<LightMyRequestResponse>;
   settled = false;
 
   constructor(
@@ -357,21 +357,21 @@ class Pending {
     from: { readonly headers?: Readonly<Record<string, string>>; readonly remoteAddress?: string } = {},
   ) {
     const headers = url.startsWith("/clustering/") ? LOGIN : ADMIN;
-    this.answer = api.app.inject({ method, url, headers, ...from });
-    void this.answer.finally(() => {
+    this.response = api.app.inject({ method, url, headers, ...from });
+    void this.response.finally(() => {
       this.settled = true;
     });
   }
 }
 
 /** Starts a read and runs the event loop until the read blocks or completes. */
-async function begin(url: string, method: "GET" | "HEAD" = "GET"): Promise<Pending> {
-  const pending = new Pending(url, method);
-  await turns();
+async function startRead(url: string, method: "GET" | "HEAD" = "GET"): Promise<PendingRead> {
+  const pending = new PendingRead(url, method);
+  await yieldEventLoop();
   return pending;
 }
 
-async function turns(count = 20): Promise<void> {
+async function yieldEventLoop(count = 20): Promise<void> {
   for (let i = 0; i < count; i += 1) await new Promise((resolve) => setImmediate(resolve));
 }
 
@@ -387,9 +387,11 @@ describe("the route table", () => {
     });
     await api.app.ready();
     expect(shown.toSorted()).toEqual(Object.keys(ROUTES).toSorted());
-    expect(others.toSorted()).toEqual(expect.arrayContaining(OTHERS));
+    expect(others.toSorted()).toEqual(expect.arrayContaining(NON_REGISTRY_ROUTES));
     // Add each new read route to `ROUTES` if it reads the registry, or else to `NON_REGISTRY_ROUTES`.
-    expect(others.filter((url) => !OTHERS.includes(url) && !url.endsWith("/metrics"))).toEqual([]);
+    expect(others.filter((url) => !NON_REGISTRY_ROUTES.includes(url) && !url.endsWith("/metrics"))).toEqual(
+      [],
+    );
   });
 
   test.each(Object.values(ROUTES))(
@@ -406,7 +408,7 @@ describe("the route table", () => {
         "index=0&wait=10m",
         `consistency=linearizable&min_index=1&index=0&wait=1s`,
       ]) {
-        const { statusCode, headers } = await new Pending(`${path}?${query}`).answer;
+        const { statusCode, headers } = await new PendingRead(`${path}?${query}`).response;
         expect([query, statusCode, headers["x-muster-index"]]).toEqual([query, 200, String(index())]);
         expect(headers).toMatchObject({ "x-muster-leader": "host-1.example", "x-muster-age-ms": "0" });
       }
@@ -418,7 +420,7 @@ describe("the route table", () => {
         "index=1&wait=5",
         "wait=5s",
       ]) {
-        const { statusCode } = await new Pending(`${path}?${query}`).answer;
+        const { statusCode } = await new PendingRead(`${path}?${query}`).response;
         expect([query, statusCode]).toEqual([query, 400]);
       }
     },
@@ -429,13 +431,13 @@ describe("a blocking read", () => {
   test.each(Object.values(ROUTES))("of $path wakes only on: $woken", async (route) => {
     await populate();
     for (const [kind, command] of Object.entries(CHANGES)) {
-      const pending = await begin(`${route.path}?index=${index()}&wait=1m`);
+      const pending = await startRead(`${route.path}?index=${index()}&wait=1m`);
       expect(pending.settled).toBe(false);
       const changed = await change(command);
-      await turns();
+      await yieldEventLoop();
       expect([kind, pending.settled]).toEqual([kind, route.woken.includes(kind as Kind)]);
       if (!pending.settled) await api.clock.advance(2 * MINUTE);
-      const { statusCode, headers } = await pending.answer;
+      const { statusCode, headers } = await pending.response;
       expect([statusCode, headers["x-muster-index"]]).toEqual([200, String(changed)]);
     }
   });
@@ -443,19 +445,19 @@ describe("a blocking read", () => {
   test("returns the changed data, immediately if the change already happened", async () => {
     await populate();
     const before = index();
-    const pending = await begin(`/api/v1/zone/1?index=${before}`);
+    const pending = await startRead(`/api/v1/zone/1?index=${before}`);
     await change(CHANGES.zone);
-    expect((await pending.answer).json().data).toEqual([{ id: 1, name: "other" }]);
-    const again = await new Pending(`/api/v1/zone/1?index=${before}`).answer;
+    expect((await pending.response).json().data).toEqual([{ id: 1, name: "other" }]);
+    const again = await new PendingRead(`/api/v1/zone/1?index=${before}`).response;
     expect(again.json().data).toEqual([{ id: 1, name: "other" }]);
   });
 
   test("works with HEAD", async () => {
     await populate();
-    const pending = await begin(`/api/v1/zone?index=${index()}`, "HEAD");
+    const pending = await startRead(`/api/v1/zone?index=${index()}`, "HEAD");
     expect(pending.settled).toBe(false);
     await change(CHANGES.zone);
-    expect((await pending.answer).headers["x-muster-index"]).toBe(String(index()));
+    expect((await pending.response).headers["x-muster-index"]).toBe(String(index()));
   });
 
   test.each([
@@ -465,98 +467,98 @@ describe("a blocking read", () => {
     ["&wait=0s", 0],
   ])("returns current data on timeout, with at most 1/16 jitter: %s", async (wait, ms) => {
     await populate();
-    const pending = await begin(`/api/v1/zone?index=${index()}${wait}`);
+    const pending = await startRead(`/api/v1/zone?index=${index()}${wait}`);
     if (ms > 0) {
       await api.clock.advance(ms - 1);
       expect(pending.settled).toBe(false);
     }
-    await api.clock.advance(ms / 16 + 1 + LOOK_MS);
-    await turns();
+    await api.clock.advance(ms / 16 + 1 + DEADLINE_CHECK_INTERVAL_MS);
+    await yieldEventLoop();
     expect(pending.settled).toBe(true);
-    expect((await pending.answer).statusCode).toBe(200);
+    expect((await pending.response).statusCode).toBe(200);
     expect(api.clock.timers).toBe(1); // Only the event stream timer remains.
   });
 
   test("has jitter, so simultaneous reads time out at different times", async () => {
     await populate();
     const all = await Promise.all(
-      Array.from({ length: 64 }, () => begin(`/api/v1/zone?index=${index()}&wait=10m`)),
+      Array.from({ length: 64 }, () => startRead(`/api/v1/zone?index=${index()}&wait=10m`)),
     );
     await api.clock.advance(10 * MINUTE);
     const left: number[] = [];
     for (let step = 0; step < 8; step += 1) {
       await api.clock.advance((10 * MINUTE) / 16 / 8);
-      await turns();
+      await yieldEventLoop();
       left.push(all.filter(({ settled }) => !settled).length);
     }
     expect(new Set(left).size).toBeGreaterThan(4);
-    await api.clock.advance(LOOK_MS);
-    await Promise.all(all.map(({ answer }) => answer));
+    await api.clock.advance(DEADLINE_CHECK_INTERVAL_MS);
+    await Promise.all(all.map(({ response }) => response));
   });
 
   test("with a future index waits for a change after that index", async () => {
     await populate();
-    const pending = await begin(`/api/v1/zone?index=${index() + 1}`);
+    const pending = await startRead(`/api/v1/zone?index=${index() + 1}`);
     await change(CHANGES.zone);
-    await turns();
+    await yieldEventLoop();
     expect(pending.settled).toBe(false);
     await change(CHANGES.weights);
-    await turns();
+    await yieldEventLoop();
     expect(pending.settled).toBe(false);
     await change(CHANGES.otherZone);
-    expect((await pending.answer).json().data).toHaveLength(3);
+    expect((await pending.response).json().data).toHaveLength(3);
   });
 
   test("of one record wakes on its deletion and recreation", async () => {
     await populate();
     await change({ type: "replicaset.delete", uuid: SET });
     const url = `/api/v1/registry/node/${NODE}`;
-    const deleted = await begin(`${url}?index=${index()}`);
+    const deleted = await startRead(`${url}?index=${index()}`);
     await change({ type: "node.unregister", uuid: NODE });
-    expect((await deleted.answer).statusCode).toBe(404);
-    const from = (await deleted.answer).headers["x-muster-index"];
-    const created = await begin(`${url}?index=${String(from)}`);
+    expect((await deleted.response).statusCode).toBe(404);
+    const from = (await deleted.response).headers["x-muster-index"];
+    const created = await startRead(`${url}?index=${String(from)}`);
     expect(created.settled).toBe(false);
     await change({ type: "node.register", uuid: NODE, zone_id: 1, uri: "again", cfg: {} });
-    expect((await created.answer).statusCode).toBe(200);
+    expect((await created.response).statusCode).toBe(200);
     // Deletion and recreation are also detected when they happen between two reads.
     const before = index();
     await change({ type: "node.unregister", uuid: NODE });
-    expect((await new Pending(`${url}?index=${before}`).answer).statusCode).toBe(404);
+    expect((await new PendingRead(`${url}?index=${before}`).response).statusCode).toBe(404);
     await change({ type: "node.register", uuid: NODE, zone_id: 1, uri: "third", cfg: {} });
-    expect((await new Pending(`${url}?index=${before}`).answer).statusCode).toBe(200);
+    expect((await new PendingRead(`${url}?index=${before}`).response).statusCode).toBe(200);
   });
 
   test("wakes on a snapshot and does not wait for changes that it contains", async () => {
     await populate();
     const before = index();
-    const pending = await begin(`/api/v1/zone?index=${before}`);
+    const pending = await startRead(`/api/v1/zone?index=${before}`);
     const ahead = new RegistryLog(decodeState(encodeState(api.registry.state)));
     for (const command of [CHANGES.zone, CHANGES.weights]) ahead.apply(command);
     api.registry.replace(decodeState(encodeState(ahead.state)));
-    const { headers } = await pending.answer;
+    const { headers } = await pending.response;
     expect(headers["x-muster-index"]).toBe(String(before + 2));
-    expect((await new Pending(`/api/v1/zone?index=${before}`).answer).statusCode).toBe(200);
-    expect((await begin(`/api/v1/zone?index=${before + 1}&wait=1s`)).settled).toBe(false);
+    expect((await new PendingRead(`/api/v1/zone?index=${before}`).response).statusCode).toBe(200);
+    expect((await startRead(`/api/v1/zone?index=${before + 1}&wait=1s`)).settled).toBe(false);
     await api.clock.advance(2000);
   });
 
   test("applies the read barrier and min_index before blocking", async () => {
     await populate();
-    const pending = await begin(`/api/v1/zone?consistency=linearizable&min_index=1&index=${index()}`);
+    const pending = await startRead(`/api/v1/zone?consistency=linearizable&min_index=1&index=${index()}`);
     await change(CHANGES.zone);
-    expect((await pending.answer).statusCode).toBe(200);
+    expect((await pending.response).statusCode).toBe(200);
     api.registry.quorum = false;
-    const refused = await new Pending(`/api/v1/zone?consistency=linearizable&index=${index()}`).answer;
+    const refused = await new PendingRead(`/api/v1/zone?consistency=linearizable&index=${index()}`).response;
     expect(refused.statusCode).toBe(503);
   });
 
   test("returns not_in_cluster if the agent leaves during the wait", async () => {
     await populate();
-    const pending = await begin(`/api/v1/zone?index=${index()}`);
+    const pending = await startRead(`/api/v1/zone?index=${index()}`);
     api.bootstrap.state = { name: "idle" };
     api.registry.replace({ ...new FakeApi().registry.state });
-    const { statusCode, json } = await pending.answer;
+    const { statusCode, json } = await pending.response;
     expect([statusCode, json().error.message]).toEqual([503, "not_in_cluster"]);
   });
 
@@ -564,30 +566,30 @@ describe("a blocking read", () => {
     await populate();
     await api.addViewer();
     const url = `/api/v1/zone?index=${index()}`;
-    const answer = api.app.inject({ method: "GET", url, headers: VIEWER });
-    await turns();
+    const response = api.app.inject({ method: "GET", url, headers: VIEWER });
+    await yieldEventLoop();
     await change({ type: "user.delete", name: "eve" });
     await change({ type: "zone.create", name: "secret" });
-    expect((await answer).statusCode).toBe(401);
+    expect((await response).statusCode).toBe(401);
   });
 
   test("is logged at debug level regardless of duration", async () => {
     await populate();
-    const pending = await begin(`/api/v1/zone?index=${index()}&wait=1m`);
+    const pending = await startRead(`/api/v1/zone?index=${index()}&wait=1m`);
     await api.clock.advance(2 * MINUTE);
-    await pending.answer;
+    await pending.response;
     expect(api.log.matching("request").map(({ level }) => level)).toEqual(["debug"]);
   });
 
   test("index and wait are ignored on non-registry routes", async () => {
     await populate();
-    expect((await new Pending("/v1/jsonschema?index=x&wait=y").answer).statusCode).toBe(200);
+    expect((await new PendingRead("/v1/jsonschema?index=x&wait=y").response).statusCode).toBe(200);
   });
 });
 
 describe("a client that chains blocking reads", () => {
   /** Serializes the zone list of a response for comparison. */
-  const shown = (answer: LightMyRequestResponse): string => JSON.stringify(answer.json().data);
+  const shown = (response: LightMyRequestResponse): string => JSON.stringify(response.json().data);
 
   test.each([1, 2, 3, 4, 5])(
     "sees the final state despite snapshots and restarts (seed %i)",
@@ -600,21 +602,21 @@ describe("a client that chains blocking reads", () => {
         let last = "";
         while (!writer.done || from !== String(index())) {
           const at = index();
-          const pending = new Pending(`/api/v1/zone?index=${from}&wait=${random.below(20)}s`);
+          const pending = new PendingRead(`/api/v1/zone?index=${from}&wait=${random.below(20)}s`);
           // Simulate a client restart: abandon the request and resume from the last index.
           if (random.below(4) === 0) {
-            await turns(random.below(3));
+            await yieldEventLoop(random.below(3));
             continue;
           }
           while (!pending.settled && (!writer.done || index() > at)) {
-            await turns(1);
+            await yieldEventLoop(1);
             if (writer.done && !pending.settled) await api.clock.advance(MINUTE);
           }
           if (!pending.settled) await api.clock.advance(MINUTE);
-          const answer = await pending.answer;
-          expect(Number(answer.headers["x-muster-index"])).toBeGreaterThanOrEqual(Number(from));
-          from = String(answer.headers["x-muster-index"]);
-          last = shown(answer);
+          const response = await pending.response;
+          expect(Number(response.headers["x-muster-index"])).toBeGreaterThanOrEqual(Number(from));
+          from = String(response.headers["x-muster-index"]);
+          last = shown(response);
         }
         return last;
       })();
@@ -629,10 +631,10 @@ describe("a client that chains blocking reads", () => {
               : { type: "zone.rename", id: 1 + random.below(2), name: `n${n}` },
           );
         }
-        await turns(random.below(4));
+        await yieldEventLoop(random.below(4));
       }
       writer.done = true;
-      expect(await reader).toBe(shown(await new Pending("/api/v1/zone").answer));
+      expect(await reader).toBe(shown(await new PendingRead("/api/v1/zone").response));
     },
   );
 });
@@ -648,10 +650,10 @@ describe("waiter limits and shutdown", () => {
     const { port } = new URL(listeners.urls[0] ?? "");
     const all = Array.from(
       { length: INDEX_WAITERS_MAX / 2 - 2 },
-      (_, n) => new Pending(`${n % 2 === 0 ? "/api/v1/zone" : "/muster/v1/members"}?index=${index()}`),
+      (_, n) => new PendingRead(`${n % 2 === 0 ? "/api/v1/zone" : "/muster/v1/members"}?index=${index()}`),
     );
-    const early = new Pending(`/muster/v1/members?min_index=${index() + 1}&wait=10m`);
-    await turns(200);
+    const early = new PendingRead(`/muster/v1/members?min_index=${index() + 1}&wait=10m`);
+    await yieldEventLoop(200);
     const path = `/api/v1/zone?index=${index()}`;
     const held = httpRequest({ host: "127.0.0.1", port, path, headers: ADMIN });
     held.on("error", () => undefined);
@@ -659,36 +661,36 @@ describe("waiter limits and shutdown", () => {
     await once(held, "finish");
 
     const probe = `/muster/v1/members?index=${index()}&wait=0s`;
-    await expect.poll(async () => (await begin(probe)).settled, { interval: 5 }).toBe(true);
-    const refused = await new Pending(probe).answer;
+    await expect.poll(async () => (await startRead(probe)).settled, { interval: 5 }).toBe(true);
+    const refused = await new PendingRead(probe).response;
     expect([refused.statusCode, refused.json().error.code, refused.headers["retry-after"]]).toEqual([
       503,
       "overloaded",
       "1",
     ]);
-    const orchestrator = await new Pending(path).answer;
+    const orchestrator = await new PendingRead(path).response;
     expect([orchestrator.statusCode, orchestrator.json().error.message]).toEqual([503, "overloaded"]);
-    const byIndex = await new Pending(`/muster/v1/members?min_index=${index() + 9}`).answer;
+    const byIndex = await new PendingRead(`/muster/v1/members?min_index=${index() + 9}`).response;
     expect(byIndex.json().error.code).toBe("overloaded");
-    expect((await new Pending("/api/v1/zone").answer).statusCode).toBe(200);
+    expect((await new PendingRead("/api/v1/zone").response).statusCode).toBe(200);
 
     held.destroy();
     await expect
       .poll(async () => {
-        const pending = await begin(probe);
-        await api.clock.advance(LOOK_MS);
-        return (await pending.answer).statusCode;
+        const pending = await startRead(probe);
+        await api.clock.advance(DEADLINE_CHECK_INTERVAL_MS);
+        return (await pending.response).statusCode;
       })
       .toBe(200);
     const others = [{ headers: VIEWER }, { remoteAddress: "10.0.0.9" }].map(
-      (from) => new Pending(`/muster/v1/members?index=${index()}`, "GET", from),
+      (from) => new PendingRead(`/muster/v1/members?index=${index()}`, "GET", from),
     );
-    await turns();
+    await yieldEventLoop();
 
     await change(CHANGES.zone);
     await change(CHANGES.member);
     const codes = await Promise.all(
-      [early, ...others, ...all].map(async ({ answer }) => (await answer).statusCode),
+      [early, ...others, ...all].map(async ({ response }) => (await response).statusCode),
     );
     expect(codes.every((code) => code === 200)).toBe(true);
     expect(api.clock.timers).toBe(1);
@@ -697,9 +699,9 @@ describe("waiter limits and shutdown", () => {
 
   test("responds to waiters on shutdown", async () => {
     await populate();
-    const pending = await begin(`/api/v1/zone?index=${index()}`);
+    const pending = await startRead(`/api/v1/zone?index=${index()}`);
     const closing = api.app.close();
-    expect((await pending.answer).statusCode).toBe(200);
+    expect((await pending.response).statusCode).toBe(200);
     await closing;
   });
 });

@@ -13,7 +13,7 @@ export const BACKUPS: MutationGroup = {
       edits: [
         {
           file: "agent/databases/backups/keeper.ts",
-          find: "this.#own(await this.list(), replicaset)",
+          find: "this.#ownBackups(await this.list(), replicaset)",
           put: "(await this.list()).filter((one) => isOwnBackup(this.#deps.registry.state, one))",
         },
       ],
@@ -57,8 +57,8 @@ export const BACKUPS: MutationGroup = {
       edits: [
         {
           file: "agent/config/decide.ts",
-          find: 'whole("database.backup_interval_h")',
-          put: '7 * whole("database.backup_interval_h")',
+          find: 'integer("database.backup_interval_h")',
+          put: '7 * integer("database.backup_interval_h")',
         },
       ],
     },
@@ -67,8 +67,8 @@ export const BACKUPS: MutationGroup = {
       edits: [
         {
           file: "agent/databases/backups/keeper.ts",
-          find: "this.#own(this.#known, set.uuid)",
-          put: "this.#known",
+          find: "this.#ownBackups(this.#cachedBackups, set.uuid)",
+          put: "this.#cachedBackups",
         },
       ],
     },
@@ -84,11 +84,15 @@ export const BACKUPS: MutationGroup = {
     },
     {
       name: "the primary takes a backup without waiting for its replicas",
-      edits: [{ file: "agent/databases/backups/keeper.ts", find: "backupDelayMs(seats, uuid)", put: "0" }],
+      edits: [
+        { file: "agent/databases/backups/keeper.ts", find: "backupDelayMs(setMembers, uuid)", put: "0" },
+      ],
     },
     {
       name: "a missing backup is reported only after a week",
-      edits: [{ file: "shared/databases/backups.ts", find: "LATE = 2", put: "LATE = 7" }],
+      edits: [
+        { file: "shared/databases/backups.ts", find: "OVERDUE_INTERVALS = 2", put: "OVERDUE_INTERVALS = 7" },
+      ],
     },
   ],
 };

@@ -103,7 +103,11 @@ const MUTATIONS: readonly Mutation[] = [
   {
     name: "heartbeats and commit notices go beyond what the follower matches",
     edits: [
-      edit("leader.ts", "return Math.min(progress.certain, state.log.commit);", "return state.log.commit;"),
+      edit(
+        "leader.ts",
+        "return Math.min(progress.confirmedMatch, state.log.commit);",
+        "return state.log.commit;",
+      ),
     ],
   },
   {
@@ -230,11 +234,11 @@ const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: "a leader without a majority stays",
-    edits: [edit("leader.ts", "if (heard === 0) {", "if (heard < 0) {")],
+    edits: [edit("leader.ts", "if (quorumActive === 0) {", "if (quorumActive < 0) {")],
   },
   {
     name: "lost appends are not sent again",
-    edits: [edit("progress.ts", "if (this.match < last) this.nudge = true;", "")],
+    edits: [edit("progress.ts", "if (this.match < last) this.forceAppend = true;", "")],
   },
   {
     name: "a lost snapshot message is not sent again",
@@ -324,7 +328,13 @@ const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: "a new voter counts as silent from the start",
-    edits: [edit("leader.ts", "followConfig(state, lead, true);", "followConfig(state, lead, false);")],
+    edits: [
+      edit(
+        "leader.ts",
+        "syncProgressWithConfig(state, lead, true);",
+        "syncProgressWithConfig(state, lead, false);",
+      ),
+    ],
   },
   {
     name: "applies what is committed but not on its own disk",
@@ -332,8 +342,8 @@ const MUTATIONS: readonly Mutation[] = [
       edit("log.ts", "const to = Math.min(this.#commit, this.#durable);", "const to = this.#commit;"),
       edit(
         "log.ts",
-        "return Math.min(this.#commit, this.#durable) > this.#handed;",
-        "return this.#commit > this.#handed;",
+        "return Math.min(this.#commit, this.#durable) > this.#delivered;",
+        "return this.#commit > this.#delivered;",
       ),
     ],
   },
@@ -343,7 +353,9 @@ const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: "a full window never gives way",
-    edits: [edit("progress.ts", 'if (this.#state === "replicate" && this.paused) this.#arrived(1);', "")],
+    edits: [
+      edit("progress.ts", 'if (this.#state === "replicate" && this.paused) this.#releaseInFlight(1);', ""),
+    ],
   },
   {
     name: "one that cannot be reached is sent more at once",
@@ -358,7 +370,7 @@ const MUTATIONS: readonly Mutation[] = [
   {
     name: "an old refusal takes back what is acknowledged",
     edits: [
-      edit("progress.ts", " || (lastCandidate < this.match && !this.#returned)) return;", ") return;"),
+      edit("progress.ts", " || (lastCandidate < this.match && !this.#reconnected)) return;", ") return;"),
       edit("progress.ts", "this.probe(Math.max(this.match + 1, next));", "this.probe(next);"),
     ],
   },

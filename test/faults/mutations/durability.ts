@@ -12,9 +12,7 @@ export const DURABILITY: MutationGroup = {
   mutations: [
     {
       name: "EXEC is acknowledged without confirmation",
-      edits: [
-        { file: "shared/forwarding/writing-commands.ts", find: "known.set(CARRIES_OUT, true);", put: "" },
-      ],
+      edits: [{ file: "shared/forwarding/writing-commands.ts", find: "known.set(EXEC, true);", put: "" }],
     },
     {
       name: "a script is acknowledged without confirmation",
@@ -50,7 +48,7 @@ export const DURABILITY: MutationGroup = {
     },
     {
       name: "a WAIT confirms writes that came after it",
-      edits: [{ file: "agent/forwarding/confirmer.ts", find: "asked.has(write)", put: "true" }],
+      edits: [{ file: "agent/forwarding/confirmer.ts", find: "batch.has(write)", put: "true" }],
     },
     {
       name: "a write is acknowledged when its confirmation times out",
@@ -93,8 +91,8 @@ export const DURABILITY: MutationGroup = {
       edits: [
         {
           file: "agent/instances/replicas/primary.ts",
-          find: 'await this.#say({ type: "instance.behind"',
-          put: 'void this.#say({ type: "instance.behind"',
+          find: 'await this.#submit({ type: "instance.behind"',
+          put: 'void this.#submit({ type: "instance.behind"',
         },
       ],
     },
@@ -117,14 +115,20 @@ export const DURABILITY: MutationGroup = {
       edits: [
         {
           file: "shared/databases/masters.ts",
-          find: "view.freeMs < 0 ? null : successor(view)",
-          put: "successor(view)",
+          find: "view.vacantMs < 0 ? null : electPrimary(view)",
+          put: "electPrimary(view)",
         },
       ],
     },
     {
       name: "a successor is chosen while the former primary holds a failsafe lease",
-      edits: [{ file: "shared/databases/succession.ts", find: "if (mayGoOn(view))", put: "if (false)" }],
+      edits: [
+        {
+          file: "shared/databases/succession.ts",
+          find: "if (hasActiveFailsafeLease(view))",
+          put: "if (false)",
+        },
+      ],
     },
     {
       name: "the wait for a lease has no margin for clock drift",
@@ -132,7 +136,7 @@ export const DURABILITY: MutationGroup = {
     },
     {
       name: "a primary counts as stopped before it has confirmed that",
-      edits: [{ file: "agent/duties/masters.ts", find: "isNew : master.released", put: "isNew : true" }],
+      edits: [{ file: "agent/duties/masters.ts", find: "isNew : primary.released", put: "isNew : true" }],
     },
     {
       name: "the leader ignores an extended lease",
@@ -140,7 +144,13 @@ export const DURABILITY: MutationGroup = {
     },
     {
       name: "the leader takes the last lease request for the end of the lease",
-      edits: [{ file: "agent/duties/watched-set.ts", find: "askedMs(host) + leaseMs", put: "askedMs(host)" }],
+      edits: [
+        {
+          file: "agent/duties/watched-set.ts",
+          find: "lastBarrierMs(host) + leaseMs",
+          put: "lastBarrierMs(host)",
+        },
+      ],
     },
     {
       name: "the leader overlooks leases granted in another term",
@@ -155,8 +165,8 @@ export const DURABILITY: MutationGroup = {
       edits: [
         {
           file: "agent/duties/masters.ts",
-          find: "isFree ? freeFromMs : Math.max(",
-          put: "isFree ? -Infinity : Math.max(",
+          find: "isVacant ? freeFromMs : Math.max(",
+          put: "isVacant ? -Infinity : Math.max(",
         },
       ],
     },

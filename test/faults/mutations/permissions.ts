@@ -49,8 +49,8 @@ export const PERMISSIONS: MutationGroup = {
       edits: [
         {
           file: "agent/privileged/units.ts",
-          find: "...PROPERTIES,",
-          put: '...PROPERTIES.filter((one) => one !== "NoNewPrivileges=yes"),',
+          find: "...COMMON_PROPERTIES,",
+          put: '...COMMON_PROPERTIES.filter((one) => one !== "NoNewPrivileges=yes"),',
         },
       ],
     },
@@ -77,8 +77,8 @@ export const PERMISSIONS: MutationGroup = {
       edits: [
         {
           file: "agent/privileged/units.ts",
-          find: "? OF_SANDBOXES :",
-          put: '? OF_SANDBOXES.filter((one) => one !== "PrivateNetwork=yes") :',
+          find: "? SANDBOX_PROPERTIES :",
+          put: '? SANDBOX_PROPERTIES.filter((one) => one !== "PrivateNetwork=yes") :',
         },
       ],
     },

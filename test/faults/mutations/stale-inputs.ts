@@ -53,8 +53,8 @@ export const STALE_INPUTS: MutationGroup = {
       edits: [
         {
           file: "shared/registry/reducers/instance.ts",
-          find: "?.term !== term || known.host === null",
-          put: " === undefined || known.host === null",
+          find: "?.term !== term || existing.host === null",
+          put: " === undefined || existing.host === null",
         },
       ],
     },
@@ -63,18 +63,24 @@ export const STALE_INPUTS: MutationGroup = {
       edits: [
         {
           file: "shared/registry/reducers/instance.ts",
-          find: "?.term !== term || known.released",
-          put: " === undefined || known.released",
+          find: "?.term !== term || existing.released",
+          put: " === undefined || existing.released",
         },
       ],
     },
     {
       name: "a plan ignores its elastic cluster's version",
-      edits: [{ file: "shared/orders/planner.ts", find: 'rely("elasticClusters", cluster)', put: "void 0" }],
+      edits: [
+        {
+          file: "shared/orders/planner.ts",
+          find: 'expectUnchanged("elasticClusters", cluster)',
+          put: "void 0",
+        },
+      ],
     },
     {
       name: "a plan ignores changes of instances",
-      edits: [{ file: "shared/orders/planner.ts", find: 'rely("instances", "");', put: "" }],
+      edits: [{ file: "shared/orders/planner.ts", find: 'expectUnchanged("instances", "");', put: "" }],
     },
     {
       name: "the log checks only the first precondition of a plan",
@@ -109,8 +115,8 @@ export const STALE_INPUTS: MutationGroup = {
       edits: [
         {
           file: "shared/registry/reducers/elastic-cluster.ts",
-          find: "known?.action !== action) return done",
-          put: "known === undefined) return done",
+          find: "existing?.action !== action) return done",
+          put: "existing === undefined) return done",
         },
       ],
     },

@@ -5,55 +5,55 @@ import { run } from "#test/netns/commands.ts";
 import { pause } from "#test/netns/load.ts";
 
 /** EXT4_IOC_SHUTDOWN with EXT4_GOING_FLAGS_NOLOGFLUSH: discards data not yet written to the device. */
-const LOSE = `
+const SHUTDOWN_SCRIPT = `
   open(my $disk, "<", $ARGV[0]) or die "$!\\n";
   my $how = pack("L", 2);
   ioctl($disk, 0x8004587d, $how) or die "$!\\n";
 `;
 
 /** Maximum time for killed processes to exit. */
-const END_MS_MAX = 30_000;
+const EXIT_TIMEOUT_MS = 30_000;
 
 /** A small mounted disk image that loses unsynced data on a simulated power failure. */
 export class Disk implements AsyncDisposable {
-  readonly #folder: string;
+  readonly #directory: string;
   #image: string;
 
-  private constructor(folder: string, image: string) {
-    this.#folder = folder;
+  private constructor(directory: string, image: string) {
+    this.#directory = directory;
     this.#image = image;
   }
 
-  static async make(folder: string, sizeMiB: number): Promise<Disk> {
-    const memory = `${folder}.disk`;
-    for (const path of [folder, memory]) await mkdir(path);
+  static async create(directory: string, sizeMiB: number): Promise<Disk> {
+    const memory = `${directory}.disk`;
+    for (const path of [directory, memory]) await mkdir(path);
     await run("mount", "-t", "tmpfs", "none", memory);
     // Make the mount shared, or the disk would stay mounted forever in each host's mount namespace.
-    await run("mount", "--bind", folder, folder);
-    await run("mount", "--make-shared", folder);
+    await run("mount", "--bind", directory, directory);
+    await run("mount", "--make-shared", directory);
     const image = join(memory, "image");
     const file = await open(image, "w");
     await file.truncate(sizeMiB * 1024 * 1024);
     await file.close();
     await run("mkfs.ext4", "-q", "-F", "-m", "0", image);
-    const disk = new Disk(folder, image);
+    const disk = new Disk(directory, image);
     await disk.#mount();
     return disk;
   }
 
   /** Discards unsynced data. Call immediately after killing all processes that use the disk. */
   async losePower(): Promise<void> {
-    await run("perl", "-e", LOSE, this.#folder);
+    await run("perl", "-e", SHUTDOWN_SCRIPT, this.#directory);
   }
 
-  async comeBack(): Promise<void> {
+  async restorePower(): Promise<void> {
     // Retry the unmount, since killed processes may still be exiting.
-    for (const lateMs = performance.now() + END_MS_MAX; ; await pause(20)) {
+    for (const deadlineMs = performance.now() + EXIT_TIMEOUT_MS; ; await pause(20)) {
       try {
-        await run("umount", this.#folder);
+        await run("umount", this.#directory);
         break;
       } catch (error) {
-        if (performance.now() > lateMs) throw error;
+        if (performance.now() > deadlineMs) throw error;
       }
     }
     // Mount a copy of the image. A mount namespace created in the meantime keeps the shut-down file system alive, and
@@ -66,11 +66,11 @@ export class Disk implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    for (const path of [this.#folder, this.#folder, `${this.#folder}.disk`])
+    for (const path of [this.#directory, this.#directory, `${this.#directory}.disk`])
       await run("umount", "--lazy", path);
   }
 
   async #mount(): Promise<void> {
-    await run("mount", "-o", "loop", this.#image, this.#folder);
+    await run("mount", "-o", "loop", this.#image, this.#directory);
   }
 }

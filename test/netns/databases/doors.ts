@@ -6,57 +6,62 @@ import { TarantoolProcess } from "#test/engines/tarantool-process.ts";
 import { APPLICATION } from "#test/support/application.ts";
 import type { Kind } from "#test/support/databases.ts";
 
-const ANSWER_MS_MAX = 1500;
+const RESPONSE_TIMEOUT_MS = 1500;
 
 /**
  * Outcome of a database call. `refused`: definitely not applied. `unknown`: sent without a response. `away`: the
  * connection failed, so nothing was sent.
  */
-type Told<T> =
+type CallResult<T> =
   | { readonly type: "done"; readonly value: T }
-  | { readonly type: "refused" | "unknown" | "away"; readonly said: string };
+  | { readonly type: "refused" | "unknown" | "away"; readonly message: string };
 
 /** An application's connection to one database. Reconnects after a failure. */
-export interface Door {
-  isMaster(): Promise<Told<boolean>>;
-  write(key: string, value: string): Promise<Told<unknown>>;
-  remove(keys: readonly string[]): Promise<Told<unknown>>;
+export interface DatabaseClient {
+  isPrimary(): Promise<CallResult<boolean>>;
+  write(key: string, value: string): Promise<CallResult<unknown>>;
+  remove(keys: readonly string[]): Promise<CallResult<unknown>>;
   /** Returns the given keys that exist in the database. */
-  has(keys: readonly string[]): Promise<Told<readonly string[]>>;
+  has(keys: readonly string[]): Promise<CallResult<readonly string[]>>;
   /** Returns all key-value pairs, sorted by key. */
-  all(): Promise<Told<readonly (readonly [key: string, value: string])[]>>;
+  all(): Promise<CallResult<readonly (readonly [key: string, value: string])[]>>;
   close(): void;
 }
 
 /** An application's connection to a replica set's proxy port, which routes to the primary. */
-export interface SetDoor extends Pick<Door, "remove"> {
+export interface ProxyClient extends Pick<DatabaseClient, "remove"> {
   /** Writes a key and returns the accepting database's directory, whose base name is the database name. */
-  write(key: string, value: string): Promise<Told<string>>;
+  write(key: string, value: string): Promise<CallResult<string>>;
 }
 
 /** Creates clients for one database engine, each connected through a Unix socket. */
-export interface Doorkeeper extends AsyncDisposable {
-  readonly open: (socket: string) => Door;
-  readonly openSet: (socket: string) => SetDoor;
+export interface ClientFactory extends AsyncDisposable {
+  readonly open: (socket: string) => DatabaseClient;
+  readonly openProxy: (socket: string) => ProxyClient;
   /** Creates the schema that writes require. */
-  readonly prepare: (master: Door) => Promise<Told<unknown>>;
+  readonly prepare: (primary: DatabaseClient) => Promise<CallResult<unknown>>;
 }
 
-export async function doorkeeper(kind: Kind): Promise<Doorkeeper> {
-  return kind === "redis" ? new RedisDoors() : new TarantoolDoors(await TarantoolProcess.start());
+export async function createClientFactory(kind: Kind): Promise<ClientFactory> {
+  return kind === "redis"
+    ? new RedisClientFactory()
+    : new TarantoolClientFactory(await TarantoolProcess.start());
 }
 
-class RedisDoors implements Doorkeeper {
-  open(socket: string): Door {
-    return new RedisDoor(socket);
+class RedisClientFactory implements ClientFactory {
+  open(socket: string): DatabaseClient {
+    return new RedisClient(socket);
   }
 
-  openSet(socket: string): SetDoor {
-    const door = new RedisDoor(socket);
-    return { write: (key, value) => door.writeThere(key, value), remove: (keys) => door.remove(keys) };
+  openProxy(socket: string): ProxyClient {
+    const client = new RedisClient(socket);
+    return {
+      write: (key, value) => client.writeAndIdentify(key, value),
+      remove: (keys) => client.remove(keys),
+    };
   }
 
-  async prepare(): Promise<Told<unknown>> {
+  async prepare(): Promise<CallResult<unknown>> {
     return { type: "done", value: null };
   }
 
@@ -71,7 +76,7 @@ const clientOf = (path: string) =>
     password: APPLICATION.password,
   }).on("error", () => {}); // Pending commands reject with the same error.
 
-class RedisDoor implements Door {
+class RedisClient implements DatabaseClient {
   readonly #path: string;
   #client: ReturnType<typeof clientOf> | null = null;
 
@@ -79,17 +84,17 @@ class RedisDoor implements Door {
     this.#path = path;
   }
 
-  isMaster(): Promise<Told<boolean>> {
+  isPrimary(): Promise<CallResult<boolean>> {
     return this.#send(["INFO", "replication"], (info) => (info as string).includes("role:master"));
   }
 
-  write(key: string, value: string): Promise<Told<unknown>> {
+  write(key: string, value: string): Promise<CallResult<unknown>> {
     return this.#send(["SET", key, value]);
   }
 
   /** Pipelines INFO and SET on one connection to identify the server that accepts the write. */
-  writeThere(key: string, value: string): Promise<Told<string>> {
-    return this.#ask(async (client) => {
+  writeAndIdentify(key: string, value: string): Promise<CallResult<string>> {
+    return this.#withConnection(async (client) => {
       const [info] = await Promise.all([
         client.sendCommand<string>(["INFO", "server"]),
         client.sendCommand(["SET", key, value]),
@@ -98,17 +103,17 @@ class RedisDoor implements Door {
     });
   }
 
-  remove(keys: readonly string[]): Promise<Told<unknown>> {
+  remove(keys: readonly string[]): Promise<CallResult<unknown>> {
     return this.#send(["DEL", ...keys]);
   }
 
-  has(keys: readonly string[]): Promise<Told<readonly string[]>> {
+  has(keys: readonly string[]): Promise<CallResult<readonly string[]>> {
     return this.#send(["MGET", ...keys], (values) =>
       keys.filter((_, at) => (values as readonly unknown[])[at] !== null),
     );
   }
 
-  async all(): Promise<Told<readonly (readonly [string, string])[]>> {
+  async all(): Promise<CallResult<readonly (readonly [string, string])[]>> {
     const found: (readonly [string, string])[] = [];
     let cursor = "0";
     do {
@@ -132,31 +137,33 @@ class RedisDoor implements Door {
 
   #send<T = unknown>(
     command: readonly string[],
-    read: (answer: unknown) => T = (answer) => answer as T,
-  ): Promise<Told<T>> {
-    return this.#ask(async (client) => read(await client.sendCommand([...command])));
+    read: (response: unknown) => T = (response) => response as T,
+  ): Promise<CallResult<T>> {
+    return this.#withConnection(async (client) => read(await client.sendCommand([...command])));
   }
 
-  async #ask<T>(ask: (client: ReturnType<typeof clientOf>) => Promise<T>): Promise<Told<T>> {
+  async #withConnection<T>(
+    action: (client: ReturnType<typeof clientOf>) => Promise<T>,
+  ): Promise<CallResult<T>> {
     const wasOpen = this.#client?.isReady === true;
     try {
       if (!wasOpen) {
         this.close();
         this.#client = clientOf(this.#path);
-        await inTime(this.#client.connect());
+        await withTimeout(this.#client.connect());
       }
     } catch (error) {
       this.close();
-      return { type: "away", said: String(error) };
+      return { type: "away", message: String(error) };
     }
     try {
       const client = this.#client as ReturnType<typeof clientOf>;
-      return { type: "done", value: await inTime(ask(client)) };
+      return { type: "done", value: await withTimeout(action(client)) };
     } catch (error) {
       if (error instanceof ErrorReply && !error.message.startsWith("UNKNOWN"))
-        return { type: "refused", said: error.message };
+        return { type: "refused", message: error.message };
       this.close();
-      return { type: "unknown", said: String(error) };
+      return { type: "unknown", message: String(error) };
     }
   }
 }
@@ -202,7 +209,7 @@ const ALL = `
   return found
 `;
 
-class TarantoolDoors implements Doorkeeper {
+class TarantoolClientFactory implements ClientFactory {
   readonly #process: TarantoolProcess;
   #opened = 0;
 
@@ -210,17 +217,17 @@ class TarantoolDoors implements Doorkeeper {
     this.#process = process;
   }
 
-  open(socket: string): Door {
+  open(socket: string): DatabaseClient {
     this.#opened += 1;
-    return new TarantoolDoor(this.#process, this.#opened, `unix/:${socket}`);
+    return new TarantoolClient(this.#process, this.#opened, `unix/:${socket}`);
   }
 
-  openSet(): SetDoor {
+  openProxy(): ProxyClient {
     throw new Error("a Tarantool keeps its promises wherever it is asked");
   }
 
-  prepare(master: Door): Promise<Told<unknown>> {
-    return (master as TarantoolDoor).ask(
+  prepare(primary: DatabaseClient): Promise<CallResult<unknown>> {
+    return (primary as TarantoolClient).evaluate(
       `local space = box.schema.space.create('kept', {if_not_exists = true})
       space:create_index('primary', {parts = {1, 'string'}, if_not_exists = true})
       -- What an attempt before this one has made may still wait for replicas, and go again. A write is done after it.
@@ -233,40 +240,40 @@ class TarantoolDoors implements Doorkeeper {
   }
 }
 
-class TarantoolDoor implements Door {
+class TarantoolClient implements DatabaseClient {
   readonly #process: TarantoolProcess;
   readonly #id: number;
-  readonly #place: string;
+  readonly #uri: string;
 
-  constructor(process: TarantoolProcess, id: number, place: string) {
+  constructor(process: TarantoolProcess, id: number, uri: string) {
     this.#process = process;
     this.#id = id;
-    this.#place = place;
+    this.#uri = uri;
   }
 
-  async isMaster(): Promise<Told<boolean>> {
-    return this.ask("return not box.info.ro");
+  async isPrimary(): Promise<CallResult<boolean>> {
+    return this.evaluate("return not box.info.ro");
   }
 
-  write(key: string, value: string): Promise<Told<unknown>> {
-    return this.ask("box.space.kept:replace({...})", key, value);
+  write(key: string, value: string): Promise<CallResult<unknown>> {
+    return this.evaluate("box.space.kept:replace({...})", key, value);
   }
 
-  remove(keys: readonly string[]): Promise<Told<unknown>> {
-    return this.ask(
+  remove(keys: readonly string[]): Promise<CallResult<unknown>> {
+    return this.evaluate(
       "box.begin() for _, key in ipairs(...) do box.space.kept:delete(key) end box.commit()",
       keys,
     );
   }
 
-  has(keys: readonly string[]): Promise<Told<readonly string[]>> {
-    return this.ask(HAS, keys);
+  has(keys: readonly string[]): Promise<CallResult<readonly string[]>> {
+    return this.evaluate(HAS, keys);
   }
 
-  async all(): Promise<Told<readonly (readonly [string, string])[]>> {
+  async all(): Promise<CallResult<readonly (readonly [string, string])[]>> {
     const found: (readonly [string, string])[] = [];
     for (;;) {
-      const page = await this.ask<readonly (readonly [string, string])[]>(ALL, found.at(-1)?.[0] ?? "");
+      const page = await this.evaluate<readonly (readonly [string, string])[]>(ALL, found.at(-1)?.[0] ?? "");
       if (page.type !== "done") return page;
       if (page.value.length === 0) return { type: "done", value: found.toSorted(byKey) };
       found.push(...page.value);
@@ -275,11 +282,14 @@ class TarantoolDoor implements Door {
 
   close(): void {}
 
-  async ask<T>(code: string, ...values: readonly unknown[]): Promise<Told<T>> {
-    const timeoutS = ANSWER_MS_MAX / 1000;
-    const call = [this.#id, this.#place, APPLICATION, timeoutS, code, values] as const;
-    const [type, value] = (await this.#process.look(CALL, ...call)) as [Told<T>["type"], unknown];
-    return type === "done" ? { type, value: value as T } : { type, said: String(value) };
+  async evaluate<T>(code: string, ...values: readonly unknown[]): Promise<CallResult<T>> {
+    const timeoutS = RESPONSE_TIMEOUT_MS / 1000;
+    const call = [this.#id, this.#uri, APPLICATION, timeoutS, code, values] as const;
+    const [type, value] = (await this.#process.evalAsAdmin(CALL, ...call)) as [
+      CallResult<T>["type"],
+      unknown,
+    ];
+    return type === "done" ? { type, value: value as T } : { type, message: String(value) };
   }
 }
 
@@ -287,14 +297,14 @@ function byKey([one]: readonly [string, string], [other]: readonly [string, stri
   return one < other ? -1 : 1;
 }
 
-async function inTime<T>(answer: Promise<T>): Promise<T> {
+async function withTimeout<T>(response: Promise<T>): Promise<T> {
   const over = new AbortController();
   const late = new Promise<never>((_, reject) => {
-    const timer = setTimeout(() => reject(new Error("no answer in time")), ANSWER_MS_MAX);
+    const timer = setTimeout(() => reject(new Error("no answer in time")), RESPONSE_TIMEOUT_MS);
     over.signal.addEventListener("abort", () => clearTimeout(timer));
   });
   try {
-    return await Promise.race([answer, late]);
+    return await Promise.race([response, late]);
   } finally {
     over.abort();
   }

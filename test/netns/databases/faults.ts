@@ -4,7 +4,7 @@ import { killDatabase, KINDS, pidIn, type Kind } from "#test/support/databases.t
 
 import type { DatabaseHost } from "./host.ts";
 import type { Member } from "./used-set.ts";
-import type { World } from "./world.ts";
+import type { DatabaseFaultHarness } from "./world.ts";
 
 /** Reverts an injected fault. */
 type Heal = () => Promise<void>;
@@ -13,7 +13,7 @@ type Heal = () => Promise<void>;
 type Role = 0 | 1 | 2;
 
 interface Target {
-  readonly world: World;
+  readonly world: DatabaseFaultHarness;
   readonly kind: Kind;
   /** All hosts, with the fault's target first. */
   readonly hosts: readonly [DatabaseHost, DatabaseHost, DatabaseHost];
@@ -30,26 +30,26 @@ const nothing: Heal = async () => {};
 const wait = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms));
 
 /** Limits the wait for writes to resume, since some faults prevent a quorum until they are healed. */
-const WAITS_MS_MAX = 15_000;
+const WRITES_TIMEOUT_MS = 15_000;
 
 /** Waits until the replica set accepts writes again or the timeout expires. */
-async function goesOn(world: World, kind: Kind): Promise<void> {
+async function waitForWrites(world: DatabaseFaultHarness, kind: Kind): Promise<void> {
   const writes = world.sets
     .get(kind)
     ?.untilMore(10)
     .catch(() => {});
-  await Promise.race([wait(WAITS_MS_MAX), writes]);
+  await Promise.race([wait(WRITES_TIMEOUT_MS), writes]);
 }
 
-const all = async (begun: readonly Promise<Heal>[]): Promise<Heal> => {
-  const heals = await Promise.all(begun);
+const all = async (started: readonly Promise<Heal>[]): Promise<Heal> => {
+  const heals = await Promise.all(started);
   return async () => {
     await Promise.all(heals.map((heal) => heal()));
   };
 };
 
 /** Returns a handler that ignores errors while the host is powered off: its disk is unreadable and nothing runs. */
-function unlessDark(host: DatabaseHost): (error: unknown) => null {
+function ignoreIfPoweredOff(host: DatabaseHost): (error: unknown) => null {
   return (error) => {
     if (host.hasPower) throw error;
     return null;
@@ -64,25 +64,25 @@ function signal(pid: number | null, name: NodeJS.Signals): void {
   }
 }
 
-function memberOn(world: World, kind: Kind, { agent }: DatabaseHost): Member | undefined {
+function memberOn(world: DatabaseFaultHarness, kind: Kind, { agent }: DatabaseHost): Member | undefined {
   return world.sets.get(kind)?.members.find((member) => member.host === agent);
 }
 
 /** Requests a switchover of the engine's replica set to the given host. */
-async function switchTo(world: World, kind: Kind, host: DatabaseHost): Promise<void> {
+async function switchTo(world: DatabaseFaultHarness, kind: Kind, host: DatabaseHost): Promise<void> {
   const to = memberOn(world, kind, host);
   const sets = await host.agent.call("/api/v1/replicaset", { auth: AUTH, timeoutMs: 5000 }).catch(() => null);
   const known = (sets?.json?.data ?? {}) as Record<string, Record<string, unknown>>;
   const uuid = Object.keys(known).find((one) => to !== undefined && to.uuid in (known[one] ?? {}));
-  if (uuid === undefined) return world.tell(`${host.agent.name} does not tell its sets`);
+  if (uuid === undefined) return world.record(`${host.agent.name} does not tell its sets`);
   const body = { instance_uuid: to?.uuid };
-  await ask(world, `for the master ${to?.name}`, host, `/api/v1/replicaset/${uuid}/master`, body);
-  await ask(world, "for the switch", host, "/api/v1/version");
+  await postAndRecord(world, `for the master ${to?.name}`, host, `/api/v1/replicaset/${uuid}/master`, body);
+  await postAndRecord(world, "for the switch", host, "/api/v1/version");
 }
 
 /** Sends a POST as an operator would, and records failures in the timeline instead of throwing. */
-async function ask(
-  world: World,
+async function postAndRecord(
+  world: DatabaseFaultHarness,
   what: string,
   { agent }: DatabaseHost,
   path: string,
@@ -90,9 +90,9 @@ async function ask(
 ): Promise<void> {
   try {
     const { status, text } = await agent.call(path, { method: "POST", auth: AUTH, timeoutMs: 5000, body });
-    world.tell(`asked ${agent.name} ${what}: ${status} ${status < 300 ? "" : text}`);
+    world.record(`asked ${agent.name} ${what}: ${status} ${status < 300 ? "" : text}`);
   } catch (error) {
-    world.tell(`asked ${agent.name} ${what} in vain: ${String(error)}`);
+    world.record(`asked ${agent.name} ${what} in vain: ${String(error)}`);
   }
 }
 
@@ -108,7 +108,7 @@ const FAULTS = {
     weight: 3,
     begin: async ({ hosts: [host], kind }) => {
       for (const database of host.databases)
-        if (database.kind === kind) await killDatabase(database).catch(unlessDark(host));
+        if (database.kind === kind) await killDatabase(database).catch(ignoreIfPoweredOff(host));
       return nothing;
     },
   },
@@ -117,8 +117,10 @@ const FAULTS = {
   "frozen database": {
     weight: 2,
     begin: async ({ hosts: [host], kind }) => {
-      const folders = host.databases.filter((one) => one.kind === kind).map(({ workDir }) => workDir);
-      const pids = await Promise.all(folders.map((folder) => pidIn(folder).catch(unlessDark(host))));
+      const directories = host.databases.filter((one) => one.kind === kind).map(({ workDir }) => workDir);
+      const pids = await Promise.all(
+        directories.map((directory) => pidIn(directory).catch(ignoreIfPoweredOff(host))),
+      );
       for (const pid of pids) signal(pid, "SIGSTOP");
       return async () => pids.forEach((pid) => signal(pid, "SIGCONT"));
     },
@@ -169,8 +171,8 @@ const FAULTS = {
   "lossy network": {
     weight: 1,
     begin: async ({ world }) => {
-      await world.network.lose(0.2);
-      return () => world.network.lose(0);
+      await world.network.setPacketLoss(0.2);
+      return () => world.network.setPacketLoss(0);
     },
   },
   "planned switch": {
@@ -192,21 +194,21 @@ const FAULTS = {
     begin: async ({ world, kind, hosts: [host, ...others] }) => {
       const heal = await host.cutPower();
       for (const other of others) {
-        await goesOn(world, kind);
+        await waitForWrites(world, kind);
         await switchTo(world, kind, other);
       }
-      await goesOn(world, kind);
+      await waitForWrites(world, kind);
       return heal;
     },
   },
   "full disk while a copy is made anew": {
     weight: 2,
-    begin: async ({ world, kind, hosts: [drawn, other] }) => {
+    begin: async ({ world, kind, hosts: [selected, other] }) => {
       // Pick a replica, since a primary cannot be reinitialized.
-      const host = world.sets.get(kind)?.master.host === drawn.agent ? other : drawn;
+      const host = world.sets.get(kind)?.master.host === selected.agent ? other : selected;
       const { uuid = "", name } = memberOn(world, kind, host) ?? {};
       const path = `/muster/v1/databases/${uuid}/renew`;
-      await ask(world, `to make ${name} anew`, host, path, {});
+      await postAndRecord(world, `to make ${name} anew`, host, path, {});
       return host.fillDisk();
     },
   },
@@ -216,7 +218,7 @@ const FAULTS = {
       const set = world.sets.get(kind);
       if (set === undefined) return nothing;
       await set.fillMemory();
-      await world.goesOnOrSaysWhy(set, "memory is full");
+      await world.waitForWritesOrReason(set, "memory is full");
       return () => set.freeMemory();
     },
   },
@@ -240,7 +242,7 @@ const SHORT_MS = [200, 3000] as const;
 const LONG_MS = [3000, 12_000] as const;
 
 /** Generates a random fault schedule from the seeded generator. */
-export function drawSteps(random: Prng, kinds: readonly Kind[] = KINDS): readonly Step[] {
+export function randomSteps(random: Prng, kinds: readonly Kind[] = KINDS): readonly Step[] {
   const names = (Object.keys(FAULTS) as (keyof typeof FAULTS)[]).flatMap((name) =>
     Array.from({ length: FAULTS[name].weight }, () => name),
   );
@@ -256,16 +258,16 @@ export function drawSteps(random: Prng, kinds: readonly Kind[] = KINDS): readonl
 }
 
 /** Injects the scheduled faults. Resolves when the last one is healed. */
-export async function suffer(world: World, steps: readonly Step[]): Promise<void> {
+export async function injectFaults(world: DatabaseFaultHarness, steps: readonly Step[]): Promise<void> {
   const over: Promise<void>[] = [];
   for (const { waits, afterMs, fault, kind, role, lastsMs } of steps) {
-    if (waits) await Promise.all([...world.sets.keys()].map((one) => goesOn(world, one)));
+    if (waits) await Promise.all([...world.sets.keys()].map((one) => waitForWrites(world, one)));
     await wait(afterMs);
     const host = world.hostOf(kind, role);
     const hosts = [host, ...world.hosts.filter((other) => other !== host)] as unknown as Target["hosts"];
     const name = `${fault} (${host.agent.name}, ${kind})`;
-    world.tell(`>>> ${name}, for ${lastsMs} ms`);
-    const happens = async (): Promise<void> => {
+    world.record(`>>> ${name}, for ${lastsMs} ms`);
+    const inject = async (): Promise<void> => {
       // The full-memory fault is not counted as self-healing: it lasts until the replica set has handled it.
       const counts = Number(fault !== "full memory");
       world.faults += counts;
@@ -276,9 +278,9 @@ export async function suffer(world: World, steps: readonly Step[]): Promise<void
       } finally {
         world.faults -= counts;
       }
-      world.tell(`<<< ${name}`);
+      world.record(`<<< ${name}`);
     };
-    const done = happens();
+    const done = inject();
     done.catch(() => {}); // The `Promise.all` after the loop reports the error.
     over.push(done);
   }

@@ -28,20 +28,20 @@ export class DatabaseHost implements AsyncDisposable {
   /** Times of the host's power failures, in milliseconds since the epoch. */
   readonly powerCutsMs: number[] = [];
   readonly #network: Network;
-  readonly #tell: (text: string) => void;
+  readonly #record: (text: string) => void;
   /** Active faults by effect: power off, agent stopped, disk full. */
-  readonly #reasons = { dark: new Set<object>(), stopped: new Set<object>(), full: new Set<object>() };
-  readonly #over = new AbortController();
+  readonly #activeFaults = { dark: new Set<object>(), stopped: new Set<object>(), full: new Set<object>() };
+  readonly #abort = new AbortController();
   readonly #stack = new AsyncDisposableStack();
   #disk: Disk | null = null;
   #relay: ChildProcess | null = null;
-  #keeping: Promise<void> = Promise.resolve();
+  #supervision: Promise<void> = Promise.resolve();
   #hasPower = true;
   /** Serializes power changes and agent starts. */
   #queue: Promise<unknown> = Promise.resolve();
 
   constructor(
-    deps: { readonly network: Network; readonly tell: (text: string) => void },
+    deps: { readonly network: Network; readonly record: (text: string) => void },
     options: {
       readonly agent: AgentProcess;
       readonly number: number;
@@ -49,7 +49,7 @@ export class DatabaseHost implements AsyncDisposable {
     },
   ) {
     this.#network = deps.network;
-    this.#tell = deps.tell;
+    this.#record = deps.record;
     this.agent = options.agent;
     this.number = options.number;
     this.databases = options.databases;
@@ -57,15 +57,21 @@ export class DatabaseHost implements AsyncDisposable {
 
   /** @param addresses Addresses that clients on this host can connect to. */
   async start(addresses: readonly string[]): Promise<void> {
-    this.#disk = this.#stack.use(await Disk.make(this.agent.dir, DISK_MIB));
-    await mkdir(this.#doors);
+    this.#disk = this.#stack.use(await Disk.create(this.agent.dir, DISK_MIB));
+    await mkdir(this.#socketDir);
     const relay = new URL("relay.ts", import.meta.url).pathname;
-    const launch = [...this.#network.onHost(this.number), process.execPath, relay, this.#doors, ...addresses];
+    const launch = [
+      ...this.#network.onHost(this.number),
+      process.execPath,
+      relay,
+      this.#socketDir,
+      ...addresses,
+    ];
     const [program, ...args] = launch as [string, ...string[]];
     this.#relay = spawn(program, args, { stdio: ["ignore", "pipe", "inherit"] });
     await once(this.#relay.stdout as NodeJS.ReadableStream, "data");
     await this.agent.start();
-    this.#keeping = this.#keep();
+    this.#supervision = this.#superviseAgent();
   }
 
   get hasPower(): boolean {
@@ -73,24 +79,24 @@ export class DatabaseHost implements AsyncDisposable {
   }
 
   /** Returns the Unix socket through which a client on this host reaches `address`. */
-  doorTo(address: string): string {
-    return join(this.#doors, address.replace(":", "-"));
+  socketFor(address: string): string {
+    return join(this.#socketDir, address.replace(":", "-"));
   }
 
   /** Simulates a power failure: kills the host's processes, cuts its network and discards unsynced data. */
   async cutPower(): Promise<Heal> {
-    return this.#because("dark", () => this.#inTurn(() => this.#setPower()));
+    return this.#addFault("dark", () => this.#enqueue(() => this.#setPower()));
   }
 
   /** Stops only the agent, leaving the databases running. */
   async stopAgent(signal: "SIGTERM" | "SIGKILL"): Promise<Heal> {
-    return this.#because("stopped", async (isStopped) => {
+    return this.#addFault("stopped", async (isStopped) => {
       if (isStopped) await this.agent.stop(signal);
     });
   }
 
   async fillDisk(): Promise<Heal> {
-    return this.#because("full", async (isFull) => {
+    return this.#addFault("full", async (isFull) => {
       if (!this.#hasPower) return;
       if (isFull) {
         await fill(this.agent.dir).catch((error: unknown) => {
@@ -111,8 +117,8 @@ export class DatabaseHost implements AsyncDisposable {
 
   /** Permanently stops all processes on the host. Its disk stays readable. */
   async end(): Promise<void> {
-    this.#over.abort();
-    await this.#keeping;
+    this.#abort.abort();
+    await this.#supervision;
     await this.#signalAll("SIGKILL");
     await this.agent.stop("SIGKILL");
     this.#relay?.kill("SIGKILL");
@@ -123,16 +129,16 @@ export class DatabaseHost implements AsyncDisposable {
     await this.#stack.disposeAsync();
   }
 
-  get #doors(): string {
+  get #socketDir(): string {
     return `${this.agent.dir}.doors`;
   }
 
-  async #because(
+  async #addFault(
     what: "dark" | "stopped" | "full",
     change: (holds: boolean) => Promise<void>,
   ): Promise<Heal> {
     const reason = {};
-    const reasons = this.#reasons[what];
+    const reasons = this.#activeFaults[what];
     reasons.add(reason);
     await change(true);
     return async () => {
@@ -141,19 +147,19 @@ export class DatabaseHost implements AsyncDisposable {
     };
   }
 
-  async #inTurn(action: () => Promise<void>): Promise<void> {
+  async #enqueue(action: () => Promise<void>): Promise<void> {
     const done = this.#queue.then(action);
     this.#queue = done.catch(() => {});
     await done;
   }
 
   async #setPower(): Promise<void> {
-    const isWanted = this.#reasons.dark.size === 0;
-    if (isWanted === this.#hasPower) return;
+    const shouldHavePower = this.#activeFaults.dark.size === 0;
+    if (shouldHavePower === this.#hasPower) return;
     const disk = this.#disk as Disk;
-    if (isWanted) {
-      await disk.comeBack();
-      if (this.#reasons.full.size === 0) await this.#freeDisk();
+    if (shouldHavePower) {
+      await disk.restorePower();
+      if (this.#activeFaults.full.size === 0) await this.#freeDisk();
       await this.#network.plug(this.number);
     } else {
       this.#hasPower = false;
@@ -165,26 +171,26 @@ export class DatabaseHost implements AsyncDisposable {
       // The first kill may have missed processes that were just starting.
       while (await this.#signalAll("SIGKILL")) await pause(20);
     }
-    this.#hasPower = isWanted;
+    this.#hasPower = shouldHavePower;
   }
 
   #freeDisk(): Promise<void> {
     return rm(join(this.agent.dir, "filler"), { force: true });
   }
 
-  async #keep(): Promise<void> {
-    while (!this.#over.signal.aborted) {
-      await this.#inTurn(() => this.#startAgent());
+  async #superviseAgent(): Promise<void> {
+    while (!this.#abort.signal.aborted) {
+      await this.#enqueue(() => this.#startAgent());
       await pause(RESTART_MS);
     }
   }
 
   async #startAgent(): Promise<void> {
-    const isStopped = () => this.#reasons.stopped.size > 0;
+    const isStopped = () => this.#activeFaults.stopped.size > 0;
     if (!this.#hasPower || isStopped() || this.agent.running) return;
-    this.#tell(`the agent of ${this.agent.name} starts (exit code before: ${this.agent.exitCode})`);
+    this.#record(`the agent of ${this.agent.name} starts (exit code before: ${this.agent.exitCode})`);
     // On a full disk, even writing the agent's settings may fail.
-    await this.agent.launch().catch((error: unknown) => this.#tell(String(error)));
+    await this.agent.launch().catch((error: unknown) => this.#record(String(error)));
     if (isStopped()) await this.agent.stop("SIGKILL");
   }
 

@@ -1,6 +1,6 @@
-import type { World } from "./world.ts";
-import { lateWrites, reignsIn, type Reign } from "./reigns.ts";
-import type { Acknowledged, UsedSet } from "./used-set.ts";
+import type { DatabaseFaultHarness } from "./world.ts";
+import { lateWrites, readPrimaryTerms, type PrimaryTerm } from "./reigns.ts";
+import type { Acknowledged, ReplicaSetLoad } from "./used-set.ts";
 
 /** Consistency violations found in a replica set. All lists are empty on success. */
 interface Verdict {
@@ -12,7 +12,7 @@ interface Verdict {
   readonly untrue: readonly string[];
 }
 
-export interface Judged {
+export interface SetCheckResult {
   readonly verdict: Verdict;
   readonly acknowledged: number;
   /** Number of acknowledged writes lost before they reached a replica. */
@@ -25,44 +25,48 @@ export interface Judged {
 const SYNC_MS_MAX = 3000;
 
 /** Waits for recovery, then checks each replica set against its clients' history. Stops all agents. */
-export async function judge(world: World): Promise<ReadonlyMap<string, Judged>> {
+export async function checkReplicaSets(
+  world: DatabaseFaultHarness,
+): Promise<ReadonlyMap<string, SetCheckResult>> {
   const sets = [...world.sets];
   // The current primary may have missed the last removal of the filler values.
   for (const [, set] of sets) await set.freeMemory();
   for (const [, set] of sets) await set.untilMore(20);
-  world.tell("all sets take writes again");
-  const data = new Map<UsedSet, ReadonlyMap<string, string>>();
+  world.record("all sets take writes again");
+  const data = new Map<ReplicaSetLoad, ReadonlyMap<string, string>>();
   for (const [, set] of sets) data.set(set, await set.settle());
-  world.tell("all databases of each set have the same data");
-  const reigns = await reignsOf(world);
+  world.record("all databases of each set have the same data");
+  const primaryTerms = await stopAndReadPrimaryTerms(world);
   return new Map(
     sets.map(([kind, set]) => {
       const names = new Map(set.members.map(({ uuid, name }) => [uuid, name]));
-      const own = reigns.flatMap(({ node, fromMs }) => {
+      const own = primaryTerms.flatMap(({ node, fromMs }) => {
         const name = names.get(node);
         return name === undefined ? [] : [{ node: name, fromMs }];
       });
-      for (const { node, fromMs } of own) world.tell(`the registry names ${node} as master`, fromMs);
-      return [kind, judgeSet(world, set, own, data.get(set) ?? new Map())] as const;
+      for (const { node, fromMs } of own) world.record(`the registry names ${node} as master`, fromMs);
+      return [kind, checkSet(world, set, own, data.get(set) ?? new Map())] as const;
     }),
   );
 }
 
-function judgeSet(
-  world: World,
-  set: UsedSet,
-  reigns: readonly Pick<Reign, "node" | "fromMs">[],
+function checkSet(
+  world: DatabaseFaultHarness,
+  set: ReplicaSetLoad,
+  primaryTerms: readonly Pick<PrimaryTerm, "node" | "fromMs">[],
   data: ReadonlyMap<string, string>,
-): Judged {
+): SetCheckResult {
   const gone = set.acknowledged.filter(({ key }) => !data.has(key));
-  const seen = gone.filter((write) => wasSeenInTime(write, reigns));
+  const seen = gone.filter((write) => wasSeenInTime(write, primaryTerms));
   const lost = set.promise === "safe" ? gone : seen.filter((write) => !wasUnsynced(write, set, world));
   return {
     verdict: {
       lost: lost.map(({ key, by, seenAt }) => `${key}: by ${by}, read at ${[...seenAt.keys()].join(", ")}`),
-      late: lateWrites(set.acknowledged, reigns),
+      late: lateWrites(set.acknowledged, primaryTerms),
       untrue: [
-        ...set.refused.filter(({ key }) => data.has(key)).map(({ key, said }) => `${key} is there: ${said}`),
+        ...set.refused
+          .filter(({ key }) => data.has(key))
+          .map(({ key, message }) => `${key} is there: ${message}`),
         ...[...data].filter(([key, value]) => key !== value).map(([key, value]) => `${key} is ${value}`),
       ],
     },
@@ -78,14 +82,18 @@ function judgeSet(
  */
 function wasSeenInTime(
   { by, toMs, seenAt }: Acknowledged,
-  reigns: readonly Pick<Reign, "node" | "fromMs">[],
+  primaryTerms: readonly Pick<PrimaryTerm, "node" | "fromMs">[],
 ): boolean {
-  const chosenMs = reigns.find(({ node, fromMs }) => node !== by && fromMs > toMs)?.fromMs ?? Infinity;
+  const chosenMs = primaryTerms.find(({ node, fromMs }) => node !== by && fromMs > toMs)?.fromMs ?? Infinity;
   return [...seenAt.values()].some((ms) => ms <= chosenMs);
 }
 
 /** Returns whether every host that had the write lost power before its disk sync was due. */
-function wasUnsynced(write: Acknowledged, { members }: UsedSet, { hosts }: World): boolean {
+function wasUnsynced(
+  write: Acknowledged,
+  { members }: ReplicaSetLoad,
+  { hosts }: DatabaseFaultHarness,
+): boolean {
   return [write.by, ...write.seenAt.keys()].every((name) => {
     const agent = members.find((member) => member.name === name)?.host;
     const cutsMs = hosts.find((host) => host.agent === agent)?.powerCutsMs ?? [];
@@ -93,9 +101,9 @@ function wasUnsynced(write: Acknowledged, { members }: UsedSet, { hosts }: World
   });
 }
 
-async function reignsOf(world: World): Promise<readonly Reign[]> {
+async function stopAndReadPrimaryTerms(world: DatabaseFaultHarness): Promise<readonly PrimaryTerm[]> {
   for (const host of world.hosts) await host.end();
-  const reigns = await reignsIn(world.agents);
-  if (reigns !== null) return reigns;
+  const primaryTerms = await readPrimaryTerms(world.agents);
+  if (primaryTerms !== null) return primaryTerms;
   throw new Error("no agent has its whole log any more: the run was too long to be judged");
 }

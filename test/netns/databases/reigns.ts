@@ -10,7 +10,7 @@ import { RecordingLog } from "#test/support/recording-log.ts";
 import type { Acknowledged } from "./used-set.ts";
 
 /** The period in which a node is its replica set's primary and may accept writes. Ends with the next promotion. */
-export interface Reign {
+export interface PrimaryTerm {
   readonly replicaset: string;
   /** UUID of the primary. */
   readonly node: string;
@@ -18,21 +18,23 @@ export interface Reign {
 }
 
 /** Reads the history of primaries from stopped agents' registry logs. Returns null if none has the log's start. */
-export async function reignsIn(agents: readonly AgentProcess[]): Promise<readonly Reign[] | null> {
+export async function readPrimaryTerms(
+  agents: readonly AgentProcess[],
+): Promise<readonly PrimaryTerm[] | null> {
   const entries = commonLog(await Promise.all(agents.map(entriesOf)));
   if (entries[0]?.index !== 1) return null;
   const state = emptyState();
   const terms = new Map<string, number>();
-  const reigns: Reign[] = [];
+  const primaryTerms: PrimaryTerm[] = [];
   for (const entry of entries) {
     const { envelope } = applyEntry(state, entry);
     for (const { replicaset, term, node } of state.masters.values()) {
       if (node === null || terms.get(replicaset) === term) continue;
       terms.set(replicaset, term);
-      reigns.push({ replicaset, node, fromMs: envelope?.at ?? 0 });
+      primaryTerms.push({ replicaset, node, fromMs: envelope?.at ?? 0 });
     }
   }
-  return reigns;
+  return primaryTerms;
 }
 
 /**
@@ -62,21 +64,23 @@ async function entriesOf({ dir }: AgentProcess): Promise<readonly Entry[]> {
  */
 export function lateWrites(
   acknowledged: readonly Acknowledged[],
-  reigns: readonly Pick<Reign, "node" | "fromMs">[],
+  primaryTerms: readonly Pick<PrimaryTerm, "node" | "fromMs">[],
 ): readonly string[] {
   // If a node was promoted more than once, attribute the write to its latest term at that time.
-  const reignOf = ({ by, toMs }: Acknowledged): number =>
-    reigns.findLastIndex(({ node, fromMs }) => node === by && fromMs <= toMs);
-  const firstMs = reigns.map(() => Infinity);
-  const placed = acknowledged.map((write) => ({ write, at: reignOf(write) }));
+  const termIndexOf = ({ by, toMs }: Acknowledged): number =>
+    primaryTerms.findLastIndex(({ node, fromMs }) => node === by && fromMs <= toMs);
+  const firstMs = primaryTerms.map(() => Infinity);
+  const placed = acknowledged.map((write) => ({ write, at: termIndexOf(write) }));
   for (const { write, at } of placed) {
     if (at >= 0) firstMs[at] = Math.min(firstMs[at] ?? Infinity, write.toMs);
   }
   return placed.flatMap(({ write: { key, by, fromMs }, at }) => {
     if (at < 0) return [`${key}: ${by} was never named as master`];
-    const next = firstMs.findIndex((ms, i) => i > at && reigns[i]?.node !== by && ms < fromMs);
+    const next = firstMs.findIndex((ms, i) => i > at && primaryTerms[i]?.node !== by && ms < fromMs);
     if (next < 0) return [];
     const lateMs = fromMs - (firstMs[next] ?? 0);
-    return [`${key}: taken by ${by} ${lateMs} ms after ${reigns[next]?.node} had taken writes in its place`];
+    return [
+      `${key}: taken by ${by} ${lateMs} ms after ${primaryTerms[next]?.node} had taken writes in its place`,
+    ];
   });
 }

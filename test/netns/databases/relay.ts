@@ -5,7 +5,7 @@ import { join } from "node:path";
 // Relays connections from the Unix socket DIR/HOST-PORT to that address, so that they originate in this process's
 // network namespace. Arguments: DIR ADDRESS…
 
-const [folder = "", ...addresses] = process.argv.slice(2);
+const [directory = "", ...addresses] = process.argv.slice(2);
 
 function forward(one: Socket, other: Socket): void {
   one.pipe(other);
@@ -15,12 +15,12 @@ function forward(one: Socket, other: Socket): void {
 
 for (const address of addresses) {
   const [host = "", port] = address.split(":");
-  const door = createServer((client) => {
-    const there = connect(Number(port), host);
-    forward(client, there);
-    forward(there, client);
+  const listener = createServer((client) => {
+    const upstream = connect(Number(port), host);
+    forward(client, upstream);
+    forward(upstream, client);
   });
   // Tarantool treats a colon as the end of a socket path.
-  await once(door.listen(join(folder, `${host}-${port}`)), "listening");
+  await once(listener.listen(join(directory, `${host}-${port}`)), "listening");
 }
 process.stdout.write("open\n");

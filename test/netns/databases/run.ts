@@ -12,8 +12,8 @@ const { values } = parseArgs({
     promise: { type: "string" },
   },
 });
-const drawn = () => Math.floor(Math.random() * 2 ** 32);
-const seeds = values.seed ?? Array.from({ length: Number(values.seeds) }, drawn).join(",");
+const randomSeed = () => Math.floor(Math.random() * 2 ** 32);
+const seeds = values.seed ?? Array.from({ length: Number(values.seeds) }, randomSeed).join(",");
 const env = { ...process.env, DATABASES_SEEDS: seeds };
 if (values.engine !== undefined) Object.assign(env, { DATABASES_ENGINE: values.engine });
 if (values.promise !== undefined) Object.assign(env, { DATABASES_PROMISE: values.promise });

@@ -2,18 +2,18 @@ import { basename } from "node:path";
 
 import type { Database } from "#test/support/databases.ts";
 
-import type { Door, Doorkeeper, SetDoor } from "./doors.ts";
-import type { SetPromise } from "./world.ts";
+import type { DatabaseClient, ClientFactory, ProxyClient } from "./doors.ts";
+import type { DurabilityMode } from "./world.ts";
 import { pause } from "#test/netns/load.ts";
 
 /** A client's pause after a successful write. */
 const PAUSE_MS = 20;
-const VAIN_MS = 60;
+const RETRY_PAUSE_MS = 60;
 /** Interval between checks of which recently acknowledged writes have reached a database. */
-const LOOK_EVERY_MS = 200;
-const LOOKED_FOR_MAX = 400;
+const POLL_INTERVAL_MS = 200;
+const POLLED_WRITES_MAX = 400;
 /** Time allowed for writes and replicas to recover after all faults are healed. */
-const BACK_MS_MAX = 120_000;
+const RECOVERY_TIMEOUT_MS = 120_000;
 
 /** Key prefix of the large values that fill a primary's memory. */
 const FILLER = "filler ";
@@ -30,74 +30,74 @@ export interface Acknowledged {
   readonly seenAt: Map<string, number>;
 }
 
-interface Vain {
+interface FailedWrite {
   readonly key: string;
   readonly by: string;
-  readonly said: string;
+  readonly message: string;
 }
 
 /** A database with one client per host, in host order. */
 export interface Member extends Database {
   readonly uuid: string;
-  readonly doors: readonly Door[];
+  readonly clients: readonly DatabaseClient[];
 }
 
 /**
  * Generates load on a replica set. A client on each host writes sequential keys to the primary and polls which keys the
  * local database has. All outcomes are recorded.
  */
-export class UsedSet implements AsyncDisposable {
+export class ReplicaSetLoad implements AsyncDisposable {
   readonly members: readonly Member[];
   readonly acknowledged: Acknowledged[] = [];
-  readonly refused: Vain[] = [];
-  readonly unknown: Vain[] = [];
-  readonly #keeper: Doorkeeper;
-  readonly #tell: (text: string) => void;
+  readonly refused: FailedWrite[] = [];
+  readonly unknown: FailedWrite[] = [];
+  readonly #clientFactory: ClientFactory;
+  readonly #record: (text: string) => void;
   /** The replica set's configured durability mode. */
-  readonly promise: SetPromise;
+  readonly promise: DurabilityMode;
   /** One proxy-port client per host. If empty, clients write directly to the databases. */
-  readonly #ports: readonly SetDoor[];
+  readonly #ports: readonly ProxyClient[];
   #isFilled = false;
-  readonly #over = new AbortController();
+  readonly #abort = new AbortController();
   #work: Promise<unknown> = Promise.resolve();
 
   /** @param record Receives events that help to diagnose a failure. */
   constructor(
-    keeper: Doorkeeper,
+    clientFactory: ClientFactory,
     members: readonly Member[],
     {
-      tell,
+      record,
       promise,
       ports = [],
     }: {
-      readonly tell: (text: string) => void;
-      readonly promise: SetPromise;
-      readonly ports?: readonly SetDoor[];
+      readonly record: (text: string) => void;
+      readonly promise: DurabilityMode;
+      readonly ports?: readonly ProxyClient[];
     },
   ) {
-    this.#keeper = keeper;
+    this.#clientFactory = clientFactory;
     this.members = members;
-    this.#tell = tell;
+    this.#record = record;
     this.promise = promise;
     this.#ports = ports;
   }
 
   /** Starts the clients once the first primary accepts writes and the durability mode is in effect. */
-  async start(keepsPromise: () => Promise<boolean>): Promise<void> {
-    const [master] = this.members as [Member];
-    let said = "";
+  async start(meetsDurability: () => Promise<boolean>): Promise<void> {
+    const [primary] = this.members as [Member];
+    let message = "";
     const isReady = async (): Promise<boolean> => {
-      const told = await this.#keeper.prepare(master.doors[0] as Door);
-      if (told.type !== "done") said = told.said;
-      return told.type === "done";
+      const result = await this.#clientFactory.prepare(primary.clients[0] as DatabaseClient);
+      if (result.type !== "done") message = result.message;
+      return result.type === "done";
     };
-    await within("the set begins", isReady, () => said);
-    await within("the set keeps its promise", keepsPromise);
+    await waitUntil("the set begins", isReady, () => message);
+    await waitUntil("the set keeps its promise", meetsDurability);
     const write = (host: number): Promise<void> => {
       const port = this.#ports[host];
       return port === undefined ? this.#write(host) : this.#writeTo(port, host);
     };
-    this.#work = Promise.all(this.members.flatMap((_, host) => [write(host), this.#look(host)]));
+    this.#work = Promise.all(this.members.flatMap((_, host) => [write(host), this.#pollReplication(host)]));
     await this.untilMore(20);
   }
 
@@ -109,18 +109,18 @@ export class UsedSet implements AsyncDisposable {
 
   async untilMore(count: number): Promise<void> {
     const enough = this.acknowledged.length + count;
-    await within("writes go on", async () => this.acknowledged.length >= enough);
+    await waitUntil("writes go on", async () => this.acknowledged.length >= enough);
   }
 
   /** Writes large values to the primary until it rejects one. The consistency check ignores these values. */
   async fillMemory(): Promise<void> {
     this.#isFilled = true;
-    const { doors, name } = this.master;
-    const door = this.#ports[0] ?? (doors[0] as Door);
+    const { clients, name } = this.master;
+    const client = this.#ports[0] ?? (clients[0] as DatabaseClient);
     for (let n = 0; n < FILLERS_MAX; n += 1) {
-      const told = await door.write(`${FILLER}${n}`, "x".repeat(FILLER_BYTES));
-      if (told.type === "done") continue;
-      this.#tell(`${name} takes no large value after ${n}: ${told.said}`);
+      const result = await client.write(`${FILLER}${n}`, "x".repeat(FILLER_BYTES));
+      if (result.type === "done") continue;
+      this.#record(`${name} takes no large value after ${n}: ${result.message}`);
       return;
     }
   }
@@ -130,11 +130,13 @@ export class UsedSet implements AsyncDisposable {
     if (!this.#isFilled) return;
     const keys = Array.from({ length: FILLERS_MAX }, (_, n) => `${FILLER}${n}`);
     const isFree = async (): Promise<boolean> => {
-      const ways = this.members.map(({ doors }, host) => this.#ports[host] ?? (doors[0] as Door));
-      const told = await Promise.all(ways.map((way) => way.remove(keys)));
-      return told.some(({ type }) => type === "done");
+      const ways = this.members.map(
+        ({ clients }, host) => this.#ports[host] ?? (clients[0] as DatabaseClient),
+      );
+      const result = await Promise.all(ways.map((way) => way.remove(keys)));
+      return result.some(({ type }) => type === "done");
     };
-    await within("memory is freed", isFree);
+    await waitUntil("memory is freed", isFree);
   }
 
   /** Stops writing, waits until all databases hold the same data, and returns that data. */
@@ -143,9 +145,11 @@ export class UsedSet implements AsyncDisposable {
     let common: ReadonlyMap<string, string> = new Map();
     let differences = "";
     const isEqual = async (): Promise<boolean> => {
-      const copies = await Promise.all(this.members.map(({ doors }, host) => (doors[host] as Door).all()));
+      const copies = await Promise.all(
+        this.members.map(({ clients }, host) => (clients[host] as DatabaseClient).all()),
+      );
       const missing = copies.flatMap((copy, at) =>
-        copy.type === "done" ? [] : [`${this.members[at]?.name}: ${copy.said}`],
+        copy.type === "done" ? [] : [`${this.members[at]?.name}: ${copy.message}`],
       );
       const maps = copies.flatMap((copy) =>
         copy.type === "done" ? [new Map(copy.value.filter(([key]) => !key.startsWith(FILLER)))] : [],
@@ -154,12 +158,12 @@ export class UsedSet implements AsyncDisposable {
       differences = [...missing, ...this.#differences(maps)].join("; ");
       return differences === "";
     };
-    await within("all databases have the same data", isEqual, () => differences);
+    await waitUntil("all databases have the same data", isEqual, () => differences);
     return common;
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    this.#over.abort();
+    this.#abort.abort();
     await this.#work;
   }
 
@@ -170,7 +174,7 @@ export class UsedSet implements AsyncDisposable {
       const there = [...other.keys()].filter((key) => !first.has(key));
       if (here.length + there.length === 0) return [];
       const [one, two] = [this.members[0]?.name, this.members[at + 1]?.name];
-      return [`${one} has ${some(here)} that ${two} has not, which has ${some(there)}`];
+      return [`${one} has ${summarizeKeys(here)} that ${two} has not, which has ${summarizeKeys(there)}`];
     });
   }
 
@@ -178,88 +182,89 @@ export class UsedSet implements AsyncDisposable {
     const name = (this.members[host] as Member).host.name;
     let at = 0;
     let known: string | null = null;
-    const told = new Map<string, string>();
-    for (let n = 0; !this.#over.signal.aborted; n += 1) {
+    const lastErrors = new Map<string, string>();
+    for (let n = 0; !this.#abort.signal.aborted; n += 1) {
       const member = this.members[at % this.members.length] as Member;
-      const door = member.doors[host] as Door;
+      const client = member.clients[host] as DatabaseClient;
       // Like a real failover-aware client, check a database's role before first writing to it.
       if (known !== member.name) {
-        const role = await door.isMaster();
+        const role = await client.isPrimary();
         if (role.type !== "done" || !role.value) {
           at += 1;
-          await pause(VAIN_MS);
+          await pause(RETRY_PAUSE_MS);
           continue;
         }
       }
       const key = `${name} ${n}`;
       const fromMs = Date.now();
-      const answer = await door.write(key, key);
-      if (answer.type === "done") {
+      const response = await client.write(key, key);
+      if (response.type === "done") {
         this.acknowledged.push({ key, by: member.name, fromMs, toMs: Date.now(), seenAt: new Map() });
-        if (known !== member.name) this.#tell(`${name} writes to ${member.name}, first ${key}`);
+        if (known !== member.name) this.#record(`${name} writes to ${member.name}, first ${key}`);
         known = member.name;
-        told.clear();
+        lastErrors.clear();
         await pause(PAUSE_MS);
         continue;
       }
-      const { type, said } = answer;
-      if (told.get(member.name) !== said)
-        this.#tell(`${name} cannot write ${key} to ${member.name}: ${said}`);
-      told.set(member.name, said);
+      const { type, message } = response;
+      if (lastErrors.get(member.name) !== message)
+        this.#record(`${name} cannot write ${key} to ${member.name}: ${message}`);
+      lastErrors.set(member.name, message);
       known = null;
       at += 1;
-      if (type !== "away") this[type].push({ key, by: member.name, said });
-      await pause(VAIN_MS);
+      if (type !== "away") this[type].push({ key, by: member.name, message });
+      await pause(RETRY_PAUSE_MS);
     }
   }
 
-  async #writeTo(port: SetDoor, host: number): Promise<void> {
+  async #writeTo(port: ProxyClient, host: number): Promise<void> {
     const name = (this.members[host] as Member).host.name;
     let known = "";
-    for (let n = 0; !this.#over.signal.aborted; n += 1) {
+    for (let n = 0; !this.#abort.signal.aborted; n += 1) {
       const key = `${name} ${n}`;
       const fromMs = Date.now();
-      const answer = await port.write(key, key);
-      if (answer.type === "done") {
-        const by = basename(answer.value);
+      const response = await port.write(key, key);
+      if (response.type === "done") {
+        const by = basename(response.value);
         this.acknowledged.push({ key, by, fromMs, toMs: Date.now(), seenAt: new Map() });
-        if (known !== by) this.#tell(`${name} writes to ${by}, first ${key}`);
+        if (known !== by) this.#record(`${name} writes to ${by}, first ${key}`);
         known = by;
         await pause(PAUSE_MS);
         continue;
       }
-      const { type, said } = answer;
-      if (known !== said) this.#tell(`${name} cannot write ${key}: ${said}`);
-      known = said;
-      if (type !== "away") this[type].push({ key, by: "the port of the set", said });
-      await pause(VAIN_MS);
+      const { type, message } = response;
+      if (known !== message) this.#record(`${name} cannot write ${key}: ${message}`);
+      known = message;
+      if (type !== "away") this[type].push({ key, by: "the port of the set", message });
+      await pause(RETRY_PAUSE_MS);
     }
   }
 
-  async #look(host: number): Promise<void> {
-    const { name, doors } = this.members[host] as Member;
-    while (!this.#over.signal.aborted) {
+  async #pollReplication(host: number): Promise<void> {
+    const { name, clients } = this.members[host] as Member;
+    while (!this.#abort.signal.aborted) {
       const unseen = this.acknowledged
-        .slice(-LOOKED_FOR_MAX)
+        .slice(-POLLED_WRITES_MAX)
         .filter(({ by, seenAt }) => by !== name && !seenAt.has(name));
       if (unseen.length > 0) {
-        const told = await (doors[host] as Door).has(unseen.map(({ key }) => key));
-        const has = new Set(told.type === "done" ? told.value : []);
+        const result = await (clients[host] as DatabaseClient).has(unseen.map(({ key }) => key));
+        const has = new Set(result.type === "done" ? result.value : []);
         for (const { key, seenAt } of unseen) if (has.has(key)) seenAt.set(name, Date.now());
       }
-      await pause(LOOK_EVERY_MS);
+      await pause(POLL_INTERVAL_MS);
     }
   }
 }
 
-function some(keys: readonly string[]): string {
+function summarizeKeys(keys: readonly string[]): string {
   return keys.length <= 3 ? `[${keys.join(", ")}]` : `${keys.length} keys from ${keys[0]} to ${keys.at(-1)}`;
 }
 
-async function within(what: string, holds: () => Promise<boolean>, why = () => ""): Promise<void> {
-  const lateMs = performance.now() + BACK_MS_MAX;
+async function waitUntil(what: string, holds: () => Promise<boolean>, why = () => ""): Promise<void> {
+  const deadlineMs = performance.now() + RECOVERY_TIMEOUT_MS;
   while (!(await holds())) {
-    if (performance.now() > lateMs) throw new Error(`not within ${BACK_MS_MAX / 1000} s: ${what} ${why()}`);
+    if (performance.now() > deadlineMs)
+      throw new Error(`not within ${RECOVERY_TIMEOUT_MS / 1000} s: ${what} ${why()}`);
     await pause(50);
   }
 }

@@ -27,11 +27,11 @@ export function installedClients(): readonly RedisClientName[] {
 }
 
 /** A process that uses one Redis client library to write continuously to the primary found through Sentinel. */
-export class Application implements AsyncDisposable {
+export class RedisClientApp implements AsyncDisposable {
   readonly name: RedisClientName;
   /** Acknowledgment time of each write, in milliseconds since the epoch. */
   readonly written: number[] = [];
-  words = "";
+  stderrTail = "";
   readonly #child;
 
   constructor(name: RedisClientName, args: readonly string[]) {
@@ -43,7 +43,7 @@ export class Application implements AsyncDisposable {
     });
     createInterface({ input: this.#child.stdout }).on("line", (line) => this.written.push(Number(line)));
     this.#child.stderr.on("data", (text) => {
-      this.words = `${this.words}${String(text)}`.slice(-2000);
+      this.stderrTail = `${this.stderrTail}${String(text)}`.slice(-2000);
     });
   }
 

@@ -4,7 +4,7 @@ import type { Model, Operation } from "#test/histories/linearize.ts";
  * Checks linearizability by brute force, for short histories. Some ordering of all completed operations and any subset
  * of the indeterminate ones must respect real-time order and explain every response.
  */
-export function linearizableByTrying<State, Input, Output>(
+export function isLinearizableBruteForce<State, Input, Output>(
   model: Model<State, Input, Output>,
   operations: readonly Operation<Input, Output>[],
 ): boolean {

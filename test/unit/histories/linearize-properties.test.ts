@@ -2,7 +2,7 @@ import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 
 import { linearize, type Model, type Operation } from "#test/histories/linearize.ts";
-import { linearizableByTrying } from "#test/unit/histories/brute-force.ts";
+import { isLinearizableBruteForce } from "#test/unit/histories/brute-force.ts";
 
 // Checks that the linearizability search has no false positives or negatives. It must accept histories generated from a
 // valid order, and agree with brute force on corrupted ones.
@@ -13,13 +13,13 @@ const cell: Model<string, Input, string> = {
   init: "0a",
   step: (state, input, output) => {
     const count = Number(state[0]);
-    const [after, answer] =
+    const [after, response] =
       input === "get"
         ? [state, state]
         : input === "inc"
           ? [`${count + 1}${state[1]}`, `${count + 1}`]
           : [`${count}${input}`, "ok"];
-    return output === undefined || output === answer ? after : null;
+    return output === undefined || output === response ? after : null;
   },
   isRead: (input) => input === "get",
   key: (state) => state,
@@ -39,17 +39,19 @@ const plan = fc.array(
 );
 
 /** Builds a linearizable history. Half of the operations whose response is lost have no effect. */
-function real(steps: typeof plan extends fc.Arbitrary<infer T> ? T : never): Operation<Input, string>[] {
+function linearizableHistory(
+  steps: typeof plan extends fc.Arbitrary<infer T> ? T : never,
+): Operation<Input, string>[] {
   let state = cell.init;
   return steps.map(({ input, before, after, lost }, place) => {
     const span = { invokedMs: place * 2 - before, atMs: place * 2 + after };
     const operation = { who: `${place}`, input, invokedMs: span.invokedMs };
     if (lost === 0) return { ...operation, completed: null };
-    const answer = ["0", "1", "2", "3", "4", "5", "6", "7", "ok"]
+    const response = ["0", "1", "2", "3", "4", "5", "6", "7", "ok"]
       .concat(state)
       .find((output) => cell.step(state, input, output) !== null) as string;
     state = cell.step(state, input, undefined) as string;
-    return { ...operation, completed: lost === 1 ? null : { atMs: span.atMs, output: answer } };
+    return { ...operation, completed: lost === 1 ? null : { atMs: span.atMs, output: response } };
   });
 }
 
@@ -57,11 +59,11 @@ describe("linearize properties", () => {
   test("accepts every linearizable history and returns a valid order", () => {
     fc.assert(
       fc.property(plan, (steps) => {
-        const operations = real(steps);
+        const operations = linearizableHistory(steps);
         const verdict = linearize(cell, operations);
         if (verdict.kind !== "linearizable") return false;
-        const answered = operations.filter(({ completed }) => completed !== null);
-        expect(new Set(verdict.order).isSupersetOf(new Set(answered))).toBe(true);
+        const completedOperations = operations.filter(({ completed }) => completed !== null);
+        expect(new Set(verdict.order).isSupersetOf(new Set(completedOperations))).toBe(true);
         expect(new Set(verdict.order).size).toBe(verdict.order.length);
         let state: string | null = cell.init;
         for (const [place, operation] of verdict.order.entries()) {
@@ -79,24 +81,24 @@ describe("linearize properties", () => {
 
   test("agrees with brute force on corrupted histories", () => {
     const seen = { yes: 0, no: 0 };
-    const spoil = fc.array(
+    const corruptionPlan = fc.array(
       fc.record({
         at: fc.nat(6),
         how: fc.constantFrom("answer", "time", "forget"),
-        answer: fc.constantFrom("1", "2", "3", "ok", "0a", "1a", "1b", "2b"),
+        response: fc.constantFrom("1", "2", "3", "ok", "0a", "1a", "1b", "2b"),
         by: fc.integer({ min: -6, max: 6 }),
       }),
       { minLength: 1, maxLength: 3 },
     );
     fc.assert(
-      fc.property(plan, spoil, (steps, spoils) => {
-        const operations = real(steps);
-        for (const { at, how, answer, by } of spoils) {
+      fc.property(plan, corruptionPlan, (steps, corruptions) => {
+        const operations = linearizableHistory(steps);
+        for (const { at, how, response, by } of corruptions) {
           const old = operations[at];
           if (old === undefined) continue;
           const { completed } = old;
           if (how === "answer" && completed !== null)
-            operations[at] = { ...old, completed: { ...completed, output: answer } };
+            operations[at] = { ...old, completed: { ...completed, output: response } };
           if (how === "forget") operations[at] = { ...old, completed: null };
           if (how === "time") {
             operations[at] = {
@@ -106,7 +108,7 @@ describe("linearize properties", () => {
             };
           }
         }
-        const truth = linearizableByTrying(cell, operations);
+        const truth = isLinearizableBruteForce(cell, operations);
         seen[truth ? "yes" : "no"] += 1;
         expect(linearize(cell, operations).kind).toBe(truth ? "linearizable" : "not_linearizable");
       }),

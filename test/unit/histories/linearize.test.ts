@@ -1,6 +1,6 @@
 import { describe, expect, test } from "vitest";
 
-import { explain } from "#test/histories/explain.ts";
+import { formatCounterexample } from "#test/histories/explain.ts";
 import type { Action, Result } from "#test/histories/history.ts";
 import { linearize, partition, type Model, type Operation } from "#test/histories/linearize.ts";
 import { counterModel, nodeModel, placementModel, zonesModel } from "#test/histories/models.ts";
@@ -303,7 +303,7 @@ test("explain lists the ordered prefix, the offending operation and concurrent o
     history([REGISTERED, [2, 3, set("b"), DONE], [2.5, 9, set("c")], [4, 5, READ, uriOf("a")]]),
   );
   if (verdict.kind !== "not_linearizable") throw new Error(verdict.kind);
-  expect(explain(nodeModel, verdict.counterexample)).toBe(
+  expect(formatCounterexample(nodeModel, verdict.counterexample)).toBe(
     [
       "  2 operations fit an order:",
       "    0.0–1.0 ms  client 0: register_node(n, 1, a) → done",
@@ -319,7 +319,7 @@ test("explain lists the ordered prefix, the offending operation and concurrent o
 
 describe("search cost", () => {
   /** Builds a valid history of overlapping reads and writes for each node. */
-  function busy(nodes: number, perNode: number, clients: number): Operation<Action, Result>[] {
+  function concurrentHistory(nodes: number, perNode: number, clients: number): Operation<Action, Result>[] {
     const out: Operation<Action, Result>[] = [];
     for (let node = 0; node < nodes; node += 1) {
       let uri: string | null = null;
@@ -344,7 +344,7 @@ describe("search cost", () => {
   }
 
   test("thousands of operations, partitioned by node, need few configurations", () => {
-    const parts = partition(busy(20, 300, 6), (input) => ("node" in input ? input.node : ""));
+    const parts = partition(concurrentHistory(20, 300, 6), (input) => ("node" in input ? input.node : ""));
     expect(parts.size).toBe(20);
     for (const operations of parts.values()) {
       expect(operations).toHaveLength(300);

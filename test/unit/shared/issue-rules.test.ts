@@ -3,7 +3,7 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { IssueList } from "#agent/issues/issue-list.ts";
 import type { HostReport } from "#agent/ports/membership.ts";
 import { findingsOf } from "#shared/issues/findings.ts";
-import { agentTroubles, dated, type Served } from "#shared/issues/troubles.ts";
+import { detectAgentIssues, withStartTimes, type CertificateStatus } from "#shared/issues/troubles.ts";
 import type { ServiceReport } from "#shared/model/services.ts";
 import type { Command } from "#shared/registry/commands.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -18,7 +18,7 @@ beforeEach(async () => {
   await api.createCluster("my.cluster", "a");
   for (const to of [2, 3]) await submit({ type: "level.raise", to });
   await api.addMember(B, "b");
-  for (const peer of [A, B]) tell(peer, {});
+  for (const peer of [A, B]) reportFrom(peer, {});
   const { registry, membership, clock } = api;
   issues = new IssueList({ self: A, registry, membership, clock, split: () => null });
 });
@@ -28,39 +28,39 @@ async function submit(command: Command): Promise<void> {
   expect((await api.registry.submit(command, { by: "agent" })).result).toMatchObject({ ok: true });
 }
 
-function tell(peer: string, more: Partial<HostReport>): void {
-  api.membership.hear({ peer, name: peer, facts: seedFacts(), apiUrls: [], meshAddrs: [], ...more });
+function reportFrom(peer: string, more: Partial<HostReport>): void {
+  api.membership.receive({ peer, name: peer, facts: seedFacts(), apiUrls: [], meshAddrs: [], ...more });
 }
 
 const listed = (kind: RegExp) => issues.list().filter((one) => kind.test(one.kind));
 
 describe("an instance", () => {
-  function have(state: "behind" | "mirrored" | "equal" | null, more: Partial<Instance> = {}): void {
+  function addInstance(state: "behind" | "mirrored" | "equal" | null, more: Partial<Instance> = {}): void {
     const replica = state === null ? {} : { replica: { host: B, state, epoch: 1 } };
     const instance = { uuid: "u-1", name: "web", host: A, made: true, wanted: "up", ...replica, ...more };
     api.registry.state.instances.set("u-1", instance as Instance);
   }
 
   test("with a lagging replica is listed with the replica's host", () => {
-    have("behind");
+    addInstance("behind");
     expect(listed(/^instance/)).toMatchObject([
       { kind: "instance_unmirrored", severity: "warning", subject: "web", hosts: ["b"] },
     ]);
   });
 
-  test.each<[string, Parameters<typeof have>]>([
+  test.each<[string, Parameters<typeof addInstance>]>([
     ["whose replica has all", ["mirrored"]],
     ["whose replica is equal", ["equal"]],
     ["without a replica", [null]],
     ["that is being made", ["behind", { made: false }]],
     ["that is to be down", ["behind", { wanted: "down" }]],
   ])("%s is not listed", (_how, how) => {
-    have(...how);
+    addInstance(...how);
     expect(listed(/^instance/)).toEqual([]);
   });
 
   test("keeps its issue's start time under regular polling, and resets it after a long gap", async () => {
-    have("behind");
+    addInstance("behind");
     const since = () => listed(/^instance/)[0]?.since_ms;
     const first = since();
     for (const minutes of [4, 4]) {
@@ -75,7 +75,7 @@ describe("an instance", () => {
 describe("a service", () => {
   function report(more: Partial<ServiceReport>): void {
     const failing = { state: "fail", since: 5000, wellAt: null, output: "refused", disabled: false } as const;
-    tell(B, { services: [{ name: "cache", binary: "varnish", cluster: null, ...failing, ...more }] });
+    reportFrom(B, { services: [{ name: "cache", binary: "varnish", cluster: null, ...failing, ...more }] });
   }
   beforeEach(() =>
     submit({ type: "member.update", peer: B, engines: [{ uuid: "db", name: "shop", engine: "redis" }] }),
@@ -93,7 +93,7 @@ describe("a service", () => {
         summary: expect.stringContaining("refused") as string,
       },
     ]);
-    api.membership.find(B, "dead");
+    api.membership.setLiveness(B, "dead");
     expect(listed(/^service/)).toEqual([]);
   });
 
@@ -115,31 +115,35 @@ describe("a service", () => {
 });
 
 describe("a certificate", () => {
-  const OF_THEM = /^(?:certificate|authority)/;
+  const CERTIFICATE_KINDS = /^(?:certificate|authority)/;
   const SET = { type: "authority.set", certificate: "c", key: "k" } as const;
 
-  function serve(peer: string, more: Pick<Served, "maker"> & Partial<Served>): void {
+  function serve(peer: string, more: Pick<CertificateStatus, "maker"> & Partial<CertificateStatus>): void {
     const certificate = { path: "/c.pem", notAfter: Infinity, lacksKey: false, ...more };
-    const well = { halted: null, diskFull: null, ageMs: 0, storage: [], backupFailure: null };
+    const healthy = { halted: null, diskFull: null, ageMs: 0, storage: [], backupFailure: null };
     const now = api.clock.now();
-    const seen = agentTroubles({ ...well, certificate, logins: { reason: null, unreadable: [] } }, [], now);
-    tell(peer, { troubles: dated(seen, [], now) });
+    const seen = detectAgentIssues(
+      { ...healthy, certificate, logins: { reason: null, unreadable: [] } },
+      [],
+      now,
+    );
+    reportFrom(peer, { troubles: withStartTimes(seen, [], now) });
   }
 
   test("from before the upgrade is listed once a CA exists, until the CA issues to all hosts", async () => {
     serve(A, { maker: "operator" });
     serve(B, { maker: "older" });
-    expect(listed(OF_THEM)).toEqual([]);
+    expect(listed(CERTIFICATE_KINDS)).toEqual([]);
     await submit(SET);
-    expect(listed(OF_THEM)).toMatchObject([{ kind: "certificate_self_signed", hosts: ["b"] }]);
+    expect(listed(CERTIFICATE_KINDS)).toMatchObject([{ kind: "certificate_self_signed", hosts: ["b"] }]);
     await submit({ ...SET, forAll: true });
-    expect(listed(OF_THEM)).toEqual([]);
+    expect(listed(CERTIFICATE_KINDS)).toEqual([]);
   });
 
   test("that lacks a name because of the CA's name constraints is listed with that name", () => {
     serve(A, { maker: "operator", forbidden: ["a.example"] });
     serve(B, { maker: "authority", forbidden: ["b.example"] });
-    expect(listed(OF_THEM)).toMatchObject([
+    expect(listed(CERTIFICATE_KINDS)).toMatchObject([
       { kind: "authority_constrained", summary: expect.stringContaining("b.example") },
     ]);
   });
@@ -148,9 +152,9 @@ describe("a certificate", () => {
     await submit(SET);
     serve(A, { maker: "operator", lacksKey: true });
     serve(B, { maker: "agent", lacksKey: true });
-    expect(listed(OF_THEM)).toEqual([]);
+    expect(listed(CERTIFICATE_KINDS)).toEqual([]);
     await api.clock.advance(60_000);
-    expect(listed(OF_THEM)).toMatchObject([{ kind: "authority_unreadable", hosts: ["b"] }]);
+    expect(listed(CERTIFICATE_KINDS)).toMatchObject([{ kind: "authority_unreadable", hosts: ["b"] }]);
   });
 
   test.each([
@@ -158,15 +162,15 @@ describe("a certificate", () => {
     ["operator", "put a new one at /c.pem"],
   ] as const)("from the %s that expires gets the doctor remedy: %s", (maker, remedy) => {
     const certificate = { path: "/c.pem", notAfter: 1, maker, lacksKey: false };
-    const well = {
+    const healthy = {
       host: "a",
       now: 0,
-      folder: "/",
+      directory: "/",
       syncMs: 1,
       isSynchronized: true,
       clocksOff: [],
       others: [],
     };
-    expect(findingsOf({ ...well, certificate }).at(-1)?.remedy).toContain(remedy);
+    expect(findingsOf({ ...healthy, certificate }).at(-1)?.remedy).toContain(remedy);
   });
 });

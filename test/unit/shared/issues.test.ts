@@ -1,13 +1,18 @@
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import type { HostReport } from "#agent/ports/membership.ts";
-import type { Known } from "#shared/issues/found.ts";
-import { findingsOf, type Measured } from "#shared/issues/findings.ts";
+import type { IssueContext } from "#shared/issues/found.ts";
+import { findingsOf, type DoctorMeasurements } from "#shared/issues/findings.ts";
 import { issuesOf } from "#shared/issues/issues.ts";
-import { agentTroubles, databaseTroubles, dated, type OwnAgent } from "#shared/issues/troubles.ts";
+import {
+  detectAgentIssues,
+  detectDatabaseIssues,
+  withStartTimes,
+  type LocalAgentStatus,
+} from "#shared/issues/troubles.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import type { EngineReport, EngineStatus } from "#shared/model/engines.ts";
-import type { Trouble } from "#shared/model/troubles.ts";
+import type { HostIssue } from "#shared/model/troubles.ts";
 import type { ConfigVersion } from "#shared/registry/records/config-version.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { FakeApi, SEED_TIME, seedFacts, SELF_PEER } from "#test/support/fake-api.ts";
@@ -16,7 +21,7 @@ const NOW = epochMs(SEED_TIME + 3_600_000);
 const [A, B, C] = [SELF_PEER, "12D3KooWb", "12D3KooWc"];
 
 let api: FakeApi;
-let consensus: Known["consensus"];
+let consensus: IssueContext["consensus"];
 
 /** Three hosts, each with a node of the database `shop`; the primary is on host a. */
 beforeEach(async () => {
@@ -28,7 +33,7 @@ beforeEach(async () => {
   const nodes = [A, B, C].map((peer) => {
     const hostname = state.members.get(peer)?.name ?? "";
     change(peer, { status: "active", engines: [{ uuid: `on-${hostname}`, name: "shop", engine: "redis" }] });
-    tell(peer, {});
+    reportFrom(peer, {});
     return { uuid: `on-${hostname}`, hostname, name: "shop", cfg: {} };
   });
   const set = {
@@ -39,8 +44,8 @@ beforeEach(async () => {
     nodes: nodes.map(({ uuid }) => ({ uuid, off: false })),
   };
   state.configVersions.set(1, { version: 1, nodes, replicaSets: [set] } as unknown as ConfigVersion);
-  const nobody = { former: null, next: null, position: null, released: false };
-  state.masters.set("set", { replicaset: "set", term: 1, version: 1, node: "on-a", host: A, ...nobody });
+  const noHandover = { former: null, next: null, position: null, released: false };
+  state.masters.set("set", { replicaset: "set", term: 1, version: 1, node: "on-a", host: A, ...noHandover });
   consensus = {
     quorum: true,
     electing: false,
@@ -57,8 +62,8 @@ function change(peer: string, fields: Partial<Member>): void {
   members.set(peer, { ...(members.get(peer) as Member), ...fields });
 }
 
-function tell(peer: string, more: Partial<HostReport>): void {
-  api.membership.hear({
+function reportFrom(peer: string, more: Partial<HostReport>): void {
+  api.membership.receive({
     peer,
     name: peer,
     facts: seedFacts(),
@@ -69,8 +74,8 @@ function tell(peer: string, more: Partial<HostReport>): void {
   });
 }
 
-const trouble = (kind: string, of = "", why = ""): Trouble => ({ kind, of, why, since: SEED_TIME });
-const known = (): Known => ({
+const hostIssue = (kind: string, of = "", why = ""): HostIssue => ({ kind, of, why, since: SEED_TIME });
+const known = (): IssueContext => ({
   now: NOW,
   self: A,
   registry: api.registry.state,
@@ -83,14 +88,14 @@ const kinds = (): string[] => issuesOf(known()).map(({ kind }) => kind);
 describe("the issue list", () => {
   test("ignores an ongoing election and unknown issue kinds", () => {
     consensus = { ...consensus, quorum: false, electing: true };
-    tell(B, { troubles: [trouble("of_tomorrow")] });
+    reportFrom(B, { troubles: [hostIssue("of_tomorrow")] });
     expect(issuesOf(known())).toEqual([]);
   });
 
   test("lists quorum loss before the down hosts and omits its consequences", () => {
-    tell(A, { troubles: [trouble("behind")] });
-    tell(B, { troubles: [trouble("database_adrift", "on-b")] });
-    for (const peer of [B, C]) api.membership.find(peer, "dead");
+    reportFrom(A, { troubles: [hostIssue("behind")] });
+    reportFrom(B, { troubles: [hostIssue("database_adrift", "on-b")] });
+    for (const peer of [B, C]) api.membership.setLiveness(peer, "dead");
     consensus = { ...consensus, quorum: false, missing: [B, C], ageMs: 5000 };
     expect(kinds()).toEqual(["majority_lost", "host_down", "host_down"]);
     expect(issuesOf(known())[0]).toMatchObject({ hosts: ["b", "c"], since_ms: NOW - 5000, run_on: "b" });
@@ -98,8 +103,8 @@ describe("the issue list", () => {
 
   test("does not report a drained or not yet seen host as down", () => {
     change(B, { outOfService: "drained", changedAt: SEED_TIME });
-    api.membership.find(B, "dead");
-    api.membership.find(C, "unknown");
+    api.membership.setLiveness(B, "dead");
+    api.membership.setLiveness(C, "unknown");
     expect(issuesOf(known())).toMatchObject([
       { kind: "host_drained", since_ms: SEED_TIME, command: "muster undrain b" },
     ]);
@@ -116,7 +121,7 @@ describe("the issue list", () => {
   });
 
   test("converts times to the local clock and keeps the first-seen time of undated issues", () => {
-    tell(B, { troubles: [trouble("database_adrift", "on-b", "no link")] });
+    reportFrom(B, { troubles: [hostIssue("database_adrift", "on-b", "no link")] });
     api.membership.views.set(B, { ...api.membership.view(B), clockOffsetMs: 2000, clockAlarm: true });
     const later = issuesOf({ ...known(), now: epochMs(NOW + 9000) }, issuesOf(known()));
     expect(later).toMatchObject([
@@ -130,8 +135,8 @@ describe("the issue list", () => {
   });
 
   test("never advises reinitializing a replica while there is no primary", () => {
-    tell(A, { troubles: [trouble("database_down", "on-a")] });
-    tell(B, { troubles: [trouble("database_adrift", "on-b")] });
+    reportFrom(A, { troubles: [hostIssue("database_down", "on-a")] });
+    reportFrom(B, { troubles: [hostIssue("database_adrift", "on-b")] });
     expect(kinds()).toEqual(["database_no_writer", "database_down"]);
     expect(JSON.stringify(issuesOf(known()))).not.toContain("renew");
   });
@@ -141,14 +146,14 @@ describe("the issue list", () => {
       [A, "on-a"],
       [B, "on-b"],
     ] as const)
-      tell(peer, { troubles: [trouble("database_backup_late", of)] });
+      reportFrom(peer, { troubles: [hostIssue("database_backup_late", of)] });
     expect(kinds()).toEqual([]);
-    tell(C, { troubles: [trouble("database_backup_late", "on-c")] });
+    reportFrom(C, { troubles: [hostIssue("database_backup_late", "on-c")] });
     expect(kinds()).toEqual(["database_not_backed_up"]);
   });
 
   test("has one issue for a port that is closed on several hosts", () => {
-    for (const peer of [B, C]) tell(peer, { closedPorts: [{ port: 10_000, reason: "it is taken" }] });
+    for (const peer of [B, C]) reportFrom(peer, { closedPorts: [{ port: 10_000, reason: "it is taken" }] });
     expect(issuesOf(known())).toMatchObject([{ hosts: ["b", "c"], command: "ss -ltnp 'sport = :10000'" }]);
   });
 
@@ -168,12 +173,12 @@ describe("the issue list", () => {
     change(C, { outOfService: "drained" });
     const ofHost = ["halted", "behind", "disk_full", "certificate_expired", "backup_failed"];
     const ofCopy = ["down", "adrift", "faulty", "full", "backup_failed"];
-    tell(B, {
+    reportFrom(B, {
       instances: { instances } as never,
       troubles: [
-        ...ofHost.map((kind) => trouble(kind)),
-        ...ofCopy.map((kind) => trouble(`database_${kind}`, "on-b")),
-        trouble("instance_failing", "failing/1"),
+        ...ofHost.map((kind) => hostIssue(kind)),
+        ...ofCopy.map((kind) => hostIssue(`database_${kind}`, "on-b")),
+        hostIssue("instance_failing", "failing/1"),
       ],
     });
     const issues = issuesOf({ ...known(), split: { incarnation: 2, peer: C } });
@@ -204,7 +209,7 @@ describe("the issue list", () => {
     "keeps the unsafe name %s out of suggested commands",
     (name) => {
       change(B, { name, uuid: "u-1", outOfService: "drained" });
-      tell(C, { troubles: [trouble("disk_full", "/srv/it's; here")] });
+      reportFrom(C, { troubles: [hostIssue("disk_full", "/srv/it's; here")] });
       expect(issuesOf(known()).map(({ command }) => command)).toEqual([
         String.raw`du -xah '/srv/it'\''s; here' | sort -h | tail -n 20`,
         "muster undrain u-1",
@@ -214,7 +219,7 @@ describe("the issue list", () => {
 });
 
 describe("a host", () => {
-  const WELL: OwnAgent = {
+  const HEALTHY: LocalAgentStatus = {
     halted: null,
     diskFull: null,
     ageMs: 0,
@@ -226,11 +231,11 @@ describe("a host", () => {
 
   test("reports one continuous issue while free disk space hovers around the threshold", () => {
     const [disk] = seedFacts().live.storage;
-    let told: Trouble[] = [];
+    let reported: HostIssue[] = [];
     const sinces = [11, 9, 11, 9, 13].map((free, now) => {
       const storage = disk === undefined ? [] : [{ ...disk, size: 100, free }];
-      told = dated(agentTroubles({ ...WELL, storage }, told, now), told, now);
-      return told[0]?.since;
+      reported = withStartTimes(detectAgentIssues({ ...HEALTHY, storage }, reported, now), reported, now);
+      return reported[0]?.since;
     });
     expect(sinces).toEqual([undefined, 1, 1, 1, undefined]);
   });
@@ -246,7 +251,7 @@ describe("a host", () => {
       maker: "operator",
       lacksKey: false,
     } as const;
-    expect(agentTroubles({ ...WELL, certificate }, [], NOW).map(({ kind }) => kind)).toEqual(expected);
+    expect(detectAgentIssues({ ...HEALTHY, certificate }, [], NOW).map(({ kind }) => kind)).toEqual(expected);
   });
 
   const link = { uuid: "on-a", address: null, state: "online", lagS: 0, error: null };
@@ -263,27 +268,27 @@ describe("a host", () => {
       error: null,
       report: report as unknown as EngineReport,
     };
-    const seen = databaseTroubles(api.registry.state, [status], { askedBackups: null, now: NOW });
+    const seen = detectDatabaseIssues(api.registry.state, [status], { manualBackups: null, now: NOW });
     expect(seen.map(({ kind }) => kind)).toEqual(expected);
   });
 });
 
 test("doctor distinguishes a one-way blocked port from a DNS failure and needs only one working address", () => {
-  const knock = (what: string, host: string, error: string | null) => ({ what, host, port: 9444, error });
+  const probe = (what: string, host: string, error: string | null) => ({ what, host, port: 9444, error });
   const there = [
-    knock("mesh", "10.0.0.2", null),
-    knock("mesh", "fd00::2", "ENETUNREACH"),
-    knock("API", "b.example", "ENOTFOUND"),
+    probe("mesh", "10.0.0.2", null),
+    probe("mesh", "fd00::2", "ENETUNREACH"),
+    probe("API", "b.example", "ENOTFOUND"),
   ];
-  const measured: Measured = {
+  const measured: DoctorMeasurements = {
     host: "a",
     now: NOW,
-    folder: "/data",
+    directory: "/data",
     syncMs: 400,
     isSynchronized: true,
     clocksOff: [],
     certificate: null,
-    others: [{ host: "b", rttMs: 1, there, back: [knock("mesh", "10.0.0.1", "ETIMEDOUT")] }],
+    others: [{ host: "b", rttMs: 1, there, back: [probe("mesh", "10.0.0.1", "ETIMEDOUT")] }],
   };
   expect(findingsOf(measured).flatMap(({ text, remedy }) => (remedy === null ? [] : [text]))).toEqual([
     "b does not reach the mesh of a at 10.0.0.1:9444 (ETIMEDOUT)",

@@ -1,16 +1,16 @@
 import { expect, test } from "vitest";
 
-import { sentFor } from "#web/terminal/keys.ts";
-import { Screen } from "#web/terminal/screen.ts";
+import { keySequenceFor } from "#web/terminal/keys.ts";
+import { TerminalEmulator } from "#web/terminal/screen.ts";
 
 /** Writes text to a new terminal screen one character at a time, like a slow serial line. `^` stands for ESC. */
-function after(printed: string, isSerial = true): Screen {
-  const screen = new Screen({ isSerial });
+function screenAfter(printed: string, isSerial = true): TerminalEmulator {
+  const screen = new TerminalEmulator({ isSerial });
   for (const char of printed.replaceAll("^", "\u001B")) screen.write(char);
   return screen;
 }
 
-const textOf = (screen: Screen): string[] =>
+const textOf = (screen: TerminalEmulator): string[] =>
   screen.lines().map(({ runs }) =>
     runs
       .map(({ text }) => text)
@@ -35,11 +35,11 @@ test.each([
   ["inserted and deleted rows", "a\r\nb\r\nc^[H^[M^[B^[L", ["b", "", "c"]],
   ["numbers beyond all reason", "^[99999999999@^[99999999999L^[99999999999Da", ["a"]],
 ])("a terminal shows %s", (_what, printed, expected) => {
-  expect(textOf(after(printed))).toEqual(expected);
+  expect(textOf(screenAfter(printed))).toEqual(expected);
 });
 
 test("maps colors to page styles and does not treat extended color arguments as codes", () => {
-  expect(after("^[1;31ma^[22;39;7mb^[mc^[38;5;31md^[48;2;1;7;32me").lines()[0]?.runs).toEqual([
+  expect(screenAfter("^[1;31ma^[22;39;7mb^[mc^[38;5;31md^[48;2;1;7;32me").lines()[0]?.runs).toEqual([
     { text: "a", look: "bad bold" },
     { text: "b", look: "inverse" },
     { text: "cde", look: "" },
@@ -48,12 +48,12 @@ test("maps colors to page styles and does not treat extended color arguments as 
 });
 
 test("non-serial output starts each line at column 0 and keeps only the last 1024 lines", () => {
-  const lines = textOf(after(Array.from({ length: 2000 }, (_, n) => n).join("\n"), false));
+  const lines = textOf(screenAfter(Array.from({ length: 2000 }, (_, n) => n).join("\n"), false));
   expect([lines.length, lines[0], lines.at(-1)]).toEqual([1024, "976", "1999"]);
 });
 
 test("an unterminated escape sequence does not swallow all later output", () => {
-  expect(textOf(after(`^]${"x".repeat(600)}here`)).join("")).toMatch(/here$/);
+  expect(textOf(screenAfter(`^]${"x".repeat(600)}here`)).join("")).toMatch(/here$/);
 });
 
 test.each([
@@ -74,5 +74,5 @@ test.each([
     "alt",
     "meta",
   ].map((one) => words.includes(one));
-  expect(sentFor({ key: words.at(-1) ?? "", ctrlKey, shiftKey, altKey, metaKey })).toBe(expected);
+  expect(keySequenceFor({ key: words.at(-1) ?? "", ctrlKey, shiftKey, altKey, metaKey })).toBe(expected);
 });

@@ -1,11 +1,11 @@
 import { expect, test } from "vitest";
 
-import type { LiveHost, Picture } from "#shared/contract/dashboard.ts";
+import type { LiveHost, LiveSnapshot } from "#shared/contract/dashboard.ts";
 import type { Issue } from "#shared/contract/issues.ts";
-import { verdictOf } from "#web/data/words.ts";
+import { summarizeHealth } from "#web/data/words.ts";
 
 /** Builds a dashboard cluster status with one letter per voter. Uppercase voters are dead; `a` is the leader. */
-function pictureOf(letters: string, more: Partial<Picture> = {}): Picture {
+function pictureOf(letters: string, more: Partial<LiveSnapshot> = {}): LiveSnapshot {
   const voters = letters.toLowerCase().split("");
   const hosts = voters.map(
     (name) => ({ name, liveness: letters.includes(name) ? "alive" : "dead" }) as LiveHost,
@@ -38,5 +38,5 @@ test.each([
   [pictureOf("abc", { leader: null, quorum: false }), "warn", "No host leads right now", "electing"],
   [pictureOf("abc", { issues: [warning], more: 2 }), "warn", "3 things need attention", "a leads"],
 ])("summarizes cluster health in plain language (case %#)", (picture, tone, title, text) => {
-  expect(verdictOf(picture)).toEqual({ tone, title, text: expect.stringContaining(text) });
+  expect(summarizeHealth(picture)).toEqual({ tone, title, text: expect.stringContaining(text) });
 });

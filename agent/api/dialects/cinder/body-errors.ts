@@ -1,37 +1,37 @@
 import type { FastifyError } from "fastify";
 
-import { PHRASES } from "#agent/api/openstack/phrases.ts";
+import { STATUS_MESSAGES } from "#agent/api/openstack/phrases.ts";
 import { repr, str } from "#agent/api/openstack/python.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 
-type Broken = NonNullable<FastifyError["validation"]>[number];
+type Violation = NonNullable<FastifyError["validation"]>[number];
 
 /** Rewrites a body validation error in Cinder's wording. Other errors pass through. */
 export function bodyError(error: FastifyError, body: unknown): Error {
-  const [broken] = error.validation ?? [];
-  if (broken === undefined) return error;
-  const field = broken.instancePath.slice(1);
-  const facts = { field: field === "" ? "request" : field, rule: broken.message ?? "is not valid" };
-  return new AppError("bad_request", facts, sentenceOf(broken, field, body));
+  const [violation] = error.validation ?? [];
+  if (violation === undefined) return error;
+  const field = violation.instancePath.slice(1);
+  const facts = { field: field === "" ? "request" : field, rule: violation.message ?? "is not valid" };
+  return new AppError("bad_request", facts, messageOf(violation, field, body));
 }
 
 /** Bodies are flat, so a field's path is its name. */
-function sentenceOf(broken: Broken, field: string, body: unknown): string {
-  const { keyword, params } = broken;
+function messageOf(violation: Violation, field: string, body: unknown): string {
+  const { keyword, params } = violation;
   if (keyword === "required") return `${repr(params["missingProperty"])} is a required property`;
   if (keyword === "additionalProperties") {
     return `Additional properties are not allowed (${repr(params["additionalProperty"])} was unexpected)`;
   }
-  if (field === "") return body === undefined ? PHRASES[400] : "Malformed request body";
-  return fieldSentence(field, (body as Readonly<Record<string, unknown>>)[field], ruleOf(broken));
+  if (field === "") return body === undefined ? STATUS_MESSAGES[400] : "Malformed request body";
+  return invalidFieldMessage(field, (body as Readonly<Record<string, unknown>>)[field], ruleOf(violation));
 }
 
 /** Formats Cinder's invalid-field message. `rule` follows the value, as in "is too long". */
-export function fieldSentence(field: string, value: unknown, rule: string): string {
+export function invalidFieldMessage(field: string, value: unknown, rule: string): string {
   return `Invalid input for field/attribute ${field}. Value: ${str(value)}. ${repr(value)} ${rule}`;
 }
 
-function ruleOf({ keyword, params, message }: Broken): string {
+function ruleOf({ keyword, params, message }: Violation): string {
   if (keyword === "minLength") return "is too short";
   if (keyword === "maxLength") return "is too long";
   if (keyword === "type") {

@@ -2,8 +2,8 @@ import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import type { FastifyError } from "fastify";
 import { Type } from "typebox";
 
-import { reaches } from "#agent/api/openstack/microversions.ts";
-import { PHRASES } from "#agent/api/openstack/phrases.ts";
+import { isAtLeast } from "#agent/api/openstack/microversions.ts";
+import { STATUS_MESSAGES } from "#agent/api/openstack/phrases.ts";
 import { sendError, writeContext } from "#agent/api/wire.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { type ServiceClusterView, serviceClusters } from "#shared/services/clusters.ts";
@@ -11,12 +11,12 @@ import { type ServiceClusterView, serviceClusters } from "#shared/services/clust
 import { bodyError } from "./body-errors.ts";
 import type { CinderDeps } from "./deps.ts";
 import { toCinderError } from "./errors.ts";
-import { chosenBy, type Query } from "./filters.ts";
+import { filterClusters, type Query } from "./filters.ts";
 import { findCluster } from "./find.ts";
 import { READ, READ_CLUSTERS, WRITE } from "./gates.ts";
-import { reasonOf } from "./reason.ts";
+import { parseDisabledReason } from "./reason.ts";
 import { DisableBody, EnableBody } from "./schemas.ts";
-import { HAS_CLUSTERS, versionOf } from "./service.ts";
+import { CLUSTERS_SINCE, versionOf } from "./service.ts";
 import { toDetail, toSummary } from "./translate.ts";
 
 const ClusterPath = Type.Object({ name: Type.String() });
@@ -33,19 +33,19 @@ export const clusterRoutes: FastifyPluginAsyncTypebox<CinderDeps> = async (
     sendError(request, reply, toCinderError, bodyError(error, request.body)),
   );
   app.addHook("onRequest", (request, _reply, done) => {
-    if (!reaches(versionOf(request), HAS_CLUSTERS)) throw nothingHere(request.originalUrl);
+    if (!isAtLeast(versionOf(request), CLUSTERS_SINCE)) throw pathNotFound(request.originalUrl);
     done();
   });
 
   app.get("/clusters", { config: READ_CLUSTERS }, async (request) => {
     const version = versionOf(request);
-    const chosen = chosenBy(request.query as Query, version, all());
+    const chosen = filterClusters(request.query as Query, version, all());
     return { clusters: chosen.map((cluster) => toSummary(cluster, version)) };
   });
 
   app.get("/clusters/detail", { config: READ_CLUSTERS }, async (request) => {
     const version = versionOf(request);
-    const chosen = chosenBy(request.query as Query, version, all());
+    const chosen = filterClusters(request.query as Query, version, all());
     return { clusters: chosen.map((cluster) => toDetail(cluster, version)) };
   });
 
@@ -58,7 +58,7 @@ export const clusterRoutes: FastifyPluginAsyncTypebox<CinderDeps> = async (
 
   app.put("/clusters/disable", { config: WRITE, schema: { body: DisableBody } }, async (request) => {
     const { name, binary, disabled_reason } = request.body;
-    const reason = reasonOf(disabled_reason);
+    const reason = parseDisabledReason(disabled_reason);
     const cluster = findCluster(all(), name, binary || null);
     await commands.submit({ type: "servicecluster.disable", id: cluster.id, reason }, writeContext(request));
     const changed = toSummary({ ...cluster, disabled: true }, versionOf(request));
@@ -78,6 +78,6 @@ export const clusterRoutes: FastifyPluginAsyncTypebox<CinderDeps> = async (
   });
 };
 
-export function nothingHere(url: string): AppError {
-  return new AppError("not_found", { what: url }, PHRASES[404]);
+export function pathNotFound(url: string): AppError {
+  return new AppError("not_found", { what: url }, STATUS_MESSAGES[404]);
 }

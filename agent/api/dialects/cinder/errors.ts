@@ -1,5 +1,5 @@
-import { PHRASES } from "#agent/api/openstack/phrases.ts";
-import { VersionRefused, versionText } from "#agent/api/openstack/microversions.ts";
+import { STATUS_MESSAGES } from "#agent/api/openstack/phrases.ts";
+import { MicroversionError, versionText } from "#agent/api/openstack/microversions.ts";
 import { HTTP_STATUS, type WireError } from "#agent/api/wire.ts";
 import { type AppError, isKind } from "#shared/errors/app-error.ts";
 import { classOf } from "#shared/errors/classes.ts";
@@ -22,14 +22,14 @@ const FAULTS: Readonly<Record<number, string>> = {
 const NOT_ACCEPTABLE = 406;
 
 export function toCinderError(error: AppError): WireError {
-  const isUnsupported = error instanceof VersionRefused && error.reason === "unsupported";
+  const isUnsupported = error instanceof MicroversionError && error.reason === "unsupported";
   const status = isUnsupported ? NOT_ACCEPTABLE : HTTP_STATUS[classOf(error.kind)];
   const fault = FAULTS[status] ?? "computeFault";
-  return { status, body: { [fault]: { code: status, message: sentenceOf(error) } } };
+  return { status, body: { [fault]: { code: status, message: messageOf(error) } } };
 }
 
-function sentenceOf(error: AppError): string {
-  if (error instanceof VersionRefused) return versionSentence(error);
+function messageOf(error: AppError): string {
+  if (error instanceof MicroversionError) return versionMessage(error);
   if (isKind(error, "unauthenticated")) {
     return "The name and password of a user of this cluster are required, by HTTP Basic (--os-auth-type http_basic), or a token that this cluster has given.";
   }
@@ -37,14 +37,14 @@ function sentenceOf(error: AppError): string {
   return error.message;
 }
 
-function versionSentence({ reason, wanted }: VersionRefused): string {
+function versionMessage({ reason, requested }: MicroversionError): string {
   const [min, max] = [VOLUME.min, VOLUME.max].map(versionText);
   switch (reason) {
     case "unsupported":
-      return `Version ${wanted} is not supported by the API. Minimum is ${min} and maximum is ${max}.`;
+      return `Version ${requested} is not supported by the API. Minimum is ${min} and maximum is ${max}.`;
     case "malformed":
-      return `API Version String ${wanted} is of invalid format. Must be of format MajorNum.MinorNum.`;
+      return `API Version String ${requested} is of invalid format. Must be of format MajorNum.MinorNum.`;
     case "not_named":
-      return PHRASES[400];
+      return STATUS_MESSAGES[400];
   }
 }

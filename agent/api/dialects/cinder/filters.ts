@@ -1,18 +1,18 @@
-import { type Microversion, reaches } from "#agent/api/openstack/microversions.ts";
+import { type Microversion, isAtLeast } from "#agent/api/openstack/microversions.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { ServiceClusterView } from "#shared/services/clusters.ts";
 
-import { HAS_REPLICATION } from "./service.ts";
+import { REPLICATION_SINCE } from "./service.ts";
 
-type Test = (cluster: ServiceClusterView) => boolean;
+type Predicate = (cluster: ServiceClusterView) => boolean;
 /** A parsed query string. */
 export type Query = Readonly<Record<string, string | readonly string[] | undefined>>;
 
 /** Builds a predicate from a filter value. Throws `bad_request` for an invalid value. */
-type Filter = (text: string, key: string) => Test;
+type Filter = (text: string, key: string) => Predicate;
 
 const FILTERS: Readonly<Record<string, Filter>> = {
-  name: (text) => (cluster) => isCalled(cluster, text),
+  name: (text) => (cluster) => matchesClusterName(cluster, text),
   binary: (text) => (cluster) => cluster.binary === text,
   is_up: flag((cluster) => cluster.state === "up"),
   disabled: flag((cluster) => cluster.disabled),
@@ -26,18 +26,18 @@ const REPLICATION_FILTERS: Readonly<Record<string, Filter>> = {
 };
 
 /** Applies the query's filters. The last repeated value wins; empty ones are ignored. Throws `bad_request`. */
-export function chosenBy(
+export function filterClusters(
   query: Query,
   version: Microversion,
   clusters: readonly ServiceClusterView[],
 ): readonly ServiceClusterView[] {
   const known = new Map(
-    Object.entries({ ...FILTERS, ...(reaches(version, HAS_REPLICATION) ? REPLICATION_FILTERS : {}) }),
+    Object.entries({ ...FILTERS, ...(isAtLeast(version, REPLICATION_SINCE) ? REPLICATION_FILTERS : {}) }),
   );
   const unknown = Object.keys(query).filter((key) => !known.has(key));
   if (unknown.length > 0) {
-    const sentence = `Invalid input received: Invalid filter keys: ${unknown.join(", ")}`;
-    throw refusal(unknown[0] ?? "", "is no filter", sentence);
+    const message = `Invalid input received: Invalid filter keys: ${unknown.join(", ")}`;
+    throw badFilter(unknown[0] ?? "", "is no filter", message);
   }
   const tests = Object.entries(query).flatMap(([key, value]) => {
     const text = [value].flat().at(-1) ?? "";
@@ -47,18 +47,18 @@ export function chosenBy(
 }
 
 /** Matches the full cluster name or the part before the backend (`mycluster` in `mycluster@lvm`). */
-export function isCalled({ name }: Pick<ServiceClusterView, "name">, text: string): boolean {
+export function matchesClusterName({ name }: Pick<ServiceClusterView, "name">, text: string): boolean {
   return name === text || name.startsWith(`${text}@`) || name.startsWith(`${text}#`);
 }
 
 const TRUE = new Set(["1", "t", "true", "on", "y", "yes"]);
 const FALSE = new Set(["0", "f", "false", "off", "n", "no"]);
 
-function flag(read: Test): Filter {
+function flag(read: Predicate): Filter {
   return (text, key) => {
     const word = text.trim().toLowerCase();
     if (!TRUE.has(word) && !FALSE.has(word)) {
-      throw refusal(key, "must be true or false", `Value '${text}' for '${key}' is not a boolean.`);
+      throw badFilter(key, "must be true or false", `Value '${text}' for '${key}' is not a boolean.`);
     }
     return (cluster) => read(cluster) === TRUE.has(word);
   };
@@ -68,12 +68,12 @@ function count(read: (cluster: ServiceClusterView) => number): Filter {
   return (text, key) => {
     const digits = text.trim();
     if (!/^\d{1,9}$/.test(digits)) {
-      throw refusal(key, "must be a whole number", `Value '${text}' for '${key}' is not a whole number.`);
+      throw badFilter(key, "must be a whole number", `Value '${text}' for '${key}' is not a whole number.`);
     }
     return (cluster) => read(cluster) === Number(digits);
   };
 }
 
-function refusal(field: string, rule: string, sentence: string): AppError {
-  return new AppError("bad_request", { field, rule }, sentence);
+function badFilter(field: string, rule: string, message: string): AppError {
+  return new AppError("bad_request", { field, rule }, message);
 }

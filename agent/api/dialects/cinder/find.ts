@@ -2,10 +2,10 @@ import { repr } from "#agent/api/openstack/python.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { ServiceClusterView } from "#shared/services/clusters.ts";
 
-import { isCalled } from "./filters.ts";
+import { matchesClusterName } from "./filters.ts";
 
 /** The service binary preferred when a request names none. CLI clients always send it unless overridden. */
-export const BINARY = "cinder-volume";
+export const DEFAULT_BINARY = "cinder-volume";
 
 /**
  * Resolves a name to one cluster, preferring a full match over the part before the backend. Throws `not_found`, or
@@ -16,12 +16,13 @@ export function findCluster(
   name: string,
   binary: string | null,
 ): ServiceClusterView {
-  const called = clusters.filter((cluster) => isCalled(cluster, name));
-  const ofBinary = called.filter((cluster) => cluster.binary === (binary ?? BINARY));
-  const meant = ofBinary.length === 0 && (binary ?? BINARY) === BINARY ? called : ofBinary;
-  const exact = meant.filter((cluster) => cluster.name === name);
-  const [found, ...others] = exact.length > 0 ? exact : meant;
-  if (found === undefined) throw missing(name, binary ?? BINARY, called);
+  const named = clusters.filter((cluster) => matchesClusterName(cluster, name));
+  const ofBinary = named.filter((cluster) => cluster.binary === (binary ?? DEFAULT_BINARY));
+  const candidates =
+    ofBinary.length === 0 && (binary ?? DEFAULT_BINARY) === DEFAULT_BINARY ? named : ofBinary;
+  const exact = candidates.filter((cluster) => cluster.name === name);
+  const [found, ...others] = exact.length > 0 ? exact : candidates;
+  if (found === undefined) throw missing(name, binary ?? DEFAULT_BINARY, named);
   if (others.length === 0) return found;
   const names = [found, ...others].map((one) => `${one.name} (${one.binary})`).join(", ");
   throw new AppError(
@@ -32,9 +33,9 @@ export function findCluster(
 }
 
 /** Builds the `not_found` error, with a hint if the cluster exists under another binary. */
-function missing(name: string, binary: string, called: readonly ServiceClusterView[]): AppError {
+function missing(name: string, binary: string, named: readonly ServiceClusterView[]): AppError {
   const sentence = `Cluster ${repr({ binary, name })} could not be found.`;
-  const binaries = [...new Set(called.map((one) => one.binary))].join(", ");
+  const binaries = [...new Set(named.map((one) => one.binary))].join(", ");
   return new AppError(
     "not_found",
     { what: name },

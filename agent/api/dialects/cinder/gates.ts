@@ -7,7 +7,7 @@ const dialect = "cinder";
 export const READ = { dialect, gate: READS_REGISTRY } as const satisfies FastifyContextConfig;
 export const WRITE = { dialect, gate: CHANGES_REGISTRY } as const satisfies FastifyContextConfig;
 /** Version discovery needs no credentials, because clients do it before logging in. */
-export const LOOK: FastifyContextConfig = {
+export const DISCOVERY: FastifyContextConfig = {
   dialect,
   gate: { before: "any", auth: "open", needs: "nothing" },
 };

@@ -1,10 +1,10 @@
 import type { FastifyPluginAsync } from "fastify";
 
-import { markAnswers, negotiateVersions } from "#agent/api/openstack/microversions.ts";
-import { registerErrorForm, trimBodies } from "#agent/api/wire.ts";
+import { addOpenStackHeaders, negotiateVersions } from "#agent/api/openstack/microversions.ts";
+import { registerErrorFormat, trimBodies } from "#agent/api/wire.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 
-import { clusterRoutes, nothingHere } from "./clusters.ts";
+import { clusterRoutes, pathNotFound } from "./clusters.ts";
 import type { CinderDeps } from "./deps.ts";
 import { toCinderError } from "./errors.ts";
 import { READ } from "./gates.ts";
@@ -18,8 +18,8 @@ const PREFIXES = ["/v3", "/v3/:project", "/volume/v3", "/volume/v3/:project"];
 /** The Cinder clusters API and its version discovery documents. See docs/api/cinder.md. */
 export const cinderDialect: FastifyPluginAsync<CinderDeps> = async (app, deps) => {
   trimBodies(app, { fields: ["binary", "name"] });
-  registerErrorForm(app, toCinderError, { paths: ["/v3", "/volume"], unknown: READ.gate });
-  markAnswers(app, VOLUME, ["x-openstack-request-id", "x-compute-request-id"]);
+  registerErrorFormat(app, toCinderError, { paths: ["/v3", "/volume"], unknown: READ.gate });
+  addOpenStackHeaders(app, VOLUME, ["x-openstack-request-id", "x-compute-request-id"]);
   await app.register(versionRoutes, deps);
   await app.register(async (api) => {
     negotiateVersions(api, VOLUME);
@@ -30,7 +30,7 @@ export const cinderDialect: FastifyPluginAsync<CinderDeps> = async (app, deps) =
     // Cinder never returns 405: an unsupported method is a 404.
     for (const path of ["/v3/*", "/volume/*"]) {
       api.all(path, { config: READ }, async ({ originalUrl }) => {
-        throw nothingHere(originalUrl);
+        throw pathNotFound(originalUrl);
       });
     }
     for (const path of ["/volume/clusters", "/volume/clusters/*"]) {

@@ -11,9 +11,9 @@ export const VOLUME: Service = {
 };
 
 /** Microversions that introduced clusters, replication fields and backend states. */
-export const HAS_CLUSTERS: Microversion = { major: 3, minor: 7 };
-export const HAS_REPLICATION: Microversion = { major: 3, minor: 26 };
-export const HAS_BACKEND_STATES: Microversion = { major: 3, minor: 49 };
+export const CLUSTERS_SINCE: Microversion = { major: 3, minor: 7 };
+export const REPLICATION_SINCE: Microversion = { major: 3, minor: 26 };
+export const BACKEND_STATES_SINCE: Microversion = { major: 3, minor: 49 };
 
 export function versionOf({ microversion }: FastifyRequest): Microversion {
   return microversion ?? VOLUME.min;

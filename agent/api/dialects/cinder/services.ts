@@ -1,18 +1,18 @@
 import type { FastifyPluginAsync } from "fastify";
 
-import { reaches, type Microversion } from "#agent/api/openstack/microversions.ts";
+import { isAtLeast, type Microversion } from "#agent/api/openstack/microversions.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { groupOf } from "#shared/registry/queries/groups.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { type ServiceClusterView, serviceClusters } from "#shared/services/clusters.ts";
-import { keyOf } from "#shared/services/in-use.ts";
+import { serviceClusterKey } from "#shared/services/in-use.ts";
 import { hostServices, type HostService } from "#shared/services/services.ts";
 
 import type { CinderDeps } from "./deps.ts";
-import { isCalled, type Query } from "./filters.ts";
-import { BINARY } from "./find.ts";
+import { matchesClusterName, type Query } from "./filters.ts";
+import { DEFAULT_BINARY } from "./find.ts";
 import { READ_CLUSTERS, WRITE } from "./gates.ts";
-import { HAS_BACKEND_STATES, HAS_CLUSTERS, versionOf } from "./service.ts";
+import { BACKEND_STATES_SINCE, CLUSTERS_SINCE, versionOf } from "./service.ts";
 import { toTime } from "./translate.ts";
 
 /** Lists individual services, to show which host of a cluster is down (Block Storage API v3, "Services"). */
@@ -22,20 +22,20 @@ export const serviceRoutes: FastifyPluginAsync<CinderDeps> = async (app, { queri
     const now = clock.now();
     const clusters = new Map(
       serviceClusters(registry, membership, now).map((one) => [
-        keyOf({ cluster: one.name, binary: one.binary }),
+        serviceClusterKey({ cluster: one.name, binary: one.binary }),
         one,
       ]),
     );
     const query = request.query as Query;
-    const asked = (key: string): string => [query[key] ?? ""].flat().at(-1) ?? "";
-    const [host, binary] = [asked("host"), asked("binary")];
+    const queryParam = (key: string): string => [query[key] ?? ""].flat().at(-1) ?? "";
+    const [host, binary] = [queryParam("host"), queryParam("binary")];
     const services = hostServices(registry, membership, now)
-      .filter((service) => host === "" || isCalled({ name: nameOf(service) }, host))
+      .filter((service) => host === "" || matchesClusterName({ name: nameOf(service) }, host))
       .filter((service) => binary === "" || service.binary === binary)
       .map((service) => ({
         host: nameOf(service),
         zone: zoneOf(registry, service),
-        ...toService(service, clusters.get(keyOf(service)), versionOf(request)),
+        ...toService(service, clusters.get(serviceClusterKey(service)), versionOf(request)),
       }));
     return { services };
   });
@@ -61,21 +61,21 @@ function toService(
   owner: ServiceClusterView | undefined,
   version: Microversion,
 ) {
-  const isOut = disabled || owner?.disabled === true;
+  const isDisabled = disabled || owner?.disabled === true;
   const state = up ? "up" : "down";
   return {
     binary,
-    status: isOut ? "disabled" : "enabled",
+    status: isDisabled ? "disabled" : "enabled",
     state,
     updated_at: lastHeartbeat === null ? null : toTime(lastHeartbeat),
-    disabled_reason: isOut ? (owner?.disabledReason ?? null) : null,
-    ...(reaches(version, HAS_CLUSTERS) ? { cluster } : {}),
-    ...(binary === BINARY
+    disabled_reason: isDisabled ? (owner?.disabledReason ?? null) : null,
+    ...(isAtLeast(version, CLUSTERS_SINCE) ? { cluster } : {}),
+    ...(binary === DEFAULT_BINARY
       ? {
           replication_status: owner?.replicationStatus ?? null,
           active_backend_id: owner?.activeBackendId ?? null,
           frozen: owner?.frozen ?? false,
-          ...(reaches(version, HAS_BACKEND_STATES) ? { backend_state: state } : {}),
+          ...(isAtLeast(version, BACKEND_STATES_SINCE) ? { backend_state: state } : {}),
         }
       : {}),
   };

@@ -1,8 +1,8 @@
-import { type Microversion, reaches } from "#agent/api/openstack/microversions.ts";
+import { type Microversion, isAtLeast } from "#agent/api/openstack/microversions.ts";
 import { type EpochMs, isoMilliseconds } from "#shared/lib/time.ts";
 import type { ServiceClusterView } from "#shared/services/clusters.ts";
 
-import { HAS_REPLICATION } from "./service.ts";
+import { REPLICATION_SINCE } from "./service.ts";
 
 /** Cluster fields in list, enable and disable responses. */
 export interface ClusterSummary {
@@ -33,7 +33,7 @@ export function toSummary(cluster: ServiceClusterView, version: Microversion): C
     binary,
     state,
     status: disabled ? "disabled" : "enabled",
-    ...(reaches(version, HAS_REPLICATION) ? { replication_status: replicationStatus } : {}),
+    ...(isAtLeast(version, REPLICATION_SINCE) ? { replication_status: replicationStatus } : {}),
   };
 }
 
@@ -47,7 +47,7 @@ export function toDetail(cluster: ServiceClusterView, version: Microversion): Cl
     created_at: toTime(cluster.createdAt),
     updated_at: toTime(cluster.updatedAt),
     disabled_reason: cluster.disabledReason,
-    ...(reaches(version, HAS_REPLICATION) ? { frozen, active_backend_id: activeBackendId } : {}),
+    ...(isAtLeast(version, REPLICATION_SINCE) ? { frozen, active_backend_id: activeBackendId } : {}),
   };
 }
 

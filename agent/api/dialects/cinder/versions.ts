@@ -4,7 +4,7 @@ import { baseUrl } from "#agent/api/openstack/links.ts";
 import { versionText } from "#agent/api/openstack/microversions.ts";
 
 import type { CinderDeps } from "./deps.ts";
-import { LOOK } from "./gates.ts";
+import { DISCOVERY } from "./gates.ts";
 import { VOLUME } from "./service.ts";
 
 const MULTIPLE_CHOICES = 300;
@@ -21,14 +21,14 @@ export const versionRoutes: FastifyPluginAsync<Omit<CinderDeps, "commands">> = a
     request.microversion = VOLUME.max;
     return { versions: [describe(`${baseUrl(request, queries.agent)}${path}`)] };
   };
-  app.get("/volume", { config: LOOK }, async (request, reply) => {
+  app.get("/volume", { config: DISCOVERY }, async (request, reply) => {
     // A client that requested `/` gets links without the `/volume` prefix.
     const path = request.originalUrl.startsWith("/volume") ? "/volume/v3/" : "/v3/";
     return reply.code(MULTIPLE_CHOICES).send(documentAt(request, path));
   });
-  app.get("/volume/v3", { config: LOOK }, async (request) => documentAt(request, "/volume/v3/"));
+  app.get("/volume/v3", { config: DISCOVERY }, async (request) => documentAt(request, "/volume/v3/"));
   // Both volume and Identity clients request `/v3`; each reads its own key of the response.
-  app.get("/v3", { config: LOOK }, async (request) => {
+  app.get("/v3", { config: DISCOVERY }, async (request) => {
     const own = documentAt(request, "/v3/");
     return identity ? { ...own, version: identityAt(`${baseUrl(request, queries.agent)}/v3/`) } : own;
   });

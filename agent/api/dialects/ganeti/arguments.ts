@@ -3,25 +3,25 @@ import type { FastifyRequest } from "fastify";
 import { badRequest } from "./errors.ts";
 
 /** Returns all values of a query parameter, in order. */
-export function textsIn({ query }: FastifyRequest, name: string): readonly string[] {
+export function queryValues({ query }: FastifyRequest, name: string): readonly string[] {
   const value = (query as Readonly<Record<string, string | readonly string[] | undefined>>)[name];
   if (value === undefined) return [];
   return typeof value === "string" ? [value] : value;
 }
 
 /** Returns a query parameter, or undefined if it is missing or empty (as from an unfilled template). */
-export function textIn(request: FastifyRequest, name: string): string | undefined {
-  const [value] = textsIn(request, name);
+export function queryValue(request: FastifyRequest, name: string): string | undefined {
+  const [value] = queryValues(request, name);
   return value === "" ? undefined : value;
 }
 
-export function partsOf(text: string): readonly string[] {
+export function splitCommaList(text: string): readonly string[] {
   return text.split(",").map((part) => part.trim());
 }
 
 /** Parses a boolean query parameter as Ganeti does: any integer is valid, words are rejected. */
-export function flagIn(request: FastifyRequest, name: string): boolean {
-  const text = textIn(request, name) ?? "0";
+export function queryFlag(request: FastifyRequest, name: string): boolean {
+  const text = queryValue(request, name) ?? "0";
   if (!/^\s*[+-]?\d+\s*$/.test(text)) throw badRequest(name, `Invalid value for the '${name}' parameter`);
   return Number(text) !== 0;
 }

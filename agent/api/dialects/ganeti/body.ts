@@ -5,7 +5,7 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { HTTP_BODY_BYTES_MAX } from "#shared/lib/limits.ts";
 
 /** Parses the JSON body of a GET, which the server skips; undefined if empty. Throws `bad_request` or `too_large`. */
-export async function bodyOfRead({ raw }: FastifyRequest): Promise<unknown> {
+export async function readGetBody({ raw }: FastifyRequest): Promise<unknown> {
   const chunks: Buffer[] = [];
   let size = 0;
   for await (const chunk of raw) {

@@ -3,18 +3,18 @@ import type { FastifyPluginAsync } from "fastify";
 import type { Jobs, Queries } from "#agent/api/ports.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 
-import { isAsShown } from "./as-shown.ts";
+import { isUnchanged } from "./as-shown.ts";
 import { badRequest } from "./errors.ts";
 import { WRITE } from "./gates.ts";
 import { toInfo } from "./info.ts";
-import { CLUSTER_ONLY_THERE } from "./opcodes.ts";
-import { parametersOf, type Parameters } from "./parameters.ts";
-import { ipolicyIn, ndparamsIn } from "./policy.ts";
+import { GANETI_ONLY_CLUSTER_PARAMS } from "./opcodes.ts";
+import { parseOpcodeParams, type OpcodeParams } from "./parameters.ts";
+import { mergeIpolicy, mergeNdparams } from "./policy.ts";
 import { serve } from "./serve.ts";
 import { submit } from "./submit.ts";
 
 /** Time allowed for all hosts to verify their registry replicas. */
-const CHECK_MS_MAX = 60_000;
+const CHECK_TIMEOUT_MS = 60_000;
 
 export const clusterRoutes: FastifyPluginAsync<{ queries: Queries; jobs: Jobs }> = async (
   app,
@@ -23,13 +23,13 @@ export const clusterRoutes: FastifyPluginAsync<{ queries: Queries; jobs: Jobs }>
   // The registry replicates automatically, so redistributing only verifies each host's replica.
   serve(app, { method: "PUT", url: "/2/redistribute-config", config: WRITE }, (request) => {
     const name = "OP_CLUSTER_REDIST_CONF";
-    const params = parametersOf(name, request.body, {});
+    const params = parseOpcodeParams(name, request.body, {});
     const { registry, agent, membership } = queries;
-    const answering = [...registry.members.values()].filter(
+    const reachable = [...registry.members.values()].filter(
       ({ peer, status }) => status === "active" && (peer === agent.peer || membership.isAlive(peer)),
     );
-    const tasks = answering.map(({ peer }) => ({ peer, params: {} }));
-    const step = { do: "hosts" as const, work: "registry.check", timeout_ms: CHECK_MS_MAX, tasks };
+    const tasks = reachable.map(({ peer }) => ({ peer, params: {} }));
+    const step = { do: "hosts" as const, work: "registry.check", timeout_ms: CHECK_TIMEOUT_MS, tasks };
     return submit(jobs, request, { name, params, steps: [step], result: null });
   });
 
@@ -39,19 +39,19 @@ export const clusterRoutes: FastifyPluginAsync<{ queries: Queries; jobs: Jobs }>
       const text = "The parameter compression_tools cannot be set via RAPI";
       throw new AppError("forbidden", { needs: "set compression_tools" }, text);
     }
-    const params = parametersOf(name, request.body, {});
-    const shown = toInfo(queries) as Parameters;
-    const foreign = CLUSTER_ONLY_THERE.find(
-      (key) => params[key] !== undefined && !isAsShown(params[key], shown[key]),
+    const params = parseOpcodeParams(name, request.body, {});
+    const current = toInfo(queries) as OpcodeParams;
+    const unsupported = GANETI_ONLY_CLUSTER_PARAMS.find(
+      (key) => params[key] !== undefined && !isUnchanged(params[key], current[key]),
     );
-    if (foreign !== undefined)
+    if (unsupported !== undefined)
       throw badRequest(
-        foreign,
-        `'${foreign}' means nothing here; candidate_pool_size, ipolicy and ndparams can be set`,
+        unsupported,
+        `'${unsupported}' means nothing here; candidate_pool_size, ipolicy and ndparams can be set`,
       );
     const { cluster } = queries.registry;
-    const policy = ipolicyIn(params, cluster?.instancePolicy);
-    const host = ndparamsIn(params, cluster?.hostParameters);
+    const policy = mergeIpolicy(params, cluster?.instancePolicy);
+    const host = mergeNdparams(params, cluster?.hostParameters);
     const size = params["candidate_pool_size"] as number | undefined;
     const command = {
       type: "cluster.configure",

@@ -1,15 +1,15 @@
-import { heardFrom, type Scene } from "#shared/instances/scene.ts";
+import { liveReportOf, type ClusterView } from "#shared/instances/scene.ts";
 import { isRunning, type InstanceView } from "#shared/instances/views.ts";
 import { INSTANCE_KINDS } from "#shared/model/instances.ts";
 
 import { HYPERVISORS } from "./hypervisors.ts";
 
 /** The account that can read every instance's output. */
-const USER = "root";
-const LINES = "200";
+const SSH_USER = "root";
+const TAIL_LINES = "200";
 
 /** Describes how Ganeti clients reach an instance's console over SSH; null if it is not running. */
-export function consoleOf(scene: Scene, { instance, host, report }: InstanceView) {
+export function consoleOf(clusterView: ClusterView, { instance, host, report }: InstanceView) {
   if (host === null || isRunning({ report }) !== true) return null;
   const { name, uuid, kind } = instance;
   if (INSTANCE_KINDS[kind].isGuest)
@@ -17,13 +17,13 @@ export function consoleOf(scene: Scene, { instance, host, report }: InstanceView
       instance: name,
       kind: "ssh",
       host: host.addr,
-      user: USER,
+      user: SSH_USER,
       command: ["muster", "instances", "console", uuid],
     };
-  const output = heardFrom(scene, host.peer)?.instances?.output;
-  if (INSTANCE_KINDS[kind].prints && output !== undefined) {
-    const command = ["tail", "-n", LINES, "-F", `${output}/${uuid}/output.log`];
-    return { instance: name, kind: "ssh", host: host.addr, user: USER, command };
+  const output = liveReportOf(clusterView, host.peer)?.instances?.output;
+  if (INSTANCE_KINDS[kind].hasOutput && output !== undefined) {
+    const command = ["tail", "-n", TAIL_LINES, "-F", `${output}/${uuid}/output.log`];
+    return { instance: name, kind: "ssh", host: host.addr, user: SSH_USER, command };
   }
   const message = `Console not available for ${HYPERVISORS[kind]} hypervisor`;
   return { instance: name, kind: "msg", message };

@@ -1,8 +1,8 @@
-import { HTTP_STATUS, NOT_JSON, type Asked, type WireError } from "#agent/api/wire.ts";
+import { HTTP_STATUS, NOT_JSON, type RequestLine, type WireError } from "#agent/api/wire.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import { classOf } from "#shared/errors/classes.ts";
 
-import { escaped, toText } from "./text.ts";
+import { escapeHtml, toPythonJson } from "./text.ts";
 
 const REALM = "Ganeti Remote API";
 
@@ -37,15 +37,15 @@ export function unsupportedMedia(): AppError {
 const MEDIA = "Content-Type";
 
 /** Formats an error as `{"code": 404, "message": "Not Found", "explain": "…"}`. */
-export function toGanetiError(error: AppError, asked: Asked): WireError {
+export function toGanetiError(error: AppError, request: RequestLine): WireError {
   const status = statusOf(error);
   const [phrase, explain] = STATUSES[status] ?? [String(status), ""];
-  const message = escaped(messageOf(error, asked) ?? phrase);
+  const message = escapeHtml(messageOf(error, request) ?? phrase);
   const headers = {
     "content-type": "application/json",
     ...(status === 401 ? { "www-authenticate": `Basic realm="${REALM}"` } : {}),
   };
-  return { status, body: toText({ code: status, message, explain }), headers };
+  return { status, body: toPythonJson({ code: status, message, explain }), headers };
 }
 
 function statusOf(error: AppError): number {
@@ -55,7 +55,7 @@ function statusOf(error: AppError): number {
 }
 
 /** Returns the error message, or null where Ganeti sends only the status phrase. */
-function messageOf(error: AppError, { method, path }: Asked): string | null {
+function messageOf(error: AppError, { method, path }: RequestLine): string | null {
   if (isKind(error, "method_not_allowed")) return `Method ${method} is unsupported for path ${path}`;
   if (isKind(error, "unauthenticated") || isKind(error, "not_found") || isKind(error, "instance_not_found"))
     return null;

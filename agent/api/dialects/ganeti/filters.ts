@@ -11,10 +11,10 @@ import { JOBS_RUNNING_MAX } from "#shared/registry/limits.ts";
 import { filtersInOrder } from "#shared/registry/queries/job-filters.ts";
 import type { JobFilter } from "#shared/registry/records/job-filter.ts";
 
-import { flagIn } from "./arguments.ts";
+import { queryFlag } from "./arguments.ts";
 import { badRequest } from "./errors.ts";
 import { READ_FILTERS, WRITE } from "./gates.ts";
-import { wrongType, type Parameters } from "./parameters.ts";
+import { wrongType, type OpcodeParams } from "./parameters.ts";
 import { serve } from "./serve.ts";
 
 const UUID = /^[\da-f]{8}(?:-[\da-f]{4}){3}-[\da-f]{12}$/;
@@ -27,7 +27,7 @@ const ReasonEntry = Type.Tuple([
 ]);
 
 /** Fields of a job filter rule. `reason_trail` is an alias of `reason`. */
-export const FIELDS = {
+export const FILTER_FIELDS = {
   priority: Type.Integer({ minimum: 0 }),
   predicates: Type.Array(Predicate, { maxItems: 16 }),
   action: Type.Union([
@@ -37,7 +37,7 @@ export const FIELDS = {
   reason: Type.Array(ReasonEntry, { maxItems: 16 }),
   reason_trail: Type.Array(ReasonEntry, { maxItems: 16 }),
 };
-type Wish = Partial<Static<ReturnType<typeof Type.Object<typeof FIELDS>>>>;
+type FilterBody = Partial<Static<ReturnType<typeof Type.Object<typeof FILTER_FIELDS>>>>;
 
 /** Job filter routes. Filter changes do not run as jobs, so a filter cannot block its own removal. */
 export const filterRoutes: FastifyPluginAsync<{ queries: Queries; commands: Commands }> = async (
@@ -46,13 +46,16 @@ export const filterRoutes: FastifyPluginAsync<{ queries: Queries; commands: Comm
 ) => {
   const url = "/2/filters/:filter";
   const set = async (request: FastifyRequest, uuid: string): Promise<string> => {
-    await commands.submit({ type: "job_filter.set", uuid, ...wishIn(request.body) }, writeContext(request));
+    await commands.submit(
+      { type: "job_filter.set", uuid, ...parseFilterBody(request.body) },
+      writeContext(request),
+    );
     return uuid;
   };
 
   serve(app, { method: "GET", url: "/2/filters", config: READ_FILTERS }, (request) => {
     const filters = filtersInOrder(queries.registry);
-    if (flagIn(request, "bulk")) return filters.map(toFilter);
+    if (queryFlag(request, "bulk")) return filters.map(toFilter);
     return filters.map(({ uuid }) => ({ uuid, uri: `/2/filters/${uuid}` }));
   });
   serve(app, { method: "GET", url, config: READ_FILTERS }, (request) => {
@@ -78,7 +81,7 @@ export function toFilter({ watermark, priority, predicates, action, most, reason
   return {
     watermark,
     priority,
-    predicates: predicates.map(({ of, is }) => [of, spelt(is)]),
+    predicates: predicates.map(({ of, is }) => [of, normalizeOperators(is)]),
     action: action === "limit" ? ["RATE_LIMIT", most] : action.toUpperCase(),
     reason_trail: reason.map(({ source, text, at }) => [source, text, at * 1_000_000]),
     uuid,
@@ -86,22 +89,24 @@ export function toFilter({ watermark, priority, predicates, action, most, reason
 }
 
 /** Rewrites the operator `=` as `==`, as Ganeti does in responses. */
-function spelt(filter: unknown): unknown {
+function normalizeOperators(filter: unknown): unknown {
   if (!Array.isArray(filter)) return filter;
   const [operator, ...rest] = filter as readonly unknown[];
-  return [operator === "=" ? "==" : operator, ...rest.map(spelt)];
+  return [operator === "=" ? "==" : operator, ...rest.map(normalizeOperators)];
 }
 
-function wishIn(body: unknown) {
+function parseFilterBody(body: unknown) {
   if (typeof body !== "object" || body === null || Array.isArray(body)) throw wrongType(body, "dict");
-  for (const [key, value] of Object.entries(body as Parameters)) {
-    const schema = Object.hasOwn(FIELDS, key) ? FIELDS[key as keyof typeof FIELDS] : undefined;
+  for (const [key, value] of Object.entries(body as OpcodeParams)) {
+    const schema = Object.hasOwn(FILTER_FIELDS, key)
+      ? FILTER_FIELDS[key as keyof typeof FILTER_FIELDS]
+      : undefined;
     if (schema === undefined)
       throw badRequest(key, `Invalid body parameters: filter rule doesn't support the parameter '${key}'`);
     if (!Value.Check(schema, value))
       throw badRequest(key, `Invalid body parameters: '${key}' has no value that it can have`);
   }
-  const { priority = 0, predicates = [], action = "CONTINUE", reason, reason_trail } = body as Wish;
+  const { priority = 0, predicates = [], action = "CONTINUE", reason, reason_trail } = body as FilterBody;
   if (predicates.some(([, filter]) => isMalformed(filter)))
     throw badRequest("predicates", "Unknown filter operand or pattern");
   const [name, most] = typeof action === "string" ? [action, undefined] : action;

@@ -1,9 +1,15 @@
-import { CHANGES_CLUSTER, CHANGES_REGISTRY, READS_REGISTRY, type Gate, type Shown } from "#agent/api/gate.ts";
+import {
+  CHANGES_CLUSTER,
+  CHANGES_REGISTRY,
+  READS_REGISTRY,
+  type Gate,
+  type ResponseSource,
+} from "#agent/api/gate.ts";
 
 interface RouteConfig {
   readonly dialect: "ganeti";
   readonly gate: Gate;
-  readonly shows?: Shown;
+  readonly shows?: ResponseSource;
 }
 
 /** For routes that expose no cluster data. */
@@ -13,7 +19,7 @@ export const READ_ALWAYS: RouteConfig = {
 };
 export const READ: RouteConfig = { dialect: "ganeti", gate: READS_REGISTRY };
 /** For routes that require Ganeti's `read` or `write` user option. */
-export const ASK: RouteConfig = { dialect: "ganeti", gate: { ...READS_REGISTRY, auth: "ask" } };
+export const READ_PRIVILEGED: RouteConfig = { dialect: "ganeti", gate: { ...READS_REGISTRY, auth: "ask" } };
 export const WRITE: RouteConfig = { dialect: "ganeti", gate: CHANGES_REGISTRY };
 /** For writes that may need the leader before they are committed. */
 export const WRITE_CLUSTER: RouteConfig = { dialect: "ganeti", gate: CHANGES_CLUSTER };
@@ -27,7 +33,7 @@ export const ADD_NODE: RouteConfig = {
   gate: { before: "any", auth: "once_member", needs: "nothing", callers: "bootstrap", lasting: true },
 };
 
-const shows = (shown: Shown): RouteConfig => ({ ...READ, shows: shown });
+const shows = (shown: ResponseSource): RouteConfig => ({ ...READ, shows: shown });
 
 export const READ_GROUPS = shows({ topics: ["groups", "members", "cluster"] });
 export const READ_NETWORKS = shows({ topics: ["networks", "groups", "cluster"] });

@@ -1,32 +1,32 @@
 import type { FastifyPluginAsync, FastifyRequest } from "fastify";
 
-import type { KeptAnswers } from "#agent/api/kept-answers.ts";
+import type { ResponseCache } from "#agent/api/kept-answers.ts";
 import type { Jobs, Queries } from "#agent/api/ports.ts";
 import { allGroups } from "#shared/registry/queries/groups.ts";
 import type { NodeGroup } from "#shared/registry/records/group.ts";
 
-import { flagIn } from "./arguments.ts";
-import { isAsShown } from "./as-shown.ts";
+import { queryFlag } from "./arguments.ts";
+import { isUnchanged } from "./as-shown.ts";
 import { badRequest } from "./errors.ts";
 import { READ_GROUPS, WRITE } from "./gates.ts";
 import { DISK_PARAMETERS, toGroups } from "./group-view.ts";
-import { demandGroup, demandName, findGroup, findNode } from "./names.ts";
-import { parametersOf, type Parameters } from "./parameters.ts";
-import { ipolicyIn, ndparamsIn } from "./policy.ts";
+import { requireGroup, requireName, findGroup, findNode } from "./names.ts";
+import { parseOpcodeParams, type OpcodeParams } from "./parameters.ts";
+import { mergeIpolicy, mergeNdparams } from "./policy.ts";
 import { serve } from "./serve.ts";
 import { submit } from "./submit.ts";
-import { changeTags } from "./tags.ts";
+import { registerTagWrites } from "./tags.ts";
 
 interface Deps {
   readonly queries: Queries;
   readonly jobs: Jobs;
-  readonly answers: KeptAnswers;
+  readonly responses: ResponseCache;
 }
 
 /** Node group routes. Errors of a well-formed request are reported in its job. */
-export const groupRoutes: FastifyPluginAsync<Deps> = async (app, { queries, jobs, answers }) => {
+export const groupRoutes: FastifyPluginAsync<Deps> = async (app, { queries, jobs, responses }) => {
   const url = "/2/groups/:group";
-  const known = (request: FastifyRequest): NodeGroup => demandGroup(queries, nameIn(request));
+  const existing = (request: FastifyRequest): NodeGroup => requireGroup(queries, nameIn(request));
   /** Falls back to the given name for an unknown group, so that the job's error names it. */
   const idOf = (request: FastifyRequest): string => {
     const name = nameIn(request);
@@ -35,16 +35,16 @@ export const groupRoutes: FastifyPluginAsync<Deps> = async (app, { queries, jobs
 
   serve(app, { method: "GET", url: "/2/groups", config: READ_GROUPS }, (request) => {
     const groups = allGroups(queries.registry);
-    if (flagIn(request, "bulk")) return answers.text("groups", () => toGroups(queries, groups));
+    if (queryFlag(request, "bulk")) return responses.text("groups", () => toGroups(queries, groups));
     return groups.map(({ name }) => ({ name, uri: `/2/groups/${name}` }));
   });
   serve(
     app,
     { method: "GET", url, config: READ_GROUPS },
-    (request) => toGroups(queries, [known(request)])[0],
+    (request) => toGroups(queries, [existing(request)])[0],
   );
-  serve(app, { method: "GET", url: `${url}/tags`, config: READ_GROUPS }, (request) => known(request).tags);
-  changeTags(app, jobs, `${url}/tags`, (request) => ({
+  serve(app, { method: "GET", url: `${url}/tags`, config: READ_GROUPS }, (request) => existing(request).tags);
+  registerTagWrites(app, jobs, `${url}/tags`, (request) => ({
     kind: "nodegroup",
     of: "group",
     name: nameIn(request),
@@ -53,10 +53,10 @@ export const groupRoutes: FastifyPluginAsync<Deps> = async (app, { queries, jobs
 
   serve(app, { method: "POST", url: "/2/groups", config: WRITE }, (request) => {
     const name = "OP_GROUP_ADD";
-    const params = parametersOf(name, request.body, {});
+    const params = parseOpcodeParams(name, request.body, {});
     const uuid = crypto.randomUUID();
-    const command = { type: "group.create", uuid, name: demandName("group", params["group_name"]) } as const;
-    const commands = [{ ...command, ...detailsIn(params) }];
+    const command = { type: "group.create", uuid, name: requireName("group", params["group_name"]) } as const;
+    const commands = [{ ...command, ...parseGroupSettings(params) }];
     return submit(jobs, request, { name, params, commands, result: null });
   });
 
@@ -68,16 +68,16 @@ export const groupRoutes: FastifyPluginAsync<Deps> = async (app, { queries, jobs
 
   serve(app, { method: "PUT", url: `${url}/rename`, config: WRITE }, (request) => {
     const name = "OP_GROUP_RENAME";
-    const params = parametersOf(name, request.body, { group_name: nameIn(request) });
-    const newName = demandName("group", params["new_name"]);
+    const params = parseOpcodeParams(name, request.body, { group_name: nameIn(request) });
+    const newName = requireName("group", params["new_name"]);
     const commands = [{ type: "group.update", uuid: idOf(request), name: newName } as const];
     return submit(jobs, request, { name, params, commands, result: newName });
   });
 
   serve(app, { method: "PUT", url: `${url}/modify`, config: WRITE }, (request) => {
     const name = "OP_GROUP_SET_PARAMS";
-    const params = parametersOf(name, request.body, { group_name: nameIn(request) });
-    const details = detailsIn(params, findGroup(queries, nameIn(request)));
+    const params = parseOpcodeParams(name, request.body, { group_name: nameIn(request) });
+    const details = parseGroupSettings(params, findGroup(queries, nameIn(request)));
     if (Object.keys(details).length === 0)
       throw badRequest("body", "Please pass at least one modification: alloc_policy, ipolicy or ndparams");
     const commands = [{ type: "group.update", uuid: idOf(request), ...details } as const];
@@ -86,7 +86,7 @@ export const groupRoutes: FastifyPluginAsync<Deps> = async (app, { queries, jobs
 
   serve(app, { method: "PUT", url: `${url}/assign-nodes`, config: WRITE }, (request) => {
     const name = "OP_GROUP_ASSIGN_NODES";
-    const params = parametersOf(name, request.body, { group_name: nameIn(request) });
+    const params = parseOpcodeParams(name, request.body, { group_name: nameIn(request) });
     const members = (params["nodes"] as string[]).map((node) => findNode(queries, node)?.peer ?? node);
     const commands = [{ type: "group.assign", uuid: idOf(request), members } as const];
     return submit(jobs, request, { name, params, commands, result: null });
@@ -97,12 +97,12 @@ function nameIn({ params }: FastifyRequest): string {
   return (params as { readonly group: string }).group;
 }
 
-function detailsIn(params: Parameters, before?: NodeGroup) {
+function parseGroupSettings(params: OpcodeParams, before?: NodeGroup) {
   for (const only of ["diskparams", "hv_state", "disk_state"])
-    if (!isAsShown(params[only] ?? {}, only === "diskparams" ? DISK_PARAMETERS : {}))
+    if (!isUnchanged(params[only] ?? {}, only === "diskparams" ? DISK_PARAMETERS : {}))
       throw badRequest(only, `'${only}' means nothing here: there are no such disks or hypervisors`);
-  const policy = ipolicyIn(params, before?.instancePolicy);
-  const host = ndparamsIn(params, before?.hostParameters);
+  const policy = mergeIpolicy(params, before?.instancePolicy);
+  const host = mergeNdparams(params, before?.hostParameters);
   const alloc = params["alloc_policy"] as NodeGroup["allocPolicy"] | undefined;
   return {
     ...(alloc === undefined ? {} : { alloc_policy: alloc }),

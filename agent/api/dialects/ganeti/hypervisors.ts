@@ -1,8 +1,8 @@
 import type { Queries } from "#agent/api/ports.ts";
-import { heardFrom } from "#shared/instances/scene.ts";
+import { liveReportOf } from "#shared/instances/scene.ts";
 import {
-  meantParameter,
-  parameterFault,
+  normalizeParameter,
+  parameterError,
   parametersOf,
   typedParameters,
 } from "#shared/model/hypervisor-parameters.ts";
@@ -18,18 +18,18 @@ export const HYPERVISORS = {
 } as const satisfies Record<InstanceKind, string>;
 
 /** Maps the name of each OS that some host can run to its instance kind. */
-export function systemsNow(
+export function availableSystems(
   queries: Pick<Queries, "registry" | "membership">,
 ): ReadonlyMap<string, InstanceKind> {
   const found = [...queries.registry.members.keys()].flatMap(
-    (peer) => heardFrom(queries, peer)?.instances?.systems ?? [],
+    (peer) => liveReportOf(queries, peer)?.instances?.systems ?? [],
   );
   return new Map(found.map(({ name, kind }) => [name, kind]));
 }
 
 /** Returns the hypervisors that at least one host supports, or `fake` if there are none. */
-export function hypervisorsNow(queries: Pick<Queries, "registry" | "membership">): readonly string[] {
-  const kinds = new Set(systemsNow(queries).values());
+export function availableHypervisors(queries: Pick<Queries, "registry" | "membership">): readonly string[] {
+  const kinds = new Set(availableSystems(queries).values());
   const known = [...kinds].map((kind) => HYPERVISORS[kind]).sort();
   return known.length === 0 ? [HYPERVISORS.fake] : known;
 }
@@ -40,14 +40,14 @@ export function hvparamsOf({ kind, hvparams }: Pick<Instance, "kind" | "hvparams
 }
 
 /** Normalizes `hvparams` for storage, or returns a validation error message. */
-export function hvparamsIn(
+export function parseHvparams(
   kind: InstanceKind,
   given: Readonly<Record<string, string>>,
 ): Record<string, string> | string {
-  const meant = Object.fromEntries(
-    Object.entries(given).map(([name, text]) => [name, meantParameter(name, text)]),
+  const normalized = Object.fromEntries(
+    Object.entries(given).map(([name, text]) => [name, normalizeParameter(name, text)]),
   );
-  const [first] = Object.keys(meant);
+  const [first] = Object.keys(normalized);
   if (!INSTANCE_KINDS[kind].isMachine && first !== undefined) return `Unknown parameter '${first}'`;
-  return parameterFault(meant) ?? meant;
+  return parameterError(normalized) ?? normalized;
 }

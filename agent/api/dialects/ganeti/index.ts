@@ -1,16 +1,16 @@
 import type { FastifyPluginAsync } from "fastify";
 
 import type { Commands, Jobs, Queries } from "#agent/api/ports.ts";
-import { registerErrorForm, trimBodies } from "#agent/api/wire.ts";
+import { registerErrorFormat, trimBodies } from "#agent/api/wire.ts";
 
-import { keptAnswers } from "./answers.ts";
+import { createResponseCache } from "./answers.ts";
 import { clusterRoutes } from "./cluster.ts";
 import { toGanetiError } from "./errors.ts";
 import { filterRoutes } from "./filters.ts";
 import { groupRoutes } from "./groups.ts";
 import { infoRoutes } from "./info.ts";
-import { instanceCopyRoutes } from "./instance-copies.ts";
-import { instanceOrderRoutes } from "./instance-orders.ts";
+import { instanceExportRoutes } from "./instance-copies.ts";
+import { instanceOperationRoutes } from "./instance-orders.ts";
 import { instanceRoutes } from "./instances.ts";
 import { jobRoutes } from "./jobs.ts";
 import { networkRoutes } from "./networks.ts";
@@ -20,12 +20,12 @@ import { nodeMoveRoutes } from "./node-moves.ts";
 import { nodeRoutes } from "./nodes.ts";
 import { queryRoutes } from "./query.ts";
 import { rootRoutes } from "./root.ts";
-import { refuseOtherMedia } from "./serve.ts";
+import { requireJsonContentType } from "./serve.ts";
 import { storageRoutes } from "./storage.ts";
 import { tagRoutes } from "./tags.ts";
 
 /** Body fields that hold names or addresses; surrounding whitespace is trimmed. */
-const NAMES = [
+const TRIMMED_FIELDS = [
   "address",
   "bridge",
   "destination",
@@ -58,23 +58,23 @@ export const ganetiDialect: FastifyPluginAsync<{
   queries: Queries;
   jobs: Jobs;
 }> = async (app, { commands, queries, jobs }) => {
-  trimBodies(app, { fields: NAMES, whole: ["hvparams", "osparams"] });
-  registerErrorForm(app, toGanetiError, { paths: ["/2", "/version"], loginFirst: true });
-  refuseOtherMedia(app);
-  const answers = keptAnswers(queries);
+  trimBodies(app, { fields: TRIMMED_FIELDS, whole: ["hvparams", "osparams"] });
+  registerErrorFormat(app, toGanetiError, { paths: ["/2", "/version"], loginFirst: true });
+  requireJsonContentType(app);
+  const responses = createResponseCache(queries);
   await app.register(rootRoutes);
   await app.register(infoRoutes, { queries });
   await app.register(clusterRoutes, { queries, jobs });
-  await app.register(nodeRoutes, { queries, jobs, answers });
+  await app.register(nodeRoutes, { queries, jobs, responses });
   await app.register(nodeChangeRoutes, { queries, commands, jobs });
   await app.register(nodeMoveRoutes, { queries, jobs });
   await app.register(nodeMembershipRoutes, { queries, commands, jobs });
   await app.register(storageRoutes, { queries, jobs });
-  await app.register(groupRoutes, { queries, jobs, answers });
-  await app.register(instanceRoutes, { queries, jobs, answers });
-  await app.register(instanceOrderRoutes, { queries, jobs });
-  await app.register(instanceCopyRoutes, { queries, jobs });
-  await app.register(networkRoutes, { queries, jobs, answers });
+  await app.register(groupRoutes, { queries, jobs, responses });
+  await app.register(instanceRoutes, { queries, jobs, responses });
+  await app.register(instanceOperationRoutes, { queries, jobs });
+  await app.register(instanceExportRoutes, { queries, jobs });
+  await app.register(networkRoutes, { queries, jobs, responses });
   await app.register(filterRoutes, { queries, commands });
   await app.register(tagRoutes, { queries, jobs });
   await app.register(jobRoutes, { queries, jobs });

@@ -9,18 +9,18 @@ import { versionOf } from "#shared/registry/versions.ts";
 
 import { READ_INFO } from "./gates.ts";
 import { DISK_PARAMETERS } from "./group-view.ts";
-import { hvparamsOf, HYPERVISORS, hypervisorsNow } from "./hypervisors.ts";
+import { hvparamsOf, HYPERVISORS, availableHypervisors } from "./hypervisors.ts";
 import { toNdparams } from "./node-view.ts";
 import { serve } from "./serve.ts";
 import { toSeconds } from "./text.ts";
 
 /** The emulated Ganeti release; clients adapt their behaviour to it. */
-const GANETI = "3.0.2";
+const GANETI_RELEASE = "3.0.2";
 /** Ganeti's configuration and protocol version. */
 const GANETI_VERSION = 3_000_000;
 
 /** Maps Node's CPU architecture names to Python's. */
-const MACHINES: Readonly<Record<string, string>> = { x64: "x86_64", arm64: "aarch64", ia32: "i686" };
+const ARCHITECTURES: Readonly<Record<string, string>> = { x64: "x86_64", arm64: "aarch64", ia32: "i686" };
 
 /** The name of Ganeti's own allocator, for clients that send it back. Any name is accepted. */
 const ALLOCATOR = "hail";
@@ -35,7 +35,7 @@ const INSTANCE_DEFAULTS = {
 };
 
 /** Ganeti 3.0 cluster fields that have no Muster equivalent, with placeholder values. */
-const EMPTY = {
+const UNSUPPORTED_FIELDS = {
   os_hvp: {},
   osparams: {},
   use_external_mip_script: false,
@@ -77,16 +77,16 @@ export function toInfo(queries: Queries) {
   const { leader } = queries.status();
   const { architecture } = inventory.current().static.cpu;
   const policy = policyOf(registry);
-  const hypervisors = hypervisorsNow(queries);
+  const hypervisors = availableHypervisors(queries);
   const kinds = InstanceKind.enum.filter((kind) => hypervisors.includes(HYPERVISORS[kind]));
   return {
-    software_version: GANETI,
+    software_version: GANETI_RELEASE,
     protocol_version: GANETI_VERSION,
     config_version: GANETI_VERSION,
     os_api_version: 20,
     export_version: 0,
     vcs_version: `muster ${agent.softwareVersion}`,
-    architecture: ["64bits", MACHINES[architecture] ?? architecture],
+    architecture: ["64bits", ARCHITECTURES[architecture] ?? architecture],
     name: cluster.name,
     // Always a string: some clients otherwise fail to parse the whole response.
     master: leader === null ? "" : nameOf(registry, leader),
@@ -112,6 +112,6 @@ export function toInfo(queries: Queries) {
     tags: cluster.tags ?? [],
     primary_ip_version: 4,
     enabled_disk_templates: policy["disk-templates"],
-    ...EMPTY,
+    ...UNSUPPORTED_FIELDS,
   };
 }

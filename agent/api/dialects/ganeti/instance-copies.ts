@@ -1,24 +1,24 @@
 import type { FastifyPluginAsync } from "fastify";
 
 import type { Jobs, Queries } from "#agent/api/ports.ts";
-import { ordered } from "#shared/instances/orders.ts";
+import { planOnLeader } from "#shared/instances/orders.ts";
 import { prepareInstance, sendInstance } from "#shared/instances/remote.ts";
 import { deleteInstance, exportInstance } from "#shared/instances/work.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 
-import { textIn } from "./arguments.ts";
-import { marked, orderServer, type Order } from "./instance-order.ts";
-import { placeIn } from "./instance-wish.ts";
+import { queryValue } from "./arguments.ts";
+import { wrongAdminState, operationRegistrar, type InstanceOperation } from "./instance-order.ts";
+import { parsePlacement } from "./instance-wish.ts";
 import { findNode } from "./names.ts";
-import type { Parameters } from "./parameters.ts";
+import type { OpcodeParams } from "./parameters.ts";
 import { wrongInput } from "./sentences.ts";
 
 /** Routes that export an instance to a node or another cluster, and that recreate lost disks. */
-export const instanceCopyRoutes: FastifyPluginAsync<{ queries: Queries; jobs: Jobs }> = async (
+export const instanceExportRoutes: FastifyPluginAsync<{ queries: Queries; jobs: Jobs }> = async (
   app,
   { queries, jobs },
 ) => {
-  const serveOrder = orderServer(app, { queries, jobs });
+  const serveOrder = operationRegistrar(app, { queries, jobs });
 
   // An export within the cluster needs no preparation.
   serveOrder({
@@ -26,7 +26,7 @@ export const instanceCopyRoutes: FastifyPluginAsync<{ queries: Queries; jobs: Jo
     path: "prepare-export",
     opcode: "OP_BACKUP_PREPARE",
     fixed: (request) => {
-      const mode = textIn(request, "mode");
+      const mode = queryValue(request, "mode");
       return mode === undefined ? {} : { mode };
     },
     order: (instance, { mode }) =>
@@ -45,23 +45,23 @@ export const instanceCopyRoutes: FastifyPluginAsync<{ queries: Queries; jobs: Jo
     path: "recreate-disks",
     opcode: "OP_INSTANCE_RECREATE_DISKS",
     order: (instance, params) => {
-      const places = placesIn(instance, params["disks"]);
+      const places = parseDiskIndexes(instance, params["disks"]);
       if ("fails" in places) return { steps: [places.fails] };
       const nodes = params["nodes"] as readonly string[] | undefined;
       if (nodes !== undefined && nodes.length !== 1)
         return { steps: [wrongInput("Exactly one node is needed: no other has a copy of the disks")] };
-      const place = placeIn(queries, nodes === undefined ? {} : { target_node: nodes[0] });
+      const place = parsePlacement(queries, nodes === undefined ? {} : { target_node: nodes[0] });
       if ("fails" in place) return { steps: [place.fails] };
       const where = params["iallocator"] === undefined ? place : { ...place, elsewhere: true };
-      return ordered({ what: "remake_disks", instance: instance.uuid, where, ...places });
+      return planOnLeader({ what: "remake_disks", instance: instance.uuid, where, ...places });
     },
   });
 };
 
-function exportOrder(queries: Queries, instance: Instance, params: Parameters): Order {
+function exportOrder(queries: Queries, instance: Instance, params: OpcodeParams): InstanceOperation {
   const { target_node: target, mode, shutdown, remove_instance: remove } = params;
   // The disks must not change during an export, so the instance has to be shut down.
-  if (shutdown === false && instance.wanted === "up") return { steps: [marked(instance, "export")] };
+  if (shutdown === false && instance.wanted === "up") return { steps: [wrongAdminState(instance, "export")] };
   const result = [true, instance.disks.map(() => true)];
   if (mode === "remote") return { ...remoteOrder(queries, instance, params), result };
   if (typeof target !== "string") return { steps: [wrongInput("A copy within the cluster needs one node")] };
@@ -74,22 +74,22 @@ function exportOrder(queries: Queries, instance: Instance, params: Parameters): 
 }
 
 /** Exports to the disk endpoints that the destination cluster's import job announced. */
-function remoteOrder(queries: Queries, instance: Instance, params: Parameters): Order {
+function remoteOrder(queries: Queries, instance: Instance, params: OpcodeParams): InstanceOperation {
   const { name, disks } = instance;
   const { target_node: target, x509_key_name: key, destination_x509_ca: certificate } = params;
   if (key === undefined) return { steps: [wrongInput("Missing X509 key name for encryption")] };
   if (certificate === undefined) return { steps: [wrongInput("Missing destination X509 CA")] };
   const places = Array.isArray(target) ? (target as readonly unknown[]) : [];
   if (places.length !== disks.length) {
-    const told = `Received destination information for ${places.length} disks`;
-    return { steps: [wrongInput(`${told}, but instance ${name} has ${disks.length} disks`)] };
+    const received = `Received destination information for ${places.length} disks`;
+    return { steps: [wrongInput(`${received}, but instance ${name} has ${disks.length} disks`)] };
   }
   const to = { disks: places, key, certificate: certificate as string };
   return sendInstance(queries, instance, to, { leaves: params["remove_instance"] === true });
 }
 
 /** Parses disk indexes: `[0, 1]`, or `[[0, {…}]]` with sizes, which are ignored. */
-function placesIn({ disks }: Instance, given: unknown) {
+function parseDiskIndexes({ disks }: Instance, given: unknown) {
   const all = (given ?? []) as readonly unknown[];
   const places = all.map((one) => Number(Array.isArray(one) ? one[0] : one));
   const wrong = places.find((place) => disks[place] === undefined);

@@ -2,7 +2,7 @@ import { Type } from "typebox";
 
 import { INSTANCE_DISKS_MAX, INSTANCE_GRACE_S_MAX, INSTANCE_NICS_MAX } from "#shared/registry/limits.ts";
 
-import { Anything, Flag, Text, Texts, type Opcode } from "./opcode.ts";
+import { AnyObject, Flag, Text, Texts, type Opcode } from "./opcode.ts";
 
 const Seconds = Type.Integer({ minimum: 0, maximum: INSTANCE_GRACE_S_MAX });
 /** A number of MiB, or a string with a unit; see `sizeIn`. */
@@ -31,11 +31,11 @@ const changes = (max: number) =>
       Type.Tuple([
         Type.Enum(["add", "modify", "remove", "attach", "detach"]),
         Type.Union([Type.Integer(), Text]),
-        Anything,
+        AnyObject,
       ]),
       Type.Tuple([
         Type.Union([Type.Enum(["add", "remove", "attach", "detach"]), Type.Integer({ minimum: 0 })]),
-        Anything,
+        AnyObject,
       ]),
     ]),
     { maxItems: 2 * max },
@@ -45,16 +45,16 @@ const CREATE: Opcode = {
   takes: {
     instance_name: Text,
     mode: Type.Enum(["create", "import", "remote-import"]),
-    disks: Type.Array(Anything, { maxItems: INSTANCE_DISKS_MAX }),
-    nics: Type.Array(Anything, { maxItems: INSTANCE_NICS_MAX }),
+    disks: Type.Array(AnyObject, { maxItems: INSTANCE_DISKS_MAX }),
+    nics: Type.Array(AnyObject, { maxItems: INSTANCE_NICS_MAX }),
     disk_template: Template,
     os_type: Text,
     hypervisor: Hypervisor,
-    beparams: Anything,
-    hvparams: Anything,
-    osparams: Anything,
-    osparams_private: Anything,
-    osparams_secret: Anything,
+    beparams: AnyObject,
+    hvparams: AnyObject,
+    osparams: AnyObject,
+    osparams_private: AnyObject,
+    osparams_secret: AnyObject,
     pnode: Text,
     pnode_uuid: Text,
     snode: Text,
@@ -101,11 +101,11 @@ const MODIFY: Opcode = {
     ignore_ipolicy: Flag,
     nics: changes(INSTANCE_NICS_MAX),
     disks: changes(INSTANCE_DISKS_MAX),
-    beparams: Anything,
+    beparams: AnyObject,
     runtime_mem: Size,
-    hvparams: Anything,
+    hvparams: AnyObject,
     disk_template: Template,
-    ext_params: Anything,
+    ext_params: AnyObject,
     file_driver: Text,
     file_storage_dir: Text,
     pnode: Text,
@@ -114,8 +114,8 @@ const MODIFY: Opcode = {
     remote_node_uuid: Text,
     iallocator: Text,
     os_name: Text,
-    osparams: Anything,
-    osparams_private: Anything,
+    osparams: AnyObject,
+    osparams_private: AnyObject,
     wait_for_sync: Flag,
     offline: Flag,
     conflicts_check: Flag,
@@ -130,7 +130,7 @@ export const INSTANCE_OPCODES = {
   OP_INSTANCE_CREATE: CREATE,
   OP_INSTANCE_MULTI_ALLOC: {
     takes: {
-      instances: Type.Array(Anything, { maxItems: 1024 }),
+      instances: Type.Array(AnyObject, { maxItems: 1024 }),
       iallocator: Text,
       opportunistic_locking: Flag,
     },
@@ -140,8 +140,8 @@ export const INSTANCE_OPCODES = {
     takes: {
       force: Flag,
       ignore_offline_nodes: Flag,
-      hvparams: Anything,
-      beparams: Anything,
+      hvparams: AnyObject,
+      beparams: AnyObject,
       startup_paused: Flag,
     },
   },

@@ -2,9 +2,9 @@ import type { FastifyPluginAsync, FastifyRequest } from "fastify";
 
 import type { Jobs, Queries } from "#agent/api/ports.ts";
 import { canMigrate, type MigrationMode } from "#shared/instances/moves.ts";
-import { ordered, wishesOf } from "#shared/instances/orders.ts";
-import type { Replacement } from "#shared/instances/replacing.ts";
-import type { InstanceWork } from "#shared/instances/steps.ts";
+import { planOnLeader, constraintsOf } from "#shared/instances/orders.ts";
+import type { ReplaceDisksMode } from "#shared/instances/replacing.ts";
+import type { InstancePlan } from "#shared/instances/steps.ts";
 import {
   changeInstance,
   growDisk,
@@ -14,25 +14,25 @@ import {
   startInstance,
   stopInstance,
 } from "#shared/instances/work.ts";
-import { sizeIn } from "#shared/lib/sizes.ts";
+import { parseSizeMib } from "#shared/lib/sizes.ts";
 import { DISK_TEMPLATES, INSTANCE_KINDS } from "#shared/model/instances.ts";
-import { placeOf } from "#shared/registry/queries/instances.ts";
+import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 
-import { flagIn, textIn, textsIn } from "./arguments.ts";
+import { queryFlag, queryValue, queryValues } from "./arguments.ts";
 import { badRequest } from "./errors.ts";
 import { WRITE } from "./gates.ts";
-import { changesOf, mergedParams } from "./instance-changes.ts";
-import { marked, orderServer, type Order } from "./instance-order.ts";
-import { migrationModeIn, placeIn } from "./instance-wish.ts";
-import { findInstance, instanceNameIn, notKnown } from "./instances.ts";
-import { demandName } from "./names.ts";
+import { parseInstanceChanges, mergedParams } from "./instance-changes.ts";
+import { wrongAdminState, operationRegistrar, type InstanceOperation } from "./instance-order.ts";
+import { parseMigrationMode, parsePlacement } from "./instance-wish.ts";
+import { findInstance, instanceNameIn, instanceNotFound } from "./instances.ts";
+import { requireName } from "./names.ts";
 import type { OpcodeName } from "./opcodes.ts";
-import { typeNameOf, type Parameters } from "./parameters.ts";
+import { pythonTypeName, type OpcodeParams } from "./parameters.ts";
 import { wrongInput, wrongState } from "./sentences.ts";
 import { serve } from "./serve.ts";
-import { submit, type Work } from "./submit.ts";
+import { submit, type OpcodeWork } from "./submit.ts";
 
 interface Deps {
   readonly queries: Queries;
@@ -40,15 +40,18 @@ interface Deps {
 }
 
 /** Operations on existing instances. Errors of a well-formed request are reported in its job. */
-export const instanceOrderRoutes: FastifyPluginAsync<Deps> = async (app, { queries, jobs }) => {
+export const instanceOperationRoutes: FastifyPluginAsync<Deps> = async (app, { queries, jobs }) => {
   const base = "/2/instances/:instance";
-  const serveOrder = orderServer(app, { queries, jobs });
+  const serveOrder = operationRegistrar(app, { queries, jobs });
 
   serveOrder({
     method: "PUT",
     path: "startup",
     opcode: "OP_INSTANCE_STARTUP",
-    fixed: (request) => ({ force: flagIn(request, "force"), no_remember: flagIn(request, "no_remember") }),
+    fixed: (request) => ({
+      force: queryFlag(request, "force"),
+      no_remember: queryFlag(request, "no_remember"),
+    }),
     order: (instance) => startInstance(queries, instance),
   });
 
@@ -56,9 +59,9 @@ export const instanceOrderRoutes: FastifyPluginAsync<Deps> = async (app, { queri
     method: "PUT",
     path: "shutdown",
     opcode: "OP_INSTANCE_SHUTDOWN",
-    fixed: (request) => ({ no_remember: flagIn(request, "no_remember") }),
+    fixed: (request) => ({ no_remember: queryFlag(request, "no_remember") }),
     order: (instance, { timeout }) => {
-      if (instance.wanted === "offline") return { steps: [marked(instance, "shutdown")] };
+      if (instance.wanted === "offline") return { steps: [wrongAdminState(instance, "shutdown")] };
       return stopInstance(queries, instance, timeout === undefined ? {} : { graceS: Number(timeout) });
     },
   });
@@ -69,12 +72,12 @@ export const instanceOrderRoutes: FastifyPluginAsync<Deps> = async (app, { queri
     path: "reboot",
     opcode: "OP_INSTANCE_REBOOT",
     fixed: (request) => {
-      const type = textIn(request, "type");
+      const type = queryValue(request, "type");
       return {
         ...(type === undefined ? {} : { reboot_type: type }),
-        ...(textIn(request, "ignore_secondaries") === undefined
+        ...(queryValue(request, "ignore_secondaries") === undefined
           ? {}
-          : { ignore_secondaries: flagIn(request, "ignore_secondaries") }),
+          : { ignore_secondaries: queryFlag(request, "ignore_secondaries") }),
       };
     },
     order: (instance, { shutdown_timeout: graceS }) =>
@@ -88,7 +91,7 @@ export const instanceOrderRoutes: FastifyPluginAsync<Deps> = async (app, { queri
     path: "rename",
     opcode: "OP_INSTANCE_RENAME",
     order: (instance, params) => {
-      const name = demandName("instance", params["new_name"]);
+      const name = requireName("instance", params["new_name"]);
       return { ...renameInstance(queries, instance, name), result: name };
     },
   });
@@ -98,9 +101,9 @@ export const instanceOrderRoutes: FastifyPluginAsync<Deps> = async (app, { queri
     path: "modify",
     opcode: "OP_INSTANCE_SET_PARAMS",
     order: (instance, params) => {
-      const wanted = changesOf(queries, instance, params);
-      if ("fails" in wanted) return { steps: [wanted.fails] };
-      const { changes, told } = wanted;
+      const desired = parseInstanceChanges(queries, instance, params);
+      if ("fails" in desired) return { steps: [desired.fails] };
+      const { changes, summary } = desired;
       const offline = params["offline"] as boolean | undefined;
       const works = [
         ...(Object.keys(changes).length === 0 ? [] : [changeInstance(queries, instance, changes)]),
@@ -108,7 +111,7 @@ export const instanceOrderRoutes: FastifyPluginAsync<Deps> = async (app, { queri
       ];
       if (works.length === 0) return { steps: [wrongInput("No changes submitted")] };
       const state = offline === undefined ? [] : [["admin_state", offline ? "offline" : "down"]];
-      return { ...together(works), result: [...told, ...state] };
+      return { ...combineWork(works), result: [...summary, ...state] };
     },
   });
 
@@ -116,17 +119,17 @@ export const instanceOrderRoutes: FastifyPluginAsync<Deps> = async (app, { queri
     method: "POST",
     path: "disk/:disk/grow",
     opcode: "OP_INSTANCE_GROW_DISK",
-    fixed: (request) => ({ disk: diskIn(request) }),
+    fixed: (request) => ({ disk: parseDiskIndex(request) }),
     order: (instance, { amount, absolute, disk }) => {
-      const more = sizeIn(amount);
+      const more = parseSizeMib(amount);
       if (more === null) throw badRequest("amount", `'${String(amount)}' is no size`);
-      const place = Number(disk);
-      const known = instance.disks[place];
+      const index = Number(disk);
+      const known = instance.disks[index];
       if (known === undefined) {
         const there = instance.disks.length === 0 ? "none" : `disks 0 to ${instance.disks.length - 1}`;
-        return { steps: [wrongInput(`Invalid disk index: ${place} (instance has ${there})`)] };
+        return { steps: [wrongInput(`Invalid disk index: ${index} (instance has ${there})`)] };
       }
-      return growDisk(queries, instance, place, absolute === true ? more : known.size + more);
+      return growDisk(queries, instance, index, absolute === true ? more : known.size + more);
     },
   });
 
@@ -136,52 +139,55 @@ export const instanceOrderRoutes: FastifyPluginAsync<Deps> = async (app, { queri
     path: "activate-disks",
     opcode: "OP_INSTANCE_ACTIVATE_DISKS",
     fixed: (request) =>
-      textIn(request, "ignore_size") === undefined ? {} : { ignore_size: flagIn(request, "ignore_size") },
+      queryValue(request, "ignore_size") === undefined
+        ? {}
+        : { ignore_size: queryFlag(request, "ignore_size") },
     order: (instance) => {
-      const node = nameOf(queries.registry, placeOf(instance) ?? "");
-      return { result: instance.disks.map((_disk, place) => [node, `disk/${place}`, null]) };
+      const node = nameOf(queries.registry, assignedHostOf(instance) ?? "");
+      return { result: instance.disks.map((_disk, index) => [node, `disk/${index}`, null]) };
     },
   });
   serveOrder({
     method: "PUT",
     path: "deactivate-disks",
     opcode: "OP_INSTANCE_DEACTIVATE_DISKS",
-    fixed: (request) => (textIn(request, "force") === undefined ? {} : { force: flagIn(request, "force") }),
+    fixed: (request) =>
+      queryValue(request, "force") === undefined ? {} : { force: queryFlag(request, "force") },
     order: (instance, { force }) =>
       instance.wanted === "up" && force !== true
-        ? { steps: [marked(instance, "shutdown disks")] }
+        ? { steps: [wrongAdminState(instance, "shutdown disks")] }
         : { result: null },
   });
   serveOrder({
     method: "POST",
     path: "replace-disks",
     opcode: "OP_INSTANCE_REPLACE_DISKS",
-    fixed: replacementIn,
+    fixed: parseReplaceDisksQuery,
     order: (instance, params) => {
-      const sentence = "The instance has a strange layout, expected one secondary but found 0";
+      const message = "The instance has a strange layout, expected one secondary but found 0";
       if (!DISK_TEMPLATES[instance.diskTemplate].isMirrored)
-        return { steps: [wrongState(`replace the disks of ${instance.name}`, sentence)] };
-      const mode = String(params["mode"]).replace("replace_", "") as Replacement;
+        return { steps: [wrongState(`replace the disks of ${instance.name}`, message)] };
+      const mode = String(params["mode"]).replace("replace_", "") as ReplaceDisksMode;
       if (mode !== "new_secondary" && (params["remote_node"] ?? params["iallocator"]) !== undefined) {
         const only = "The iallocator and new node options can only be used when changing the secondary node";
         return { steps: [wrongInput(only)] };
       }
-      const where = placeIn(queries, params);
+      const where = parsePlacement(queries, params);
       if ("fails" in where) return { steps: [where.fails] };
-      return ordered({ what: "replace_disks", instance: instance.uuid, where, mode });
+      return planOnLeader({ what: "replace_disks", instance: instance.uuid, where, mode });
     },
   });
 
-  const move = (instance: Instance, params: Parameters, migration?: MigrationMode): Order => {
+  const move = (instance: Instance, params: OpcodeParams, migration?: MigrationMode): InstanceOperation => {
     if (params["cleanup"] === true) return { result: null };
-    const where = placeIn(queries, params);
+    const where = parsePlacement(queries, params);
     if ("fails" in where) return { steps: [where.fails] };
-    const at = placeOf(instance);
-    if (at !== null && wishesOf(queries, where).among?.has(at) === true) {
-      const sentence = `Cannot migrate instance ${instance.name} to its primary (${nameOf(queries.registry, at)})`;
-      return { steps: [wrongState(`move ${instance.name}`, sentence)] };
+    const at = assignedHostOf(instance);
+    if (at !== null && constraintsOf(queries, where).among?.has(at) === true) {
+      const message = `Cannot migrate instance ${instance.name} to its primary (${nameOf(queries.registry, at)})`;
+      return { steps: [wrongState(`move ${instance.name}`, message)] };
     }
-    return ordered({
+    return planOnLeader({
       what: "move_instance",
       instance: instance.uuid,
       where,
@@ -199,12 +205,12 @@ export const instanceOrderRoutes: FastifyPluginAsync<Deps> = async (app, { queri
     path: "migrate",
     opcode: "OP_INSTANCE_MIGRATE",
     order: (instance, params) => {
-      if (canMigrate(queries, instance)) return move(instance, params, migrationModeIn(params));
+      if (canMigrate(queries, instance)) return move(instance, params, parseMigrationMode(params));
       // A VM migration is expected to preserve memory, so a restart instead needs `allow_failover`.
       const isDown = instance.wanted !== "up" || INSTANCE_KINDS[instance.kind].isMachine;
       if (isDown && params["allow_failover"] !== true) {
-        const sentence = `Can't migrate, please use failover: Instance ${instance.name} is not running`;
-        return { steps: [wrongState(`move ${instance.name}`, sentence)] };
+        const message = `Can't migrate, please use failover: Instance ${instance.name} is not running`;
+        return { steps: [wrongState(`move ${instance.name}`, message)] };
       }
       const work = move(instance, params);
       return {
@@ -216,22 +222,26 @@ export const instanceOrderRoutes: FastifyPluginAsync<Deps> = async (app, { queri
 
   // A reinstall is one job: shutdown, reinstall and optionally startup.
   serve(app, { method: "POST", url: `${base}/reinstall`, config: WRITE }, (request) => {
-    const asked = instanceNameIn(request);
-    const { os, start, osparams } = reinstallationIn(request);
+    const instanceName = instanceNameIn(request);
+    const { os, start, osparams } = parseReinstall(request);
     const instance = findInstance(queries, request);
-    const params = { instance_name: asked };
-    const told = { ...params, ...(os === undefined ? {} : { os_type: os }), osparams };
-    const part = (name: OpcodeName, given: Parameters, order: (one: Instance) => InstanceWork): Work => ({
+    const params = { instance_name: instanceName };
+    const summary = { ...params, ...(os === undefined ? {} : { os_type: os }), osparams };
+    const part = (
+      name: OpcodeName,
+      given: OpcodeParams,
+      order: (one: Instance) => InstancePlan,
+    ): OpcodeWork => ({
       name,
       params: given,
-      ...(instance === undefined ? { steps: [notKnown(asked)] } : order(instance)),
+      ...(instance === undefined ? { steps: [instanceNotFound(instanceName)] } : order(instance)),
       result: null,
     });
     return submit(
       jobs,
       request,
       part("OP_INSTANCE_SHUTDOWN", params, (one) => stopInstance(queries, one)),
-      part("OP_INSTANCE_REINSTALL", told, (one) => {
+      part("OP_INSTANCE_REINSTALL", summary, (one) => {
         const system = os === undefined ? {} : { system: os };
         return reinstallInstance(queries, one, { ...system, params: mergedParams(one, osparams) });
       }),
@@ -240,7 +250,7 @@ export const instanceOrderRoutes: FastifyPluginAsync<Deps> = async (app, { queri
   });
 };
 
-function together(works: readonly InstanceWork[]): Pick<InstanceWork, "steps" | "locks" | "log"> {
+function combineWork(works: readonly InstancePlan[]): Pick<InstancePlan, "steps" | "locks" | "log"> {
   return {
     steps: works.flatMap(({ steps }) => steps),
     locks: works.flatMap(({ locks }) => locks),
@@ -248,22 +258,22 @@ function together(works: readonly InstanceWork[]): Pick<InstanceWork, "steps" | 
   };
 }
 
-function diskIn({ params }: FastifyRequest): number {
+function parseDiskIndex({ params }: FastifyRequest): number {
   const { disk } = params as { readonly disk: string };
   if (!/^\d{1,2}$/.test(disk)) throw badRequest("disk", `'${disk}' is no place of a disk`);
   return Number(disk);
 }
 
 /** Reads replace-disks parameters from the query, as documented in 2010 and still sent by clients. */
-function replacementIn(request: FastifyRequest): Parameters {
-  const disks = textsIn(request, "disks").flatMap((text) => text.split(","));
+function parseReplaceDisksQuery(request: FastifyRequest): OpcodeParams {
+  const disks = queryValues(request, "disks").flatMap((text) => text.split(","));
   const wrong = disks.find((text) => !/^\s*\d+\s*$/.test(text));
   if (wrong !== undefined)
     throw badRequest(
       "disks",
       `Invalid disk index passed: invalid literal for int() with base 10: '${wrong}'`,
     );
-  const texts = ["mode", "remote_node", "iallocator"].map((key) => [key, textIn(request, key)] as const);
+  const texts = ["mode", "remote_node", "iallocator"].map((key) => [key, queryValue(request, key)] as const);
   return {
     ...Object.fromEntries(texts.filter(([, value]) => value !== undefined)),
     ...(disks.length === 0 ? {} : { disks: disks.map(Number) }),
@@ -271,17 +281,17 @@ function replacementIn(request: FastifyRequest): Parameters {
 }
 
 /** Reads reinstall parameters from the body or the legacy query form. Throws `bad_request` if both are used. */
-function reinstallationIn(request: FastifyRequest) {
-  const os = textIn(request, "os");
-  const isOld = os !== undefined || textIn(request, "nostartup") !== undefined;
-  const body = (request.body ?? {}) as Parameters;
-  if (Object.keys(body).length === 0) return { os, start: !flagIn(request, "nostartup"), osparams: {} };
+function parseReinstall(request: FastifyRequest) {
+  const os = queryValue(request, "os");
+  const isOld = os !== undefined || queryValue(request, "nostartup") !== undefined;
+  const body = (request.body ?? {}) as OpcodeParams;
+  if (Object.keys(body).length === 0) return { os, start: !queryFlag(request, "nostartup"), osparams: {} };
   if (isOld) throw badRequest("body", "Can't combine query and body parameters");
   const { os: system, start = true, osparams = {} } = body;
   const wrong = (key: string, value: unknown, type: string): Error =>
-    badRequest(key, `'${key}' parameter: Type is '${typeNameOf(value)}', but '${type}' is expected`);
+    badRequest(key, `'${key}' parameter: Type is '${pythonTypeName(value)}', but '${type}' is expected`);
   if (system !== undefined && system !== null && typeof system !== "string") throw wrong("os", system, "str");
   if (typeof start !== "boolean") throw wrong("start", start, "bool");
   if (typeof osparams !== "object" || osparams === null) throw wrong("osparams", osparams, "dict");
-  return { os: system ?? undefined, start, osparams: osparams as Parameters };
+  return { os: system ?? undefined, start, osparams: osparams as OpcodeParams };
 }

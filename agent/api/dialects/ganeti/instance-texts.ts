@@ -3,21 +3,21 @@ import { instanceViews, type InstanceView } from "#shared/instances/views.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 
 import { toInstance } from "./instance-view.ts";
-import { toPart } from "./text.ts";
+import { toPythonJsonFragment } from "./text.ts";
 
 /** Instances serialized before yielding to the event loop. */
-const AT_ONCE = 256;
+const BATCH_SIZE = 256;
 
-interface Made {
+interface CacheEntry {
   /** The inputs of the cached text other than the instance record. */
-  readonly of: string;
+  readonly fingerprint: string;
   readonly text: string;
 }
 
 /** Caches each instance's JSON until it changes: there may be thousands of instances, and few change. */
-export class InstanceTexts {
+export class InstanceJsonCache {
   readonly #queries: Pick<Queries, "registry" | "membership">;
-  readonly #made = new WeakMap<Instance, Made>();
+  readonly #entries = new WeakMap<Instance, CacheEntry>();
   readonly #showsSecrets: boolean;
 
   constructor(queries: Pick<Queries, "registry" | "membership">, showsSecrets: boolean) {
@@ -27,30 +27,33 @@ export class InstanceTexts {
 
   /** Fills missing cache entries, yielding to other requests between batches. */
   async prepare(): Promise<void> {
-    let made = 0;
+    let built = 0;
     for (const view of instanceViews(this.#queries)) {
-      const before = this.#made.get(view.instance);
-      if (this.#textOf(view) === before) continue;
-      made += 1;
-      if (made % AT_ONCE === 0) await new Promise((resolve) => setImmediate(resolve));
+      const before = this.#entries.get(view.instance);
+      if (this.#entryOf(view) === before) continue;
+      built += 1;
+      if (built % BATCH_SIZE === 0) await new Promise((resolve) => setImmediate(resolve));
     }
   }
 
   /** Returns a JSON array of all instances, sorted by name. */
   all(): Buffer {
-    const texts = instanceViews(this.#queries).map((view) => this.#textOf(view).text);
+    const texts = instanceViews(this.#queries).map((view) => this.#entryOf(view).text);
     return Buffer.from(`[${texts.join(", ")}]\n`, "latin1");
   }
 
-  #textOf(view: InstanceView): Made {
+  #entryOf(view: InstanceView): CacheEntry {
     const { instance, host, status, report } = view;
     const { networks, groups } = this.#queries.registry.topicVersions;
     const nets = instance.nics.some(({ network }) => network !== null) ? [networks, groups, host?.group] : [];
-    const of = [status, host?.name, report?.state, report?.memory, report?.vcpus, ...nets].join(" ");
-    const known = this.#made.get(instance);
-    if (known?.of === of) return known;
-    const made = { of, text: toPart(toInstance(this.#queries, view, this.#showsSecrets)) };
-    this.#made.set(instance, made);
-    return made;
+    const fingerprint = [status, host?.name, report?.state, report?.memory, report?.vcpus, ...nets].join(" ");
+    const cached = this.#entries.get(instance);
+    if (cached?.fingerprint === fingerprint) return cached;
+    const built = {
+      fingerprint,
+      text: toPythonJsonFragment(toInstance(this.#queries, view, this.#showsSecrets)),
+    };
+    this.#entries.set(instance, built);
+    return built;
   }
 }

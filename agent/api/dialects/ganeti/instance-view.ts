@@ -1,7 +1,7 @@
 import type { Queries } from "#agent/api/ports.ts";
-import { connected } from "#shared/instances/cards.ts";
-import { whyItWaits } from "#shared/instances/failover.ts";
-import { instanceView, isRunning, shownParamsOf, type InstanceView } from "#shared/instances/views.ts";
+import { resolveNic } from "#shared/instances/cards.ts";
+import { whyNoFailover } from "#shared/instances/failover.ts";
+import { instanceView, isRunning, visibleParamsOf, type InstanceView } from "#shared/instances/views.ts";
 import { typedParameters } from "#shared/model/hypervisor-parameters.ts";
 import { groupOf } from "#shared/registry/queries/groups.ts";
 import type { Instance, InstanceNic } from "#shared/registry/records/instance.ts";
@@ -10,15 +10,15 @@ import { versionOf } from "#shared/registry/versions.ts";
 import { hvparamsOf, HYPERVISORS } from "./hypervisors.ts";
 import { toSeconds } from "./text.ts";
 
-type Known = Pick<Queries, "registry" | "membership">;
+type ClusterQueries = Pick<Queries, "registry" | "membership">;
 
 /** Formats an instance with fields that Ganeti lacks: last unexpected exit, problem, port and replica state. */
-export function oneInstance(queries: Known, instance: Instance, showsSecrets: boolean) {
+export function toInstanceDetail(queries: ClusterQueries, instance: Instance, showsSecrets: boolean) {
   const view = instanceView(queries, instance);
   const isLost = view.status === "ERROR_nodedown" && instance.wanted === "up" && instance.host !== null;
-  const waits = isLost ? whyItWaits(queries.registry, instance) : null;
+  const waits = isLost ? whyNoFailover(queries.registry, instance) : null;
   const { end, why = waits === null ? "" : `it waits for its host, as ${waits}`, port } = view.report ?? {};
-  const told = end && {
+  const lastExit = end && {
     reason: end.why,
     exit_code: end.code ?? null,
     time: toSeconds(end.at),
@@ -26,7 +26,7 @@ export function oneInstance(queries: Known, instance: Instance, showsSecrets: bo
   };
   return {
     ...toInstance(queries, view, showsSecrets),
-    ...(told && { last_end: told }),
+    ...(lastExit && { last_end: lastExit }),
     ...(why !== "" && { trouble: why }),
     ...(port !== undefined && { port }),
     ...(instance.replica && { replica: instance.replica.state === "behind" ? "behind" : "up to date" }),
@@ -34,28 +34,28 @@ export function oneInstance(queries: Known, instance: Instance, showsSecrets: bo
 }
 
 /** Formats an instance for bulk lists. Sizes are in MiB. */
-export function toInstance(queries: Known, view: InstanceView, showsSecrets: boolean) {
+export function toInstance(queries: ClusterQueries, view: InstanceView, showsSecrets: boolean) {
   const { instance, host, status, report } = view;
-  const { name, uuid, disks, nics, system, wanted, diskTemplate, tags } = instance;
-  const isThere = !status.startsWith("ERROR_node");
-  const running = isThere ? isRunning(view) === true : null;
-  const cards = nics.map((nic) => connected(queries.registry, host, nic));
+  const { name, uuid, disks, nics, system, wanted: desired, diskTemplate, tags } = instance;
+  const isNodeUp = !status.startsWith("ERROR_node");
+  const running = isNodeUp ? isRunning(view) === true : null;
+  const resolvedNics = nics.map((nic) => resolveNic(queries.registry, host, nic));
   return {
     name,
-    admin_state: wanted,
+    admin_state: desired,
     os: system,
     pnode: host?.name ?? null,
     snodes: secondariesOf(queries, instance).map((one) => one.name),
     disk_template: diskTemplate,
-    "nic.ips": cards.map(({ ip }) => ip),
-    "nic.macs": cards.map(({ mac }) => mac),
-    "nic.modes": cards.map(({ mode }) => mode),
-    "nic.uuids": cards.map((card) => card.uuid),
-    "nic.names": cards.map((card) => card.name),
-    "nic.links": cards.map(({ link }) => link),
-    "nic.networks": cards.map(({ network }) => network?.uuid ?? null),
-    "nic.networks.names": cards.map(({ network }) => network?.name ?? null),
-    "nic.bridges": cards.map(({ mode, link }) => (mode === "bridged" ? link : null)),
+    "nic.ips": resolvedNics.map(({ ip }) => ip),
+    "nic.macs": resolvedNics.map(({ mac }) => mac),
+    "nic.modes": resolvedNics.map(({ mode }) => mode),
+    "nic.uuids": resolvedNics.map((resolved) => resolved.uuid),
+    "nic.names": resolvedNics.map((resolved) => resolved.name),
+    "nic.links": resolvedNics.map(({ link }) => link),
+    "nic.networks": resolvedNics.map(({ network }) => network?.uuid ?? null),
+    "nic.networks.names": resolvedNics.map(({ network }) => network?.name ?? null),
+    "nic.bridges": resolvedNics.map(({ mode, link }) => (mode === "bridged" ? link : null)),
     network_port: null,
     "disk.sizes": disks.map(({ size }) => size),
     "disk.spindles": disks.map(() => null),
@@ -70,8 +70,8 @@ export function toInstance(queries: Known, view: InstanceView, showsSecrets: boo
     status,
     custom_hvparams: typedParameters(instance.hvparams ?? {}),
     custom_beparams: { minmem: instance.memory.min, maxmem: instance.memory.max, vcpus: instance.vcpus },
-    custom_nicparams: nics.map(ownOf),
-    custom_osparams: shownParamsOf(instance, showsSecrets),
+    custom_nicparams: nics.map(customNicParams),
+    custom_osparams: visibleParamsOf(instance, showsSecrets),
     ctime: toSeconds(instance.createdAt),
     mtime: toSeconds(instance.changedAt),
     uuid,
@@ -81,7 +81,7 @@ export function toInstance(queries: Known, view: InstanceView, showsSecrets: boo
 }
 
 /** Builds the result of an instance info job. `isStatic` omits the run state. */
-export function toInstanceInfo(queries: Known, instance: Instance, isStatic: boolean) {
+export function toInstanceInfo(queries: ClusterQueries, instance: Instance, isStatic: boolean) {
   const view = instanceView(queries, instance);
   // This becomes a job's result, which viewers can read.
   const full = toInstance(queries, view, false);
@@ -99,21 +99,21 @@ export function toInstanceInfo(queries: Known, instance: Instance, isStatic: boo
     snodes_group_names: secondariesOf(queries, instance).map((one) => one.group?.name ?? null),
     os: full.os,
     nics: instance.nics
-      .map((nic) => connected(queries.registry, view.host, nic))
-      .map((card) => [
-        card.name,
-        card.uuid,
-        card.ip,
-        card.mac,
-        card.mode,
-        card.link,
-        card.vlan,
-        card.network?.uuid ?? null,
+      .map((nic) => resolveNic(queries.registry, view.host, nic))
+      .map((resolved) => [
+        resolved.name,
+        resolved.uuid,
+        resolved.ip,
+        resolved.mac,
+        resolved.mode,
+        resolved.link,
+        resolved.vlan,
+        resolved.network?.uuid ?? null,
         null,
       ]),
     disk_template: full.disk_template,
-    disks: instance.disks.map(({ uuid, name, size }, place) => ({
-      iv_name: `disk/${place}`,
+    disks: instance.disks.map(({ uuid, name, size }, index) => ({
+      iv_name: `disk/${index}`,
       dev_type: full.disk_template,
       logical_id: null,
       ...(instance.diskFormat && { format: instance.diskFormat }),
@@ -143,13 +143,13 @@ export function toInstanceInfo(queries: Known, instance: Instance, isStatic: boo
 }
 
 /** Returns the node that holds the instance's disk replica, if any. */
-export function secondariesOf({ registry }: Known, { replica }: Instance) {
+export function secondariesOf({ registry }: ClusterQueries, { replica }: Instance) {
   const member = registry.members.get(replica?.host ?? "");
   return member === undefined ? [] : [{ name: member.name, group: groupOf(registry, member) }];
 }
 
 /** Returns the NIC settings that were set explicitly instead of inherited from the network. */
-function ownOf({ mode, link, vlan }: InstanceNic) {
+function customNicParams({ mode, link, vlan }: InstanceNic) {
   return Object.fromEntries(Object.entries({ mode, link, vlan }).filter(([, value]) => value !== null));
 }
 

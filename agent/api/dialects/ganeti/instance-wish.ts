@@ -1,10 +1,10 @@
 import type { Queries } from "#agent/api/ports.ts";
-import { POOL, type WantedNic, withAddresses } from "#shared/instances/cards.ts";
+import { POOL, type NicRequest, withAddresses } from "#shared/instances/cards.ts";
 import type { MigrationMode } from "#shared/instances/moves.ts";
-import type { Where } from "#shared/instances/orders.ts";
+import type { PlacementRequest } from "#shared/instances/orders.ts";
 import type { NewInstance } from "#shared/instances/work.ts";
-import type { StepWish } from "#shared/jobs/wish.ts";
-import { sizeIn } from "#shared/lib/sizes.ts";
+import type { StepSpec } from "#shared/jobs/wish.ts";
+import { parseSizeMib } from "#shared/lib/sizes.ts";
 import {
   DISK_TEMPLATES,
   DiskFormat,
@@ -12,48 +12,51 @@ import {
   INSTANCE_KINDS,
   InstanceKind,
 } from "#shared/model/instances.ts";
-import { diskFault } from "#shared/registry/queries/disks.ts";
+import { validateDiskOptions } from "#shared/registry/queries/disks.ts";
 import { policyOf } from "#shared/registry/queries/instance-policy.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 
 import { badRequest } from "./errors.ts";
-import { hvparamsIn, HYPERVISORS, hypervisorsNow, systemsNow } from "./hypervisors.ts";
-import { demandName, findGroup, findNetwork, findNode } from "./names.ts";
-import { givenIn, type Parameters } from "./parameters.ts";
+import { parseHvparams, HYPERVISORS, availableHypervisors, availableSystems } from "./hypervisors.ts";
+import { requireName, findGroup, findNetwork, findNode } from "./names.ts";
+import { withoutNulls, type OpcodeParams } from "./parameters.ts";
 import { wrongInput, wrongState } from "./sentences.ts";
 
-type Known = Pick<Queries, "registry" | "membership">;
+type ClusterQueries = Pick<Queries, "registry" | "membership">;
 
 /** A parsed request, or a step that fails the job. */
-type Wanted<T> = T | { readonly fails: StepWish };
+type OrFailure<T> = T | { readonly fails: StepSpec };
 
 /** Parses the spec and placement of a new instance. Throws `bad_request` for malformed input. */
-export function wishOf(
-  queries: Known,
-  params: Parameters,
-): Wanted<{ readonly wish: NewInstance; readonly where: Where }> {
-  const name = demandName("instance", params["instance_name"]);
-  const refused = unknownIn(params) ?? unfitIn(queries, params);
+export function parseInstanceSpec(
+  queries: ClusterQueries,
+  params: OpcodeParams,
+): OrFailure<{ readonly wish: NewInstance; readonly where: PlacementRequest }> {
+  const name = requireName("instance", params["instance_name"]);
+  const refused = checkSupported(params) ?? checkAvailable(queries, params);
   if (refused !== null) return { fails: refused };
   const system = params["os_type"] as string;
   const kind = kindOf(queries, params["hypervisor"], system);
-  const hvparams = hvparamsIn(kind, textsIn("hvparams", params["hvparams"] as Parameters | undefined));
+  const hvparams = parseHvparams(
+    kind,
+    parseStringMap("hvparams", params["hvparams"] as OpcodeParams | undefined),
+  );
   if (typeof hvparams === "string") return { fails: wrongInput(hvparams) };
-  const disks = disksIn(params["disks"] as readonly Parameters[]);
-  const nics = nicsIn(queries, params["nics"] as readonly Parameters[]);
+  const disks = parseDisks(params["disks"] as readonly OpcodeParams[]);
+  const nics = parseNics(queries, params["nics"] as readonly OpcodeParams[]);
   if ("fails" in nics) return nics;
   const template = templateIn(params) ?? (disks.length > 0 ? "file" : "diskless");
   const { isMirrored } = DISK_TEMPLATES[template];
   if (isMirrored && !INSTANCE_KINDS[kind].isMachine)
     return { fails: wrongInput(`Disk template '${template}' is for virtual machines (kvm)`) };
   const format = params["file_driver"] === DiskFormat.const && { diskFormat: DiskFormat.const };
-  const unfit = diskFault({ kind, diskTemplate: template, ...format });
-  if (unfit !== null) return { fails: wrongInput(`Such disks cannot be made: ${unfit}`) };
+  const diskError = validateDiskOptions({ kind, diskTemplate: template, ...format });
+  if (diskError !== null) return { fails: wrongInput(`Such disks cannot be made: ${diskError}`) };
   if (isMirrored && params["snode"] !== undefined && params["snode"] === params["pnode"])
     return { fails: wrongInput("The secondary node cannot be the primary node") };
-  const where = placeIn(queries, isMirrored ? params : { ...params, snode: undefined });
+  const where = parsePlacement(queries, isMirrored ? params : { ...params, snode: undefined });
   if ("fails" in where) return where;
-  const beparams = beparamsIn(params["beparams"] as Parameters | undefined);
+  const beparams = parseBeparams(params["beparams"] as OpcodeParams | undefined);
   const standard = policyOf(queries.registry).std;
   const { min, max } = memoryOf(beparams, { min: standard["memory-size"], max: standard["memory-size"] });
   return {
@@ -68,7 +71,7 @@ export function wishOf(
       spindles: beparams.spindles ?? standard["spindle-use"],
       disks,
       nics: nics.nics,
-      params: textsIn("osparams", params["osparams"] as Parameters | undefined),
+      params: parseStringMap("osparams", params["osparams"] as OpcodeParams | undefined),
       metadata: {},
       ...(Object.keys(hvparams).length > 0 && { hvparams }),
       disk_template: template,
@@ -81,7 +84,7 @@ export function wishOf(
 }
 
 /** Returns a failing step if the request uses an unsupported Ganeti feature. */
-function unknownIn(params: Parameters): StepWish | null {
+function checkSupported(params: OpcodeParams): StepSpec | null {
   const { mode, forthcoming, commit } = params;
   if (mode !== "create") return wrongInput("Several at once are made with the mode 'create' only");
   if (forthcoming === true || commit === true)
@@ -90,12 +93,12 @@ function unknownIn(params: Parameters): StepWish | null {
 }
 
 /** Returns a failing step if no OS is given or the cluster lacks the hypervisor or disk template. */
-function unfitIn(queries: Known, params: Parameters): StepWish | null {
+function checkAvailable(queries: ClusterQueries, params: OpcodeParams): StepSpec | null {
   const { os_type: system, instance_name: name } = params;
   const hypervisor = params["hypervisor"] as string | undefined;
   const template = params["disk_template"] as string | undefined;
   if (system === undefined) return wrongInput("No guest OS or OS image specified");
-  const known = hypervisorsNow(queries);
+  const known = availableHypervisors(queries);
   if (hypervisor !== undefined && !known.includes(hypervisor))
     return wrongState(
       `make ${String(name)}`,
@@ -108,17 +111,17 @@ function unfitIn(queries: Known, params: Parameters): StepWish | null {
   return wrongInput(`Disk template '${template}' is not enabled in cluster. ${enabled}`);
 }
 
-function templateIn(params: Parameters): DiskTemplate | undefined {
+function templateIn(params: OpcodeParams): DiskTemplate | undefined {
   return DiskTemplate.enum.find((one) => one === params["disk_template"]);
 }
 
-function kindOf(queries: Known, hypervisor: unknown, system: string): Instance["kind"] {
+function kindOf(queries: ClusterQueries, hypervisor: unknown, system: string): Instance["kind"] {
   const named = InstanceKind.enum.find((kind) => HYPERVISORS[kind] === hypervisor);
-  return named ?? systemsNow(queries).get(system) ?? "process";
+  return named ?? availableSystems(queries).get(system) ?? "process";
 }
 
 /** Parses the target node or group. Any allocator name is accepted, as there is only one allocator. */
-export function placeIn(queries: Known, params: Parameters): Wanted<Where> {
+export function parsePlacement(queries: ClusterQueries, params: OpcodeParams): OrFailure<PlacementRequest> {
   const ignorePolicy = params["ignore_ipolicy"] === true;
   const groupName = params["group_name"] as string | undefined;
   const named = (params["pnode"] ?? params["target_node"] ?? params["remote_node"]) as string | undefined;
@@ -144,34 +147,37 @@ export function placeIn(queries: Known, params: Parameters): Wanted<Where> {
   return { ...policy, group: group.uuid };
 }
 
-function unknownNode(peer: string): StepWish {
+function unknownNode(peer: string): StepSpec {
   return { do: "fail", error: { kind: "member_not_found", facts: { peer } } };
 }
 
 /** Reads the migration mode from either `mode` or `live`; Ganeti accepts both. */
-export function migrationModeIn({ mode, live }: Parameters): MigrationMode {
+export function parseMigrationMode({ mode, live }: OpcodeParams): MigrationMode {
   return mode === "non-live" || live === false ? "non-live" : "live";
 }
 
-export function disksIn(given: readonly Parameters[]): Instance["disks"] {
+export function parseDisks(given: readonly OpcodeParams[]): Instance["disks"] {
   return given.map((disk) => ({
     uuid: crypto.randomUUID(),
-    name: textIn(disk, "name"),
-    size: diskSizeIn(disk),
+    name: optionalString(disk, "name"),
+    size: parseDiskSize(disk),
   }));
 }
 
-export function diskSizeIn(disk: Parameters): number {
-  const size = sizeIn(disk["size"]);
+export function parseDiskSize(disk: OpcodeParams): number {
+  const size = parseSizeMib(disk["size"]);
   if (size === null) throw badRequest("disks", "A disk needs a size: MiB, or a text such as '10G'");
   return size;
 }
 
 /** Parses NICs, checking each for address conflicts with the earlier ones. */
-function nicsIn(queries: Known, given: readonly Parameters[]): Wanted<{ readonly nics: WantedNic[] }> {
-  const nics: WantedNic[] = [];
+function parseNics(
+  queries: ClusterQueries,
+  given: readonly OpcodeParams[],
+): OrFailure<{ readonly nics: NicRequest[] }> {
+  const nics: NicRequest[] = [];
   for (const one of given) {
-    const nic = nicIn(queries, one, nics);
+    const nic = parseNic(queries, one, nics);
     if ("fails" in nic) return nic;
     nics.push(nic);
   }
@@ -179,30 +185,30 @@ function nicsIn(queries: Known, given: readonly Parameters[]): Wanted<{ readonly
 }
 
 /** Parses a new NIC or a change to `before`. Omitted fields keep their values. */
-export function nicIn(
-  { registry }: Known,
-  given: Parameters,
-  others: readonly WantedNic[],
-  before: WantedNic = { uuid: crypto.randomUUID(), ...PLAIN },
-): Wanted<WantedNic> {
+export function parseNic(
+  { registry }: ClusterQueries,
+  given: OpcodeParams,
+  others: readonly NicRequest[],
+  before: NicRequest = { uuid: crypto.randomUUID(), ...EMPTY_NIC },
+): OrFailure<NicRequest> {
   const text = (key: string, known: string | null): string | null =>
-    given[key] === undefined ? known : textIn(given, key);
-  const wanted = text("network", before.network);
-  const network = wanted === null ? undefined : findNetwork({ registry }, wanted);
-  if (wanted !== null && network === undefined)
-    return { fails: { do: "fail", error: { kind: "network_not_found", facts: { network: wanted } } } };
+    given[key] === undefined ? known : optionalString(given, key);
+  const desired = text("network", before.network);
+  const network = desired === null ? undefined : findNetwork({ registry }, desired);
+  if (desired !== null && network === undefined)
+    return { fails: { do: "fail", error: { kind: "network_not_found", facts: { network: desired } } } };
   const mac = text("mac", before.mac);
-  const asked = text("ip", before.ip);
-  if (asked === POOL && network === undefined)
+  const requestedIp = text("ip", before.ip);
+  if (requestedIp === POOL && network === undefined)
     return { fails: wrongInput("An address out of a pool needs a network") };
-  const card = { ...before, network: network?.uuid ?? null, ip: asked };
-  const free = withAddresses(registry, [card], others);
+  const candidate = { ...before, network: network?.uuid ?? null, ip: requestedIp };
+  const free = withAddresses(registry, [candidate], others);
   if (typeof free === "string") return { fails: wrongState("find an address", free) };
   return {
     uuid: before.uuid,
     name: text("name", before.name),
     mac: mac === "auto" || mac === "generate" ? null : mac,
-    ip: asked,
+    ip: requestedIp,
     mode: text("mode", before.mode),
     link: given["link"] === undefined ? text("bridge", before.link) : text("link", before.link),
     vlan: text("vlan", before.vlan),
@@ -210,7 +216,7 @@ export function nicIn(
   };
 }
 
-const PLAIN = { name: null, mac: null, ip: null, mode: null, link: null, vlan: null, network: null };
+const EMPTY_NIC = { name: null, mac: null, ip: null, mode: null, link: null, vlan: null, network: null };
 
 /** Ganeti's memory and CPU parameters. `memory` sets both `minmem` and `maxmem`. */
 export interface Beparams {
@@ -223,28 +229,28 @@ export interface Beparams {
 }
 
 /** Throws `bad_request` for an unknown or invalid parameter. */
-export function beparamsIn(given: Parameters = {}): Beparams {
+export function parseBeparams(given: OpcodeParams = {}): Beparams {
   const found: Record<string, number | boolean> = {};
-  for (const [key, value] of Object.entries(givenIn(given))) {
-    const said = value === "default" ? DEFAULTS[key] : value;
-    if (key === "auto_balance" && typeof said === "boolean") found[key] = said;
-    else if (key === "always_failover" && typeof said === "boolean") continue;
+  for (const [key, value] of Object.entries(withoutNulls(given))) {
+    const resolved = value === "default" ? DEFAULTS[key] : value;
+    if (key === "auto_balance" && typeof resolved === "boolean") found[key] = resolved;
+    else if (key === "always_failover" && typeof resolved === "boolean") continue;
     else if (key === "vcpus" || key === "spindle_use") {
-      const count = Number(said);
-      if (!Number.isInteger(count) || count < (key === "vcpus" ? 1 : 0)) throw notMeant(key, value);
+      const count = Number(resolved);
+      if (!Number.isInteger(count) || count < (key === "vcpus" ? 1 : 0)) throw invalidBeparam(key, value);
       found[key === "vcpus" ? key : "spindles"] = count;
     } else if (MEMORY.has(key)) {
-      const size = sizeIn(said);
-      if (size === null) throw notMeant(key, value);
+      const size = parseSizeMib(resolved);
+      if (size === null) throw invalidBeparam(key, value);
       found[key] = size;
-    } else throw notMeant(key, value);
+    } else throw invalidBeparam(key, value);
   }
   return found;
 }
 
 const MEMORY: ReadonlySet<string> = new Set(["memory", "minmem", "maxmem"]);
 /** The defaults that `/2/info` reports. */
-const DEFAULTS: Parameters = {
+const DEFAULTS: OpcodeParams = {
   memory: 128,
   minmem: 128,
   maxmem: 128,
@@ -263,7 +269,7 @@ export function memoryOf(
   return { min: minmem ?? Math.min(before.min, max), max };
 }
 
-function notMeant(key: string, value: unknown): Error {
+function invalidBeparam(key: string, value: unknown): Error {
   const known = Object.keys(DEFAULTS).join(", ");
   const fault = Object.hasOwn(DEFAULTS, key)
     ? `'${key}' (value ${String(value)}) is not valid`
@@ -272,9 +278,9 @@ function notMeant(key: string, value: unknown): Error {
 }
 
 /** Converts OS or hypervisor parameters to strings. Throws `bad_request` for non-scalar values. */
-export function textsIn(what: string, given: Parameters = {}): Record<string, string> {
+export function parseStringMap(what: string, given: OpcodeParams = {}): Record<string, string> {
   return Object.fromEntries(
-    Object.entries(givenIn(given)).map(([key, value]) => {
+    Object.entries(withoutNulls(given)).map(([key, value]) => {
       const isPlain = ["string", "number", "boolean"].includes(typeof value);
       if (!isPlain) throw badRequest(what, `'${key}' in ${what} must be a text`);
       return [key, String(value)];
@@ -283,7 +289,7 @@ export function textsIn(what: string, given: Parameters = {}): Record<string, st
 }
 
 /** Returns null for a missing or empty value, or `none`. */
-function textIn(given: Parameters, key: string): string | null {
+function optionalString(given: OpcodeParams, key: string): string | null {
   const value = given[key];
   if (value === undefined || value === null) return null;
   if (typeof value !== "string") throw badRequest(key, `'${key}' must be a text`);

@@ -1,73 +1,79 @@
 import type { FastifyPluginAsync, FastifyRequest } from "fastify";
 
-import type { KeptAnswers } from "#agent/api/kept-answers.ts";
+import type { ResponseCache } from "#agent/api/kept-answers.ts";
 import type { Jobs, Queries } from "#agent/api/ports.ts";
-import { seesSecrets } from "#agent/api/wire.ts";
+import { canSeeSecrets } from "#agent/api/wire.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { ordered, type InstanceOrder } from "#shared/instances/orders.ts";
+import { planOnLeader, type InstanceOrder } from "#shared/instances/orders.ts";
 import { instanceView } from "#shared/instances/views.ts";
-import { creationsOf, deleteInstance } from "#shared/instances/work.ts";
-import type { StepWish } from "#shared/jobs/wish.ts";
-import { instanceCalled, instancesByName } from "#shared/registry/queries/instances.ts";
+import { placeNewInstances, deleteInstance } from "#shared/instances/work.ts";
+import type { StepSpec } from "#shared/jobs/wish.ts";
+import { resolveInstance, instancesByName } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 
-import { flagIn } from "./arguments.ts";
+import { queryFlag } from "./arguments.ts";
 import { consoleOf } from "./console.ts";
 import { badRequest } from "./errors.ts";
-import { ASK, READ, READ_INSTANCES, WRITE } from "./gates.ts";
-import { systemsNow } from "./hypervisors.ts";
-import { sourceOf, untilReported } from "./instance-import.ts";
-import { InstanceTexts } from "./instance-texts.ts";
-import { oneInstance, toInstanceInfo } from "./instance-view.ts";
-import { wishOf } from "./instance-wish.ts";
-import { parametersOf, wrongType, type Parameters } from "./parameters.ts";
+import { READ_PRIVILEGED, READ, READ_INSTANCES, WRITE } from "./gates.ts";
+import { availableSystems } from "./hypervisors.ts";
+import { resolveImportSource, waitForExportReport } from "./instance-import.ts";
+import { InstanceJsonCache } from "./instance-texts.ts";
+import { toInstanceDetail, toInstanceInfo } from "./instance-view.ts";
+import { parseInstanceSpec } from "./instance-wish.ts";
+import { parseOpcodeParams, wrongType, type OpcodeParams } from "./parameters.ts";
 import { serve } from "./serve.ts";
 import { wrongInput } from "./sentences.ts";
 import { submit } from "./submit.ts";
-import { changeTags } from "./tags.ts";
+import { registerTagWrites } from "./tags.ts";
 
 interface Deps {
   readonly queries: Queries;
   readonly jobs: Jobs;
-  readonly answers: KeptAnswers;
+  readonly responses: ResponseCache;
 }
 
 /** Routes that list, create and delete instances. Other operations are in instance-orders.ts. */
-export const instanceRoutes: FastifyPluginAsync<Deps> = async (app, { queries, jobs, answers }) => {
+export const instanceRoutes: FastifyPluginAsync<Deps> = async (app, { queries, jobs, responses }) => {
   const url = "/2/instances/:instance";
-  const known = (request: FastifyRequest): Instance => {
+  const existing = (request: FastifyRequest): Instance => {
     const found = findInstance(queries, request);
     if (found === undefined) throw new AppError("instance_not_found", { instance: instanceNameIn(request) });
     return found;
   };
 
-  const [full, masked] = [new InstanceTexts(queries, true), new InstanceTexts(queries, false)];
+  const [full, masked] = [new InstanceJsonCache(queries, true), new InstanceJsonCache(queries, false)];
   const allInstances = async (request: FastifyRequest) => {
-    const [key, texts] = seesSecrets(request) ? ["instances", full] : ["masked instances", masked];
-    if (!answers.has(key)) await texts.prepare();
-    return answers.tagged(key, request, () => texts.all());
+    const [key, texts] = canSeeSecrets(request) ? ["instances", full] : ["masked instances", masked];
+    if (!responses.has(key)) await texts.prepare();
+    return responses.withEtag(key, request, () => texts.all());
   };
 
   serve(app, { method: "GET", url: "/2/instances", config: READ_INSTANCES }, (request) => {
-    if (flagIn(request, "bulk")) return allInstances(request);
+    if (queryFlag(request, "bulk")) return allInstances(request);
     const all = instancesByName(queries.registry);
     return all.map(({ name }) => ({ id: name, name, uri: `/2/instances/${name}` }));
   });
   serve(app, { method: "GET", url, config: READ_INSTANCES }, (request) =>
-    oneInstance(queries, known(request), seesSecrets(request)),
+    toInstanceDetail(queries, existing(request), canSeeSecrets(request)),
   );
-  serve(app, { method: "GET", url: "/2/os", config: READ }, () => [...systemsNow(queries).keys()].sort());
+  serve(app, { method: "GET", url: "/2/os", config: READ }, () =>
+    [...availableSystems(queries).keys()].sort(),
+  );
 
-  serve(app, { method: "GET", url: `${url}/tags`, config: READ_INSTANCES }, (request) => known(request).tags);
-  changeTags(app, jobs, `${url}/tags`, (request) => ({
+  serve(
+    app,
+    { method: "GET", url: `${url}/tags`, config: READ_INSTANCES },
+    (request) => existing(request).tags,
+  );
+  registerTagWrites(app, jobs, `${url}/tags`, (request) => ({
     kind: "instance",
     of: "instance",
     name: instanceNameIn(request),
     id: findInstance(queries, request)?.uuid ?? instanceNameIn(request),
   }));
 
-  serve(app, { method: "GET", url: `${url}/console`, config: ASK }, (request) => {
-    const found = consoleOf(queries, instanceView(queries, known(request)));
+  serve(app, { method: "GET", url: `${url}/console`, config: READ_PRIVILEGED }, (request) => {
+    const found = consoleOf(queries, instanceView(queries, existing(request)));
     if (found === null)
       throw new AppError("overloaded", { what: "the console" }, "Instance console unavailable");
     return found;
@@ -75,48 +81,49 @@ export const instanceRoutes: FastifyPluginAsync<Deps> = async (app, { queries, j
 
   // This GET creates a job, so it needs write access.
   serve(app, { method: "GET", url: `${url}/info`, config: WRITE }, (request) => {
-    const isStatic = flagIn(request, "static");
-    const asked = instanceNameIn(request);
+    const isStatic = queryFlag(request, "static");
+    const instanceName = instanceNameIn(request);
     const instance = findInstance(queries, request);
-    const params = { instances: [asked], static: isStatic, use_locking: false };
+    const params = { instances: [instanceName], static: isStatic, use_locking: false };
     const name = "OP_INSTANCE_QUERY_DATA";
-    if (instance === undefined) return submit(jobs, request, { name, params, steps: [notKnown(asked)] });
+    if (instance === undefined)
+      return submit(jobs, request, { name, params, steps: [instanceNotFound(instanceName)] });
     const result = { [instance.name]: toInstanceInfo(queries, instance, isStatic) };
     return submit(jobs, request, { name, params, result });
   });
 
   serve(app, { method: "POST", url: "/2/instances", config: WRITE }, async (request) => {
     const name = "OP_INSTANCE_CREATE";
-    const params = parametersOf(name, bodyOfVersion1(request.body), {});
-    await untilReported(queries, params);
-    const order = orderFor(queries, params, flagIn(request, "dry-run"));
+    const params = parseOpcodeParams(name, requireVersion1Body(request.body), {});
+    await waitForExportReport(queries, params);
+    const order = creationOrder(queries, params, queryFlag(request, "dry-run"));
     if ("fails" in order) return submit(jobs, request, { name, params, steps: [order.fails] });
-    return submit(jobs, request, { name, params, ...ordered(order) });
+    return submit(jobs, request, { name, params, ...planOnLeader(order) });
   });
 
   // Each instance is created by its own job; the returned job lists their ids.
   serve(app, { method: "POST", url: "/2/instances-multi-alloc", config: WRITE }, async (request) => {
     const name = "OP_INSTANCE_MULTI_ALLOC";
-    const params = parametersOf(name, request.body, {});
-    const all = ((params["instances"] ?? []) as readonly Parameters[]).map((one) => {
+    const params = parseOpcodeParams(name, request.body, {});
+    const all = ((params["instances"] ?? []) as readonly OpcodeParams[]).map((one) => {
       const { __version__: _version, OP_ID: _opcode, ...own } = one;
-      const read = parametersOf("OP_INSTANCE_CREATE", own, {});
-      return { read, wanted: wishOf(queries, read) };
+      const read = parseOpcodeParams("OP_INSTANCE_CREATE", own, {});
+      return { read, wanted: parseInstanceSpec(queries, read) };
     });
-    const wishes = all.flatMap(({ wanted }) => ("fails" in wanted ? [] : [wanted.wish]));
-    const places = new Map(
-      creationsOf(queries, wishes, {}).map(({ host }, i) => [wishes[i]?.uuid ?? "", host] as const),
+    const specs = all.flatMap(({ wanted: desired }) => ("fails" in desired ? [] : [desired.wish]));
+    const placements = new Map(
+      placeNewInstances(queries, specs, {}).map(({ host }, i) => [specs[i]?.uuid ?? "", host] as const),
     );
     const allocatable: string[] = [];
     const failed: string[] = [];
     const submitted: (readonly [true, number])[] = [];
-    for (const { read, wanted } of all) {
-      const host = "fails" in wanted ? null : (places.get(wanted.wish.uuid) ?? null);
+    for (const { read, wanted: desired } of all) {
+      const host = "fails" in desired ? null : (placements.get(desired.wish.uuid) ?? null);
       (host === null ? failed : allocatable).push(String(read["instance_name"]));
-      if (host === null || "fails" in wanted || flagIn(request, "dry-run")) continue;
+      if (host === null || "fails" in desired || queryFlag(request, "dry-run")) continue;
       const part = String(read["instance_name"]);
-      const where = { ...wanted.where, likely: host.peer };
-      const work = ordered({ what: "create_instance", wish: wanted.wish, where, tells: "name" });
+      const where = { ...desired.where, likely: host.peer };
+      const work = planOnLeader({ what: "create_instance", wish: desired.wish, where, tells: "name" });
       const order = { name: "OP_INSTANCE_CREATE", params: read, ...work, part } as const;
       submitted.push([true, await submit(jobs, request, order)]);
     }
@@ -125,10 +132,11 @@ export const instanceRoutes: FastifyPluginAsync<Deps> = async (app, { queries, j
 
   serve(app, { method: "DELETE", url, config: WRITE }, (request) => {
     const name = "OP_INSTANCE_REMOVE";
-    const asked = instanceNameIn(request);
-    const params = parametersOf(name, request.body, { instance_name: asked });
+    const instanceName = instanceNameIn(request);
+    const params = parseOpcodeParams(name, request.body, { instance_name: instanceName });
     const instance = findInstance(queries, request);
-    if (instance === undefined) return submit(jobs, request, { name, params, steps: [notKnown(asked)] });
+    if (instance === undefined)
+      return submit(jobs, request, { name, params, steps: [instanceNotFound(instanceName)] });
     const graceS = params["shutdown_timeout"] as number | undefined;
     const force = params["ignore_failures"] === true;
     const work = deleteInstance(queries, instance, { force, ...(graceS === undefined ? {} : { graceS }) });
@@ -137,19 +145,22 @@ export const instanceRoutes: FastifyPluginAsync<Deps> = async (app, { queries, j
 };
 
 /** Returns the order to create an instance (new, from an export or from another cluster), or a failing step. */
-function orderFor(
+function creationOrder(
   queries: Queries,
-  params: Parameters,
+  params: OpcodeParams,
   isDry: boolean,
-): InstanceOrder | { readonly fails: StepWish } {
+): InstanceOrder | { readonly fails: StepSpec } {
   const { mode, source_handshake: handshake, source_x509_ca: certificate } = params;
-  const source = mode === "import" ? sourceOf(queries, params) : null;
+  const source = mode === "import" ? resolveImportSource(queries, params) : null;
   if (source !== null && "fails" in source) return source;
   const isRemote = mode === "remote-import";
-  const wanted = wishOf(queries, source?.params ?? (isRemote ? { ...params, mode: "create" } : params));
-  if ("fails" in wanted) return wanted;
+  const desired = parseInstanceSpec(
+    queries,
+    source?.params ?? (isRemote ? { ...params, mode: "create" } : params),
+  );
+  if ("fails" in desired) return desired;
   // A dry run reports the node by UUID, as Ganeti does.
-  const order = { ...wanted, tells: isDry ? "uuid" : "name" } as const;
+  const order = { ...desired, tells: isDry ? "uuid" : "name" } as const;
   if (isRemote) {
     if (handshake === undefined) return { fails: wrongInput("Missing source handshake") };
     if (certificate === undefined) return { fails: wrongInput("Missing source X509 CA") };
@@ -163,7 +174,7 @@ function orderFor(
 
 /** Finds the instance in the URL path by name, leading DNS labels or UUID. */
 export function findInstance({ registry }: Queries, request: FastifyRequest): Instance | undefined {
-  return instanceCalled(registry, instanceNameIn(request));
+  return resolveInstance(registry, instanceNameIn(request));
 }
 
 export function instanceNameIn({ params }: FastifyRequest): string {
@@ -171,14 +182,14 @@ export function instanceNameIn({ params }: FastifyRequest): string {
 }
 
 /** Returns a step that fails the job because the instance does not exist. */
-export function notKnown(instance: string) {
+export function instanceNotFound(instance: string) {
   return { do: "fail", error: { kind: "instance_not_found", facts: { instance } } } as const;
 }
 
 /** Checks that `__version__` is 1 and returns the body without it. */
-function bodyOfVersion1(body: unknown): Parameters {
+function requireVersion1Body(body: unknown): OpcodeParams {
   if (typeof body !== "object" || body === null || Array.isArray(body)) throw wrongType(body, "dict");
-  const { __version__: version = 0, ...rest } = body as Parameters;
+  const { __version__: version = 0, ...rest } = body as OpcodeParams;
   if (version === 1) return rest;
   if (version === 0)
     throw badRequest("__version__", "Instance creation request version 0 is no longer supported");

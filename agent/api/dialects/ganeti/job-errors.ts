@@ -20,7 +20,7 @@ const CLASSES: Partial<Record<ErrorClass, string>> = {
 };
 
 /** Error kinds that Ganeti classifies differently from Muster. */
-const OWN_CLASSES: Partial<Record<ErrorKind, string>> = {
+const CLASS_OVERRIDES: Partial<Record<ErrorKind, string>> = {
   member_leads: "wrong_input",
   peer_unreachable: "wrong_state",
   no_host_fits: "insufficient_resources",
@@ -29,13 +29,13 @@ const OWN_CLASSES: Partial<Record<ErrorKind, string>> = {
 /** Formats an opcode failure, in Ganeti's wording where possible, because scripts match on it. */
 export function toJobError(refusal: Refusal, opcode: string): JobError {
   const error = AppError.of(refusal);
-  if (isKind(error, "tag_refused")) return ["TagError", [tagFault(error)]];
-  const errorClass = OWN_CLASSES[error.kind] ?? CLASSES[classOf(error.kind)];
+  if (isKind(error, "tag_refused")) return ["TagError", [tagErrorMessage(error)]];
+  const errorClass = CLASS_OVERRIDES[error.kind] ?? CLASSES[classOf(error.kind)];
   const text = textOf(error, opcode);
   return errorClass === undefined ? ["OpExecError", [text]] : ["OpPrereqError", [text, errorClass]];
 }
 
-function tagFault({ facts: { rule, limit } }: AppError<"tag_refused">): string {
+function tagErrorMessage({ facts: { rule, limit } }: AppError<"tag_refused">): string {
   if (rule === "characters") return "Tag contains invalid characters";
   return rule === "length" ? `Tag too long (>${limit} characters)` : `Too many tags (>${limit})`;
 }
@@ -46,8 +46,8 @@ function textOf(error: AppError, opcode: string): string {
   if (isKind(error, "instance_not_found")) return `Instance '${error.facts.instance}' not known`;
   if (isKind(error, "instance_exists")) return `Instance '${error.facts.instance}' is already in the cluster`;
   if (isKind(error, "instance_marked")) {
-    const { instance, wanted, what } = error.facts;
-    return `Instance '${instance}' is marked to be ${wanted}, cannot ${what}`;
+    const { instance, wanted: desired, what } = error.facts;
+    return `Instance '${instance}' is marked to be ${desired}, cannot ${what}`;
   }
   if (isKind(error, "bad_request") && isSentence(error.facts.rule)) return error.facts.rule;
   if (isKind(error, "change_refused") && isSentence(error.facts.reason)) return error.facts.reason;

@@ -1,18 +1,18 @@
-import { AWAITED } from "#shared/instances/remote.ts";
-import { timeLines } from "#shared/jobs/times.ts";
+import { REMOTE_IMPORT_LOG_PREFIX } from "#shared/instances/remote.ts";
+import { timingLogLines } from "#shared/jobs/times.ts";
 import type { Job, JobOp } from "#shared/registry/records/job.ts";
 
 import { toJobError } from "./job-errors.ts";
 
-type Registry = Parameters<typeof timeLines>[0];
+type Registry = Parameters<typeof timingLogLines>[0];
 
 /** `[seconds, microseconds]` */
-type Stamp = readonly [number, number];
+type Timestamp = readonly [number, number];
 
 /** A job log entry: a message, or connection details for a tool that moves an instance between clusters. */
 type LogEntry = readonly [
   serial: number,
-  at: Stamp,
+  at: Timestamp,
   ...(readonly ["message", string] | readonly ["remote-import", unknown]),
 ];
 
@@ -56,13 +56,13 @@ const TARGETS: Readonly<Record<string, string>> = {
 export function toJob(job: Job) {
   return {
     id: job.id,
-    ops: job.ops.map((op, place) => toOpcode(job, op, place)),
+    ops: job.ops.map((op, index) => toOpcode(job, op, index)),
     status: job.status,
     summary: job.ops.map(summaryOf),
     opstatus: job.ops.map(({ status }) => status),
-    received_ts: stampOf(job.receivedAt),
-    start_ts: job.startedAt === null ? null : stampOf(job.startedAt),
-    end_ts: job.endedAt === null ? null : stampOf(job.endedAt),
+    received_ts: toTimestamp(job.receivedAt),
+    start_ts: job.startedAt === null ? null : toTimestamp(job.startedAt),
+    end_ts: job.endedAt === null ? null : toTimestamp(job.endedAt),
   };
 }
 
@@ -70,7 +70,7 @@ export function toJob(job: Job) {
 export function toFullJob(state: Registry, job: Job) {
   return {
     ...toJob(job),
-    oplog: job.ops.map((_op, place) => logOf(state, job, (line) => line.op === place)),
+    oplog: job.ops.map((_op, index) => logOf(state, job, (line) => line.op === index)),
     opresult: job.ops.map((op) => resultOf(job, op)),
   };
 }
@@ -79,22 +79,22 @@ export function toFullJob(state: Registry, job: Job) {
 export function logOf(
   state: Registry,
   job: Job,
-  isWanted: (line: Job["log"][number]) => boolean,
+  include: (line: Job["log"][number]) => boolean,
 ): readonly LogEntry[] {
-  return [...job.log, ...timeLines(state, job)]
-    .filter(isWanted)
+  return [...job.log, ...timingLogLines(state, job)]
+    .filter(include)
     .sort((a, b) => a.serial - b.serial)
-    .map(({ serial, at, text }) => [serial, stampOf(at), ...saidIn(text)]);
+    .map(({ serial, at, text }) => [serial, toTimestamp(at), ...logPayloadOf(text)]);
 }
 
-function saidIn(text: string): readonly ["message", string] | readonly ["remote-import", unknown] {
-  if (!text.startsWith(AWAITED)) return ["message", text];
-  return ["remote-import", JSON.parse(text.slice(AWAITED.length))];
+function logPayloadOf(text: string): readonly ["message", string] | readonly ["remote-import", unknown] {
+  if (!text.startsWith(REMOTE_IMPORT_LOG_PREFIX)) return ["message", text];
+  return ["remote-import", JSON.parse(text.slice(REMOTE_IMPORT_LOG_PREFIX.length))];
 }
 
-function toOpcode({ id, dryRun, priority, depends, reason, receivedAt }: Job, op: JobOp, place: number) {
+function toOpcode({ id, dryRun, priority, depends, reason, receivedAt }: Job, op: JobOp, index: number) {
   const { comment = null, ...params } = op.params;
-  const own = { source: `gnt:opcode:${shortNameOf(op).toLowerCase()}`, text: `job=${id};index=${place}` };
+  const own = { source: `gnt:opcode:${shortNameOf(op).toLowerCase()}`, text: `job=${id};index=${index}` };
   return {
     dry_run: dryRun,
     debug_level: 0,
@@ -127,14 +127,14 @@ function resultOf({ dryRun }: Job, { name, status, error, result }: JobOp): unkn
   if (status === "error") return ["OpExecError", ["Preceding opcode failed"]];
   // Only instance creation has a dry-run result: the chosen node.
   if (dryRun && name !== "OP_INSTANCE_CREATE") return null;
-  if (name === "OP_NODE_QUERY_STORAGE") return unitsIn(result);
+  if (name === "OP_NODE_QUERY_STORAGE") return flattenStorageUnits(result);
   // Only one host ran the task, so unwrap its result.
   if (name === "OP_BACKUP_PREPARE" && Array.isArray(result)) return (result as readonly unknown[])[0];
-  return name === "OP_NODE_SET_PARAMS" ? changesIn(result) : result;
+  return name === "OP_NODE_SET_PARAMS" ? formatRoleChanges(result) : result;
 }
 
 /** Converts a role change result to `[["master_candidate", "False"]]`, unless it is already in that form. */
-function changesIn(result: unknown): unknown {
+function formatRoleChanges(result: unknown): unknown {
   const [first] = Array.isArray(result) ? (result as readonly unknown[]) : [];
   if (Array.isArray(first)) return result;
   if (typeof first !== "object" || first === null || !("changed" in first)) return [];
@@ -145,13 +145,13 @@ function changesIn(result: unknown): unknown {
 }
 
 /** Flattens storage unit rows, which a host reports in batches. */
-function unitsIn(result: unknown): unknown {
+function flattenStorageUnits(result: unknown): unknown {
   if (!Array.isArray(result)) return result;
   return (result as readonly unknown[]).flatMap((part) =>
     typeof part === "object" && part !== null && "units" in part ? part.units : [part],
   );
 }
 
-function stampOf(atMs: number): Stamp {
+function toTimestamp(atMs: number): Timestamp {
   return [Math.floor(atMs / 1000), (atMs % 1000) * 1000];
 }

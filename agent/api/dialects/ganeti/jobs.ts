@@ -7,12 +7,12 @@ import { jobOf, listedJobs } from "#shared/jobs/listed.ts";
 import { canonicalJson } from "#shared/lib/order.ts";
 import { hasEnded, type Job } from "#shared/registry/records/job.ts";
 
-import { flagIn } from "./arguments.ts";
-import { bodyOfRead } from "./body.ts";
+import { queryFlag } from "./arguments.ts";
+import { readGetBody } from "./body.ts";
 import { badRequest } from "./errors.ts";
 import { READ_JOB, READ_JOBS, WAIT, WRITE } from "./gates.ts";
 import { logOf, toFullJob, toJob } from "./job-view.ts";
-import type { Parameters } from "./parameters.ts";
+import type { OpcodeParams } from "./parameters.ts";
 import { serve } from "./serve.ts";
 
 /** Long-poll timeout, the same as Ganeti's. */
@@ -25,13 +25,13 @@ export const jobRoutes: FastifyPluginAsync<{ queries: Queries; jobs: Jobs }> = a
 ) => {
   serve(app, { method: "GET", url: "/2/jobs", config: READ_JOBS }, (request) => {
     const listed = listedJobs(queries.registry);
-    if (flagIn(request, "bulk")) return listed.map(toJob);
+    if (queryFlag(request, "bulk")) return listed.map(toJob);
     return listed.map(({ id }) => ({ id, uri: `/2/jobs/${id}` }));
   });
 
   serve(app, { method: "GET", url: "/2/jobs/:job", config: READ_JOB }, (request) => {
     const job = jobOf(queries.registry, idIn(request));
-    if (job === null) throw unknown(request);
+    if (job === null) throw jobNotFound(request);
     return toFullJob(queries.registry, job);
   });
 
@@ -54,19 +54,19 @@ export const jobRoutes: FastifyPluginAsync<{ queries: Queries; jobs: Jobs }> = a
 
   // This GET has a body, which lists the fields to watch.
   serve(app, { method: "GET", url: "/2/jobs/:job/wait", config: WAIT }, async (request) => {
-    const wish = wishIn(queries, await bodyOfRead(request));
+    const waitRequest = parseWaitRequest(queries, await readGetBody(request));
     const { by, signal } = writeContext(request);
-    const isNews = (job: Job): boolean => wish.isNews(job);
+    const hasChanged = (job: Job): boolean => waitRequest.isNews(job);
     const options = { by, signal: signal ?? new AbortController().signal, timeoutMs: WAIT_MS };
-    const job = await jobs.wait(idIn(request), isNews, options);
-    if (job === null) throw unknown(request);
-    return hasEnded(job) || wish.isNews(job) ? wish.show(job) : null;
+    const job = await jobs.wait(idIn(request), hasChanged, options);
+    if (job === null) throw jobNotFound(request);
+    return hasEnded(job) || waitRequest.isNews(job) ? waitRequest.show(job) : null;
   });
 };
 
 /** Parses the job fields to watch and the values that the client last saw. Throws `bad_request`. */
-function wishIn(queries: Queries, body: unknown) {
-  const given = (typeof body === "object" && body !== null ? body : {}) as Parameters;
+function parseWaitRequest(queries: Queries, body: unknown) {
+  const given = (typeof body === "object" && body !== null ? body : {}) as OpcodeParams;
   const { fields, previous_job_info: before = null, previous_log_serial: serial = null } = given;
   if (fields === undefined) throw badRequest("fields", "Required parameter 'fields' is missing");
   if (!Array.isArray(fields)) throw badRequest("fields", "The 'fields' parameter should be a list");
@@ -75,7 +75,7 @@ function wishIn(queries: Queries, body: unknown) {
   if (serial !== null && typeof serial !== "number")
     throw badRequest("previous_log_serial", "The 'previous_log_serial' parameter should be a number");
   const valuesIn = (job: Job): unknown[] => {
-    const full: Parameters = toFullJob(queries.registry, job);
+    const full: OpcodeParams = toFullJob(queries.registry, job);
     return fields.map((name) => full[String(name)] ?? null);
   };
   const newLines = (job: Job) => logOf(queries.registry, job, (line) => line.serial > (serial ?? 0));
@@ -88,10 +88,10 @@ function wishIn(queries: Queries, body: unknown) {
 /** Throws `not_found` for a non-numeric job id. */
 function idIn(request: FastifyRequest): number {
   const { job } = request.params as { readonly job: string };
-  if (!/^\d{1,15}$/.test(job)) throw unknown(request);
+  if (!/^\d{1,15}$/.test(job)) throw jobNotFound(request);
   return Number(job);
 }
 
-function unknown({ params }: FastifyRequest): AppError {
+function jobNotFound({ params }: FastifyRequest): AppError {
   return new AppError("not_found", { what: `job ${(params as { readonly job: string }).job}` });
 }

@@ -12,15 +12,15 @@ import { badRequest } from "./errors.ts";
 
 /** Finds a node by name, UUID or unambiguous leading labels (`node1` for `node1.example.com`), ignoring case. */
 export function findNode({ registry }: Pick<Queries, "registry">, text: string): Member | undefined {
-  const wanted = text.toLowerCase();
+  const desired = text.toLowerCase();
   const members = [...registry.members.values()];
-  const exact = members.find(({ name, uuid }) => name.toLowerCase() === wanted || uuid === wanted);
+  const exact = members.find(({ name, uuid }) => name.toLowerCase() === desired || uuid === desired);
   if (exact !== undefined) return exact;
-  const [first, ...others] = members.filter(({ name }) => name.toLowerCase().startsWith(`${wanted}.`));
+  const [first, ...others] = members.filter(({ name }) => name.toLowerCase().startsWith(`${desired}.`));
   return others.length === 0 ? first : undefined;
 }
 
-export function demandNode(queries: Pick<Queries, "registry">, text: string): Member {
+export function requireNode(queries: Pick<Queries, "registry">, text: string): Member {
   const found = findNode(queries, text);
   if (found === undefined) throw new AppError("not_found", { what: `the node ${text}` });
   return found;
@@ -32,7 +32,7 @@ export function findGroup({ registry }: Pick<Queries, "registry">, text: string)
   return groups.find(({ name }) => name === text) ?? groups.find(({ uuid }) => uuid === text);
 }
 
-export function demandGroup(queries: Pick<Queries, "registry">, text: string): NodeGroup {
+export function requireGroup(queries: Pick<Queries, "registry">, text: string): NodeGroup {
   const found = findGroup(queries, text);
   if (found === undefined) throw new AppError("not_found", { what: `the node group ${text}` });
   return found;
@@ -47,10 +47,10 @@ export function findNetwork({ registry }: Pick<Queries, "registry">, text: strin
 const NAME = /^[\w.-]+$/;
 
 /** Throws `bad_request` for an invalid name. */
-export function demandName(what: "group" | "network" | "instance", text: unknown): string {
-  const most = what === "instance" ? INSTANCE_NAME_CHARS_MAX : GROUP_NAME_CHARS_MAX;
-  if (typeof text === "string" && NAME.test(text) && text.length <= most) return text;
-  const rule = `has letters, digits, '_', '-' and '.' only, and at most ${most} of them`;
+export function requireName(what: "group" | "network" | "instance", text: unknown): string {
+  const maxLength = what === "instance" ? INSTANCE_NAME_CHARS_MAX : GROUP_NAME_CHARS_MAX;
+  if (typeof text === "string" && NAME.test(text) && text.length <= maxLength) return text;
+  const rule = `has letters, digits, '_', '-' and '.' only, and at most ${maxLength} of them`;
   throw badRequest("name", `The name of ${what === "instance" ? "an" : "a"} ${what} ${rule}`);
 }
 

@@ -1,12 +1,12 @@
 import type { Queries } from "#agent/api/ports.ts";
-import { placeIn } from "#shared/lib/ipv4.ts";
-import { groupAt } from "#shared/registry/queries/groups.ts";
+import { offsetInSubnet } from "#shared/lib/ipv4.ts";
+import { groupByUuid } from "#shared/registry/queries/groups.ts";
 import {
   instancesIn,
   networksByName,
-  reservedIn,
+  reservedAddresses,
   subnetIn,
-  usersOf,
+  addressOwners,
 } from "#shared/registry/queries/networks.ts";
 import type { Network } from "#shared/registry/records/network.ts";
 import { versionOf } from "#shared/registry/versions.ts";
@@ -21,10 +21,10 @@ export function allNetworks({ registry }: Registry) {
 
 export function toNetwork({ registry }: Registry, network: Network) {
   const { name, subnet, gateway, subnet6, gateway6, macPrefix, links, tags, uuid } = network;
-  const reserved = reservedIn(network);
+  const reserved = reservedAddresses(network);
   const range = subnetIn(network);
-  const users = usersOf(registry, network);
-  const taken = new Set([...reserved, ...users.keys()].map((address) => placeIn(range, address)));
+  const users = addressOwners(registry, network);
+  const taken = new Set([...reserved, ...users.keys()].map((address) => offsetInSubnet(range, address)));
   return {
     name,
     network: subnet,
@@ -37,7 +37,7 @@ export function toNetwork({ registry }: Registry, network: Network) {
     // One character for each address.
     map: Array.from({ length: range.size }, (_, place) => (taken.has(place) ? "X" : ".")).join(""),
     group_list: links.map(({ group, mode, link, vlan }) => [
-      groupAt(registry, group)?.name ?? group,
+      groupByUuid(registry, group)?.name ?? group,
       mode,
       link,
       vlan,

@@ -1,34 +1,34 @@
 import type { FastifyPluginAsync, FastifyRequest } from "fastify";
 
-import type { KeptAnswers } from "#agent/api/kept-answers.ts";
+import type { ResponseCache } from "#agent/api/kept-answers.ts";
 import type { Jobs, Queries } from "#agent/api/ports.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { placeIn, subnetOf } from "#shared/lib/ipv4.ts";
+import { offsetInSubnet, subnetOf } from "#shared/lib/ipv4.ts";
 import type { Command } from "#shared/registry/commands.ts";
-import { groupAt } from "#shared/registry/queries/groups.ts";
+import { groupByUuid } from "#shared/registry/queries/groups.ts";
 import { networksByName } from "#shared/registry/queries/networks.ts";
 import type { Network } from "#shared/registry/records/network.ts";
 
-import { flagIn } from "./arguments.ts";
+import { queryFlag } from "./arguments.ts";
 import { READ_NETWORKS, WRITE } from "./gates.ts";
-import { demandName, findGroup, findNetwork } from "./names.ts";
+import { requireName, findGroup, findNetwork } from "./names.ts";
 import { allNetworks, toNetwork } from "./network-view.ts";
-import { parametersOf, type Parameters } from "./parameters.ts";
+import { parseOpcodeParams, type OpcodeParams } from "./parameters.ts";
 import { serve } from "./serve.ts";
 import { submit } from "./submit.ts";
-import { changeTags } from "./tags.ts";
+import { registerTagWrites } from "./tags.ts";
 
 interface Deps {
   readonly queries: Queries;
   readonly jobs: Jobs;
-  readonly answers: KeptAnswers;
+  readonly responses: ResponseCache;
 }
 
 /** Routes for networks, their address pools and their connections to node groups. */
-export const networkRoutes: FastifyPluginAsync<Deps> = async (app, { queries, jobs, answers }) => {
+export const networkRoutes: FastifyPluginAsync<Deps> = async (app, { queries, jobs, responses }) => {
   const url = "/2/networks/:network";
   const find = (request: FastifyRequest): Network | undefined => findNetwork(queries, nameIn(request));
-  const known = (request: FastifyRequest): Network => {
+  const existing = (request: FastifyRequest): Network => {
     const found = find(request);
     if (found === undefined) throw new AppError("not_found", { what: `the network ${nameIn(request)}` });
     return found;
@@ -37,12 +37,18 @@ export const networkRoutes: FastifyPluginAsync<Deps> = async (app, { queries, jo
   const idOf = (request: FastifyRequest): string => find(request)?.uuid ?? nameIn(request);
 
   serve(app, { method: "GET", url: "/2/networks", config: READ_NETWORKS }, (request) => {
-    if (flagIn(request, "bulk")) return answers.text("networks", () => allNetworks(queries));
+    if (queryFlag(request, "bulk")) return responses.text("networks", () => allNetworks(queries));
     return networksByName(queries.registry).map(({ name }) => ({ name, uri: `/2/networks/${name}` }));
   });
-  serve(app, { method: "GET", url, config: READ_NETWORKS }, (request) => toNetwork(queries, known(request)));
-  serve(app, { method: "GET", url: `${url}/tags`, config: READ_NETWORKS }, (request) => known(request).tags);
-  changeTags(app, jobs, `${url}/tags`, (request) => ({
+  serve(app, { method: "GET", url, config: READ_NETWORKS }, (request) =>
+    toNetwork(queries, existing(request)),
+  );
+  serve(
+    app,
+    { method: "GET", url: `${url}/tags`, config: READ_NETWORKS },
+    (request) => existing(request).tags,
+  );
+  registerTagWrites(app, jobs, `${url}/tags`, (request) => ({
     kind: "network",
     of: "network",
     name: nameIn(request),
@@ -51,14 +57,14 @@ export const networkRoutes: FastifyPluginAsync<Deps> = async (app, { queries, jo
 
   serve(app, { method: "POST", url: "/2/networks", config: WRITE }, (request) => {
     const name = "OP_NETWORK_ADD";
-    const params = parametersOf(name, request.body, {});
+    const params = parseOpcodeParams(name, request.body, {});
     const subnet = String(params["network"]);
     const hosts = params["conflicts_check"] === false ? [] : hostsIn(queries, subnet);
-    const { reserve = [], ...details } = detailsIn(params);
+    const { reserve = [], ...details } = parseNetworkSettings(params);
     const command = {
       type: "network.create" as const,
       uuid: crypto.randomUUID(),
-      name: demandName("network", params["network_name"]),
+      name: requireName("network", params["network_name"]),
       subnet,
       ...details,
       reserve: [...reserve, ...hosts.map(({ addr }) => addr)],
@@ -70,7 +76,9 @@ export const networkRoutes: FastifyPluginAsync<Deps> = async (app, { queries, jo
 
   serve(app, { method: "DELETE", url, config: WRITE }, (request) => {
     const params = { network_name: nameIn(request) };
-    const groups = (find(request)?.links ?? []).map(({ group }) => groupAt(queries.registry, group)?.name);
+    const groups = (find(request)?.links ?? []).map(
+      ({ group }) => groupByUuid(queries.registry, group)?.name,
+    );
     const connected = `Network '${nameIn(request)}' is connected to the following node groups`;
     const commands = [{ type: "network.delete", uuid: idOf(request) } as const];
     const log = groups.length === 0 ? [] : [` - WARNING: ${connected}: ${groups.join(", ")}`];
@@ -79,20 +87,20 @@ export const networkRoutes: FastifyPluginAsync<Deps> = async (app, { queries, jo
 
   serve(app, { method: "PUT", url: `${url}/rename`, config: WRITE }, (request) => {
     const name = "OP_NETWORK_RENAME";
-    const params = parametersOf(name, request.body, { network_name: nameIn(request) });
-    const newName = demandName("network", params["new_name"]);
+    const params = parseOpcodeParams(name, request.body, { network_name: nameIn(request) });
+    const newName = requireName("network", params["new_name"]);
     const commands = [{ type: "network.update", uuid: idOf(request), name: newName } as const];
     return submit(jobs, request, { name, params, commands, result: newName });
   });
 
   serve(app, { method: "PUT", url: `${url}/modify`, config: WRITE }, (request) => {
     const name = "OP_NETWORK_SET_PARAMS";
-    const params = parametersOf(name, request.body, { network_name: nameIn(request) });
+    const params = parseOpcodeParams(name, request.body, { network_name: nameIn(request) });
     const release = params["remove_reserved_ips"] as string[] | undefined;
     const command = {
       type: "network.update",
       uuid: idOf(request),
-      ...detailsIn(params),
+      ...parseNetworkSettings(params),
       ...(release === undefined ? {} : { release }),
     } as const;
     return submit(jobs, request, { name, params, commands: [command], result: null });
@@ -100,7 +108,7 @@ export const networkRoutes: FastifyPluginAsync<Deps> = async (app, { queries, jo
 
   serve(app, { method: "PUT", url: `${url}/connect`, config: WRITE }, (request) => {
     const name = "OP_NETWORK_CONNECT";
-    const params = parametersOf(name, request.body, { network_name: nameIn(request) });
+    const params = parseOpcodeParams(name, request.body, { network_name: nameIn(request) });
     const command = {
       type: "network.connect",
       uuid: idOf(request),
@@ -114,7 +122,7 @@ export const networkRoutes: FastifyPluginAsync<Deps> = async (app, { queries, jo
 
   serve(app, { method: "PUT", url: `${url}/disconnect`, config: WRITE }, (request) => {
     const name = "OP_NETWORK_DISCONNECT";
-    const params = parametersOf(name, request.body, { network_name: nameIn(request) });
+    const params = parseOpcodeParams(name, request.body, { network_name: nameIn(request) });
     const group = groupIn(queries, params);
     const commands = [{ type: "network.disconnect", uuid: idOf(request), group } as const];
     return submit(jobs, request, { name, params, commands, result: null });
@@ -125,7 +133,7 @@ function nameIn({ params }: FastifyRequest): string {
   return (params as { readonly network: string }).network;
 }
 
-function groupIn(queries: Queries, params: Parameters): string {
+function groupIn(queries: Queries, params: OpcodeParams): string {
   const group = String(params["group_name"]);
   return findGroup(queries, group)?.uuid ?? group;
 }
@@ -134,20 +142,20 @@ function groupIn(queries: Queries, params: Parameters): string {
 function hostsIn({ registry }: Queries, subnet: string) {
   const range = subnetOf(subnet);
   const members = [...registry.members.values()];
-  return members.filter(({ addr }) => range !== null && placeIn(range, addr) !== null);
+  return members.filter(({ addr }) => range !== null && offsetInSubnet(range, addr) !== null);
 }
 
 /** Parses network settings. `none` clears a value. */
-function detailsIn(params: Parameters) {
-  const wished = (key: string): string | null | undefined => {
+function parseNetworkSettings(params: OpcodeParams) {
+  const requested = (key: string): string | null | undefined => {
     const value = params[key] as string | undefined;
     return value === "none" ? null : value;
   };
   const fields = {
-    gateway: wished("gateway"),
-    subnet6: wished("network6"),
-    gateway6: wished("gateway6"),
-    mac_prefix: wished("mac_prefix")?.toLowerCase() ?? wished("mac_prefix"),
+    gateway: requested("gateway"),
+    subnet6: requested("network6"),
+    gateway6: requested("gateway6"),
+    mac_prefix: requested("mac_prefix")?.toLowerCase() ?? requested("mac_prefix"),
     reserve: params["add_reserved_ips"] as string[] | undefined,
   };
   return Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== undefined)) as {

@@ -1,17 +1,17 @@
 import type { FastifyPluginAsync } from "fastify";
 
 import type { Commands, Jobs, Queries } from "#agent/api/ports.ts";
-import type { StepWish } from "#shared/jobs/wish.ts";
+import type { StepSpec } from "#shared/jobs/wish.ts";
 import type { Command, CommandOf } from "#shared/registry/commands.ts";
 
-import { flagIn, textIn } from "./arguments.ts";
-import { isAsShown } from "./as-shown.ts";
+import { queryFlag, queryValue } from "./arguments.ts";
+import { isUnchanged } from "./as-shown.ts";
 import { badRequest } from "./errors.ts";
 import { WRITE, WRITE_CLUSTER } from "./gates.ts";
 import { findNode, nodeNameIn } from "./names.ts";
-import { parametersOf, wrongType, type Parameters } from "./parameters.ts";
-import { ndparamsIn } from "./policy.ts";
-import { rolesNow } from "./roles.ts";
+import { parseOpcodeParams, wrongType, type OpcodeParams } from "./parameters.ts";
+import { mergeNdparams } from "./policy.ts";
+import { currentNodeRoles } from "./roles.ts";
 import { wrongState } from "./sentences.ts";
 import { serve } from "./serve.ts";
 import { submit } from "./submit.ts";
@@ -25,7 +25,7 @@ interface Deps {
 type Role = CommandOf<"member.assign_role">["role"];
 
 /** Maps each Ganeti role name to Muster's role and the flags listed in the job. */
-const ROLES: Readonly<Record<string, readonly [Role, Parameters]>> = {
+const ROLES: Readonly<Record<string, readonly [Role, OpcodeParams]>> = {
   "master-candidate": ["candidate", { master_candidate: true }],
   regular: ["regular", { master_candidate: false, offline: false, drained: false }],
   drained: ["drained", { drained: true }],
@@ -44,34 +44,38 @@ export const nodeChangeRoutes: FastifyPluginAsync<Deps> = async (app, { queries,
   const url = "/2/nodes/:node";
 
   serve(app, { method: "PUT", url: `${url}/role`, config: WRITE_CLUSTER }, async (request) => {
-    const wanted = request.body;
-    if (typeof wanted !== "string") throw wrongType(wanted, "str");
+    const desired = request.body;
+    if (typeof desired !== "string") throw wrongType(desired, "str");
     const node = nodeNameIn(request);
-    const force = flagIn(request, "force");
-    const promote = flagIn(request, "auto-promote") || flagIn(request, "auto_promote");
+    const force = queryFlag(request, "force");
+    const promote = queryFlag(request, "auto-promote") || queryFlag(request, "auto_promote");
     const name = "OP_NODE_SET_PARAMS";
     const common = { node_name: node, force, auto_promote: promote };
     // Ganeti refuses this role. Here it hands leadership over, with or without `force`.
-    if (wanted === "master") {
-      await lead({ queries, commands }, node, flagIn(request, "dry-run"));
+    if (desired === "master") {
+      await transferLeadership({ queries, commands }, node, queryFlag(request, "dry-run"));
       return submit(jobs, request, {
         name,
         params: { ...common, master: true },
         result: [["master", "True"]],
       });
     }
-    const known = Object.hasOwn(ROLES, wanted) ? ROLES[wanted] : undefined;
-    if (known === undefined) throw badRequest("role", `Can't set '${wanted}' role`);
+    const known = Object.hasOwn(ROLES, desired) ? ROLES[desired] : undefined;
+    if (known === undefined) throw badRequest("role", `Can't set '${desired}' role`);
     const [role, flags] = known;
     const params = { ...common, ...flags };
-    return submit(jobs, request, { name, params, commands: [assignment(queries, node, role, promote)] });
+    return submit(jobs, request, {
+      name,
+      params,
+      commands: [assignRoleCommand(queries, node, role, promote)],
+    });
   });
 
   serve(app, { method: "POST", url: `${url}/modify`, config: WRITE }, (request) => {
     const name = "OP_NODE_SET_PARAMS";
     const node = nodeNameIn(request);
-    const params = parametersOf(name, request.body, { node_name: node });
-    const changes = changesIn(queries, node, params);
+    const params = parseOpcodeParams(name, request.body, { node_name: node });
+    const changes = parseNodeChanges(queries, node, params);
     if (changes.length === 0)
       throw badRequest(
         "body",
@@ -84,11 +88,11 @@ export const nodeChangeRoutes: FastifyPluginAsync<Deps> = async (app, { queries,
   serve(app, { method: "POST", url: `${url}/powercycle`, config: WRITE }, (request) => {
     const name = "OP_NODE_POWERCYCLE";
     const node = nodeNameIn(request);
-    const force = textIn(request, "force") === undefined ? {} : { force: flagIn(request, "force") };
-    const params = parametersOf(name, request.body, { node_name: node, ...force });
+    const force = queryValue(request, "force") === undefined ? {} : { force: queryFlag(request, "force") };
+    const params = parseOpcodeParams(name, request.body, { node_name: node, ...force });
     const member = findNode(queries, node);
     const sentence = "Nodes are not power cycled here; use what switches their power";
-    const step: StepWish =
+    const step: StepSpec =
       member === undefined
         ? { do: "fail", error: { kind: "member_not_found", facts: { peer: node } } }
         : wrongState(`power cycle ${member.name}`, sentence);
@@ -97,7 +101,7 @@ export const nodeChangeRoutes: FastifyPluginAsync<Deps> = async (app, { queries,
 };
 
 /** Throws the errors of `Commands.lead`. */
-async function lead(
+async function transferLeadership(
   { queries, commands }: Pick<Deps, "queries" | "commands">,
   node: string,
   isDry: boolean,
@@ -108,10 +112,10 @@ async function lead(
 }
 
 /** Builds the role change command. An unknown node's name is passed on, so that the error names it. */
-function assignment(queries: Queries, node: string, role: Role, promote: boolean): Command {
+function assignRoleCommand(queries: Queries, node: string, role: Role, promote: boolean): Command {
   const member = findNode(queries, node);
   const peer = member?.peer ?? node;
-  const before = member === undefined ? "regular" : rolesNow(queries).get(peer);
+  const before = member === undefined ? "regular" : currentNodeRoles(queries).get(peer);
   return {
     type: "member.assign_role",
     peer,
@@ -123,7 +127,7 @@ function assignment(queries: Queries, node: string, role: Role, promote: boolean
   };
 }
 
-function changesIn(queries: Queries, node: string, params: Parameters): readonly Command[] {
+function parseNodeChanges(queries: Queries, node: string, params: OpcodeParams): readonly Command[] {
   for (const ability of ["master_capable", "vm_capable"])
     if (params[ability] === false)
       throw badRequest(
@@ -133,16 +137,16 @@ function changesIn(queries: Queries, node: string, params: Parameters): readonly
   const member = findNode(queries, node);
   const fixed = { secondary_ip: member?.addr, powered: true, hv_state: {}, disk_state: {} };
   for (const [key, value] of Object.entries(fixed))
-    if (member !== undefined && params[key] !== undefined && !isAsShown(params[key], value))
+    if (member !== undefined && params[key] !== undefined && !isUnchanged(params[key], value))
       throw badRequest(key, `'${key}' cannot be changed here`);
   const set = FLAGS.filter(([flag]) => params[flag] === true);
   if (set.length > 1)
     throw badRequest("body", "The node can be in only one state: offline, drained or master_candidate");
   const isCleared = FLAGS.some(([flag]) => params[flag] === false);
   const role = set[0]?.[1] ?? (isCleared ? "regular" : null);
-  const host = ndparamsIn(params, member?.hostParameters);
+  const host = mergeNdparams(params, member?.hostParameters);
   return [
-    ...(role === null ? [] : [assignment(queries, node, role, params["auto_promote"] === true)]),
+    ...(role === null ? [] : [assignRoleCommand(queries, node, role, params["auto_promote"] === true)]),
     ...(host === undefined
       ? []
       : [{ type: "member.set_host_parameters", peer: member?.peer ?? node, host_parameters: host } as const]),

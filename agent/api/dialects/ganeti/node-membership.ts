@@ -7,10 +7,10 @@ import { TOKEN_TTL_MS_DEFAULT } from "#shared/lib/limits.ts";
 import { REFUSAL_NAMES_MAX } from "#shared/registry/limits.ts";
 import { hostLoads } from "#shared/registry/queries/instances.ts";
 
-import { flagIn } from "./arguments.ts";
+import { queryFlag } from "./arguments.ts";
 import { ADD_NODE, WRITE_CLUSTER } from "./gates.ts";
-import { demandNode, nodeNameIn } from "./names.ts";
-import { parametersOf } from "./parameters.ts";
+import { requireNode, nodeNameIn } from "./names.ts";
+import { parseOpcodeParams } from "./parameters.ts";
 import { serve } from "./serve.ts";
 import { submit } from "./submit.ts";
 
@@ -24,11 +24,11 @@ interface Deps {
 export const nodeMembershipRoutes: FastifyPluginAsync<Deps> = async (app, { queries, commands, jobs }) => {
   // With a join token, this host joins that token's cluster. Without one, it issues a token.
   serve(app, { method: "POST", url: "/2/nodes", config: ADD_NODE, isSecret: true }, async (request) => {
-    const { token, note = "", ttl_s } = parametersOf("OP_NODE_ADD", request.body, {});
+    const { token, note = "", ttl_s } = parseOpcodeParams("OP_NODE_ADD", request.body, {});
     if (token === undefined) {
       const ttlMs = ttl_s === undefined ? TOKEN_TTL_MS_DEFAULT : Number(ttl_s) * 1000;
-      const made = await commands.createToken({ ttlMs, note: note as string }, writeContext(request));
-      return { id: made.id, token: made.token, expires_at_ms: made.expiresAt };
+      const created = await commands.createToken({ ttlMs, note: note as string }, writeContext(request));
+      return { id: created.id, token: created.token, expires_at_ms: created.expiresAt };
     }
     await commands.startBootstrap("join_cluster", {
       nodes: [],
@@ -49,8 +49,8 @@ export const nodeMembershipRoutes: FastifyPluginAsync<Deps> = async (app, { quer
   });
 
   serve(app, { method: "DELETE", url: "/2/nodes/:node", config: WRITE_CLUSTER }, async (request) => {
-    const { peer, name } = demandNode(queries, nodeNameIn(request));
-    const force = flagIn(request, "force");
+    const { peer, name } = requireNode(queries, nodeNameIn(request));
+    const force = queryFlag(request, "force");
     const { instances = [] } = hostLoads(queries.registry).get(peer) ?? {};
     if (instances.length > 0 && !force) {
       const names = instances.slice(0, REFUSAL_NAMES_MAX).map((instance) => instance.name);
@@ -59,7 +59,7 @@ export const nodeMembershipRoutes: FastifyPluginAsync<Deps> = async (app, { quer
     }
     // The idempotency key goes to the job instead, so that a retry finds the job.
     const { key: _key, ...context } = writeContext(request);
-    if (!flagIn(request, "dry-run")) await commands.removeMember(peer, { ...context, force });
+    if (!queryFlag(request, "dry-run")) await commands.removeMember(peer, { ...context, force });
     return submit(jobs, request, { name: "OP_NODE_REMOVE", params: { node_name: name }, result: null });
   });
 };

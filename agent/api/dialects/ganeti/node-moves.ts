@@ -4,19 +4,19 @@ import { isDryRun } from "#agent/api/dry-run.ts";
 import type { Jobs, Queries } from "#agent/api/ports.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { canMigrate, evacuateHost } from "#shared/instances/moves.ts";
-import { ordered, wishesOf, type Where } from "#shared/instances/orders.ts";
+import { planOnLeader, constraintsOf, type PlacementRequest } from "#shared/instances/orders.ts";
 import { instancesByName } from "#shared/registry/queries/instances.ts";
 
-import { flagIn, textIn } from "./arguments.ts";
+import { queryFlag, queryValue } from "./arguments.ts";
 import { badRequest } from "./errors.ts";
 import { WRITE } from "./gates.ts";
-import { migrationModeIn, placeIn } from "./instance-wish.ts";
+import { parseMigrationMode, parsePlacement } from "./instance-wish.ts";
 import { findNode, nodeNameIn } from "./names.ts";
 import type { OpcodeName } from "./opcodes.ts";
-import { parametersOf, type Parameters } from "./parameters.ts";
+import { parseOpcodeParams, type OpcodeParams } from "./parameters.ts";
 import { wrongState } from "./sentences.ts";
 import { serve } from "./serve.ts";
-import { submit, type Work } from "./submit.ts";
+import { submit, type OpcodeWork } from "./submit.ts";
 
 interface Deps {
   readonly queries: Queries;
@@ -30,8 +30,8 @@ export const nodeMoveRoutes: FastifyPluginAsync<Deps> = async (app, { queries, j
   serve(app, { method: "POST", url: `${url}/evacuate`, config: WRITE }, (request) => {
     const name = "OP_NODE_EVACUATE";
     // Ganeti's 2010 documentation puts these parameters in the query.
-    const iallocator = textIn(request, "iallocator");
-    const remote = textIn(request, "remote_node");
+    const iallocator = queryValue(request, "iallocator");
+    const remote = queryValue(request, "remote_node");
     const isOld = iallocator !== undefined || remote !== undefined;
     const fixed = {
       node_name: nodeNameIn(request),
@@ -39,37 +39,39 @@ export const nodeMoveRoutes: FastifyPluginAsync<Deps> = async (app, { queries, j
       ...(iallocator === undefined ? {} : { iallocator }),
       ...(remote === undefined ? {} : { remote_node: remote }),
     };
-    return moveAll(request, name, "OP_INSTANCE_FAILOVER", parametersOf(name, request.body, fixed));
+    return moveAll(request, name, "OP_INSTANCE_FAILOVER", parseOpcodeParams(name, request.body, fixed));
   });
 
   serve(app, { method: "POST", url: `${url}/migrate`, config: WRITE }, (request) => {
     const name = "OP_NODE_MIGRATE";
-    const live = textIn(request, "live") === undefined ? undefined : flagIn(request, "live");
-    const mode = textIn(request, "mode") ?? (live === undefined ? undefined : live ? "live" : "non-live");
-    if (live !== undefined && textIn(request, "mode") !== undefined)
+    const live = queryValue(request, "live") === undefined ? undefined : queryFlag(request, "live");
+    const mode = queryValue(request, "mode") ?? (live === undefined ? undefined : live ? "live" : "non-live");
+    if (live !== undefined && queryValue(request, "mode") !== undefined)
       throw badRequest("live", "Only one of 'live' and 'mode' should be passed");
     const fixed = { node_name: nodeNameIn(request), ...(mode === undefined ? {} : { mode }) };
-    return moveAll(request, name, "OP_INSTANCE_MIGRATE", parametersOf(name, request.body, fixed));
+    return moveAll(request, name, "OP_INSTANCE_MIGRATE", parseOpcodeParams(name, request.body, fixed));
   });
 
   async function moveAll(
     request: FastifyRequest,
     name: OpcodeName,
     opcode: OpcodeName,
-    params: Parameters,
+    params: OpcodeParams,
   ): Promise<number> {
-    const asked = nodeNameIn(request);
-    const node = findNode(queries, asked);
-    const where = placeIn(queries, params);
+    const nodeName = nodeNameIn(request);
+    const node = findNode(queries, nodeName);
+    const where = parsePlacement(queries, params);
     if (node === undefined)
       return submit(jobs, request, {
         name,
         params,
-        steps: [{ do: "fail", error: { kind: "member_not_found", facts: { peer: asked } } }],
+        steps: [{ do: "fail", error: { kind: "member_not_found", facts: { peer: nodeName } } }],
       });
     if ("fails" in where) return submit(jobs, request, { name, params, steps: [where.fails] });
     const moves =
-      params["mode"] === "secondary-only" ? [] : evacuateHost(queries, node.peer, wishesOf(queries, where));
+      params["mode"] === "secondary-only"
+        ? []
+        : evacuateHost(queries, node.peer, constraintsOf(queries, where));
     // A node migration reports an unmovable instance in that instance's own job.
     const stuck = name === "OP_NODE_MIGRATE" ? [] : moves.filter(({ work }) => work.host === null);
     if (stuck.length > 0 && params["ignore_soft_errors"] !== true) {
@@ -78,10 +80,10 @@ export const nodeMoveRoutes: FastifyPluginAsync<Deps> = async (app, { queries, j
         name,
         params,
         steps: [wrongState(`empty ${node.name}`, `Unable to evacuate instances ${names.join(", ")}`)],
-        log: stuck.map(({ instance, work }) => ` - WARNING: ${instance.name}: ${whyNot(work)}`),
+        log: stuck.map(({ instance, work }) => ` - WARNING: ${instance.name}: ${failureReason(work)}`),
       });
     }
-    const works: Work[] = [];
+    const works: OpcodeWork[] = [];
     const log: string[] = [];
     for (const { instance, work } of moves) {
       if (work.host === null && (stuck.length > 0 || isDryRun(request))) continue;
@@ -90,8 +92,8 @@ export const nodeMoveRoutes: FastifyPluginAsync<Deps> = async (app, { queries, j
       const own = { instance_name: instance.name, ...target };
       const { uuid } = instance;
       const likely = work.host === null ? {} : { likely: work.host.peer };
-      const migration = canMigrate(queries, instance) && { migration: migrationModeIn(params) };
-      const move = ordered({
+      const migration = canMigrate(queries, instance) && { migration: parseMigrationMode(params) };
+      const move = planOnLeader({
         what: "move_instance",
         instance: uuid,
         where: { ...where, ...likely },
@@ -112,7 +114,7 @@ export const nodeMoveRoutes: FastifyPluginAsync<Deps> = async (app, { queries, j
     // Muster's dry run ends at the first job, so that job has to hold all moves.
     if (isDryRun(request)) return submit(jobs, request, { name, params }, ...works);
     const submitted: (readonly [isSubmitted: true, job: number])[] = [];
-    for (const work of flagIn(request, "dry-run") ? [] : works)
+    for (const work of queryFlag(request, "dry-run") ? [] : works)
       submitted.push([true, await submit(jobs, request, work)]);
     return submit(jobs, request, { name, params, result: { jobs: submitted }, log });
   }
@@ -120,12 +122,12 @@ export const nodeMoveRoutes: FastifyPluginAsync<Deps> = async (app, { queries, j
   /** Plans moving the node's disk replicas, including those that departing instances will leave behind. */
   function replicaMoves(
     peer: string,
-    { where, leaving }: { readonly where: Where; readonly leaving: readonly string[] },
-  ): Work[] {
-    const works: Work[] = [];
+    { where, leaving }: { readonly where: PlacementRequest; readonly leaving: readonly string[] },
+  ): OpcodeWork[] {
+    const works: OpcodeWork[] = [];
     for (const { uuid, name, replica } of instancesByName(queries.registry)) {
       if (replica === undefined || (replica.host !== peer && !leaving.includes(uuid))) continue;
-      const work = ordered({ what: "replace_disks", instance: uuid, where, mode: "new_secondary" });
+      const work = planOnLeader({ what: "replace_disks", instance: uuid, where, mode: "new_secondary" });
       const params = { instance_name: name, mode: "replace_new_secondary" };
       works.push({
         name: "OP_INSTANCE_REPLACE_DISKS",
@@ -140,7 +142,7 @@ export const nodeMoveRoutes: FastifyPluginAsync<Deps> = async (app, { queries, j
 };
 
 /** Returns the reason why an instance cannot be moved. */
-function whyNot({ steps }: ReturnType<typeof evacuateHost>[number]["work"]): string {
+function failureReason({ steps }: ReturnType<typeof evacuateHost>[number]["work"]): string {
   const [step] = steps;
   return step?.do === "fail" ? AppError.of(step.error).message : "";
 }

@@ -1,5 +1,5 @@
 import type { Queries } from "#agent/api/ports.ts";
-import { heardFrom } from "#shared/instances/scene.ts";
+import { liveReportOf } from "#shared/instances/scene.ts";
 import { isRunning } from "#shared/instances/views.ts";
 import type { HostFacts, StoragePath } from "#shared/model/hardware.ts";
 import { groupOf } from "#shared/registry/queries/groups.ts";
@@ -15,7 +15,7 @@ import { toSeconds } from "./text.ts";
 const MIB = 1024 * 1024;
 
 /** Resource fields of an unresponsive or offline node. */
-const SILENT = {
+const NO_LIVE_DATA = {
   dtotal: null,
   dfree: null,
   sptotal: null,
@@ -76,7 +76,7 @@ export function toMib(bytes: number | null | undefined): number | null {
 }
 
 /** Ganeti node parameters that Muster does not use. */
-export const NDPARAMS_ONLY_THERE = {
+export const GANETI_ONLY_NDPARAMS = {
   oob_program: "",
   ovs: false,
   ovs_name: "switch1",
@@ -85,26 +85,26 @@ export const NDPARAMS_ONLY_THERE = {
 };
 
 export function toNdparams({ spindle_count, exclusive_storage, cpu_speed }: HostParameters) {
-  return { ...NDPARAMS_ONLY_THERE, spindle_count, exclusive_storage, cpu_speed };
+  return { ...GANETI_ONLY_NDPARAMS, spindle_count, exclusive_storage, cpu_speed };
 }
 
 /** Returns the memory allocated to running instances, and what stays free if they use all of it. */
 function memoryOf(queries: Queries, { peer }: Member, free: number) {
-  const said = heardFrom(queries, peer)?.instances;
-  const running = said?.instances.filter((report) => isRunning({ report }) === true) ?? [];
+  const reported = liveReportOf(queries, peer)?.instances;
+  const running = reported?.instances.filter((report) => isRunning({ report }) === true) ?? [];
   const given = running.reduce((sum, { memory }) => sum + memory, 0);
-  return { given, free: Math.max(0, free + (said?.used ?? 0) - given) };
+  return { given, free: Math.max(0, free + (reported?.used ?? 0) - given) };
 }
 
 /** Returns the total and unallocated disk capacity for instances. */
 function disksOf(queries: Queries, { peer }: Member, free: number, { disk }: HostLoad) {
-  const total = heardFrom(queries, peer)?.instances?.room ?? free;
+  const total = liveReportOf(queries, peer)?.instances?.room ?? free;
   return { dtotal: total, dfree: Math.max(0, total - disk) };
 }
 
 function liveOf(queries: Queries, member: Member, role: NodeRole, load: HostLoad) {
   const facts = role === "offline" ? null : factsOf(queries, member);
-  if (facts === null) return SILENT;
+  if (facts === null) return NO_LIVE_DATA;
   const { cpu, memory_total } = facts.static;
   const storage = storageOf(facts);
   const total = toMib(memory_total);

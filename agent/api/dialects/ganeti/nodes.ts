@@ -1,47 +1,49 @@
 import type { FastifyPluginAsync, FastifyRequest } from "fastify";
 
-import type { KeptAnswers } from "#agent/api/kept-answers.ts";
+import type { ResponseCache } from "#agent/api/kept-answers.ts";
 import type { Jobs, Queries } from "#agent/api/ports.ts";
 import { byText } from "#shared/lib/order.ts";
 import { hostLoads } from "#shared/registry/queries/instances.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
-import { flagIn } from "./arguments.ts";
+import { queryFlag } from "./arguments.ts";
 import { READ_NODES } from "./gates.ts";
-import { demandNode, findNode, nodeNameIn } from "./names.ts";
+import { requireNode, findNode, nodeNameIn } from "./names.ts";
 import { toNode } from "./node-view.ts";
-import { rolesNow, type NodeRole } from "./roles.ts";
+import { currentNodeRoles, type NodeRole } from "./roles.ts";
 import { serve } from "./serve.ts";
-import { changeTags } from "./tags.ts";
+import { registerTagWrites } from "./tags.ts";
 
 interface Deps {
   readonly queries: Queries;
   readonly jobs: Jobs;
-  readonly answers: KeptAnswers;
+  readonly responses: ResponseCache;
 }
 
 /** Node routes. They are served from gossiped state, without querying any host. */
-export const nodeRoutes: FastifyPluginAsync<Deps> = async (app, { queries, jobs, answers }) => {
+export const nodeRoutes: FastifyPluginAsync<Deps> = async (app, { queries, jobs, responses }) => {
   const url = "/2/nodes/:node";
-  const known = (request: FastifyRequest): Member => demandNode(queries, nodeNameIn(request));
-  const roleOf = ({ peer }: Member): NodeRole => rolesNow(queries).get(peer) ?? "regular";
+  const existing = (request: FastifyRequest): Member => requireNode(queries, nodeNameIn(request));
+  const roleOf = ({ peer }: Member): NodeRole => currentNodeRoles(queries).get(peer) ?? "regular";
 
   serve(app, { method: "GET", url: "/2/nodes", config: READ_NODES }, (request) => {
-    if (flagIn(request, "bulk")) return answers.tagged("nodes", request, () => allNodes(queries));
+    if (queryFlag(request, "bulk")) return responses.withEtag("nodes", request, () => allNodes(queries));
     return nodesByName(queries).map(({ name }) => ({ id: name, name, uri: `/2/nodes/${name}` }));
   });
   serve(app, { method: "GET", url, config: READ_NODES }, (request) => {
-    const node = known(request);
+    const node = existing(request);
     const load = hostLoads(queries.registry).get(node.peer);
     return { ...toNode(queries, node, roleOf(node), load), secondary_ip: node.addr };
   });
-  serve(app, { method: "GET", url: `${url}/role`, config: READ_NODES }, (request) => roleOf(known(request)));
+  serve(app, { method: "GET", url: `${url}/role`, config: READ_NODES }, (request) =>
+    roleOf(existing(request)),
+  );
   serve(
     app,
     { method: "GET", url: `${url}/tags`, config: READ_NODES },
-    (request) => known(request).tags ?? [],
+    (request) => existing(request).tags ?? [],
   );
-  changeTags(app, jobs, `${url}/tags`, (request) => {
+  registerTagWrites(app, jobs, `${url}/tags`, (request) => {
     const name = nodeNameIn(request);
     return { kind: "node", of: "member", name, id: findNode(queries, name)?.peer ?? name };
   });
@@ -49,7 +51,7 @@ export const nodeRoutes: FastifyPluginAsync<Deps> = async (app, { queries, jobs,
 
 /** Returns all nodes with all fields, sorted by name. */
 export function allNodes(queries: Queries) {
-  const roles = rolesNow(queries);
+  const roles = currentNodeRoles(queries);
   const loads = hostLoads(queries.registry);
   return nodesByName(queries).map((node) =>
     toNode(queries, node, roles.get(node.peer) ?? "regular", loads.get(node.peer)),

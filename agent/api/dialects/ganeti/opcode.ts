@@ -13,4 +13,4 @@ export interface Opcode {
 export const Text = Type.String({ minLength: 1, maxLength: 4096 });
 export const Texts = Type.Array(Text, { maxItems: 4096 });
 export const Flag = Type.Boolean();
-export const Anything = Type.Record(Type.String(), Type.Unknown());
+export const AnyObject = Type.Record(Type.String(), Type.Unknown());

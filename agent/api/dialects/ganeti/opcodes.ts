@@ -4,7 +4,7 @@ import { TOKEN_NOTE_CHARS_MAX, TOKEN_TTL_MS_MAX } from "#shared/registry/limits.
 import { AllocPolicy } from "#shared/registry/records/group.ts";
 
 import { INSTANCE_OPCODES } from "./instance-opcodes.ts";
-import { Anything, Flag, Text, Texts, type Opcode } from "./opcode.ts";
+import { AnyObject, Flag, Text, Texts, type Opcode } from "./opcode.ts";
 
 const Count = Type.Integer({ minimum: 1 });
 const StorageType = Type.Enum([
@@ -22,11 +22,11 @@ const StorageType = Type.Enum([
 const GROUP_DETAILS = {
   group_name: Text,
   alloc_policy: AllocPolicy,
-  ndparams: Anything,
-  diskparams: Anything,
-  hv_state: Anything,
-  disk_state: Anything,
-  ipolicy: Anything,
+  ndparams: AnyObject,
+  diskparams: AnyObject,
+  hv_state: AnyObject,
+  disk_state: AnyObject,
+  ipolicy: AnyObject,
 };
 const NODE = { node_name: Text, node_uuid: Text };
 
@@ -44,7 +44,7 @@ const NETWORK_DETAILS = {
 };
 
 /** Unsupported Ganeti cluster parameters, listed so that they get a specific error. */
-export const CLUSTER_ONLY_THERE: readonly string[] = `
+export const GANETI_ONLY_CLUSTER_PARAMS: readonly string[] = `
   hv_state disk_state vg_name enabled_hypervisors hvparams beparams os_hvp osparams
   osparams_private_cluster diskparams max_running_jobs max_tracked_jobs uid_pool add_uids remove_uids
   maintain_node_health prealloc_wipe_disks nicparams drbd_helper default_iallocator
@@ -84,8 +84,8 @@ export const OPCODES = {
     takes: {
       ...NODE,
       force: Flag,
-      hv_state: Anything,
-      disk_state: Anything,
+      hv_state: AnyObject,
+      disk_state: AnyObject,
       master_candidate: Flag,
       offline: Flag,
       drained: Flag,
@@ -93,7 +93,7 @@ export const OPCODES = {
       master_capable: Flag,
       vm_capable: Flag,
       secondary_ip: Text,
-      ndparams: Anything,
+      ndparams: AnyObject,
       powered: Flag,
     },
   },
@@ -154,9 +154,9 @@ export const OPCODES = {
     takes: {
       force: Flag,
       candidate_pool_size: Count,
-      ipolicy: Anything,
-      ndparams: Anything,
-      ...Object.fromEntries(CLUSTER_ONLY_THERE.map((name) => [name, Type.Unknown()])),
+      ipolicy: AnyObject,
+      ndparams: AnyObject,
+      ...Object.fromEntries(GANETI_ONLY_CLUSTER_PARAMS.map((name) => [name, Type.Unknown()])),
     },
   },
 } as const satisfies Record<string, Opcode>;

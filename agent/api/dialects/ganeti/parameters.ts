@@ -5,7 +5,7 @@ import { badRequest } from "./errors.ts";
 import type { Opcode } from "./opcode.ts";
 import { OPCODES, type OpcodeName } from "./opcodes.ts";
 
-export type Parameters = Readonly<Record<string, unknown>>;
+export type OpcodeParams = Readonly<Record<string, unknown>>;
 
 /** Parameters that every opcode accepts. */
 const COMMON: Readonly<Record<string, TSchema>> = {
@@ -19,9 +19,9 @@ const COMMON: Readonly<Record<string, TSchema>> = {
  * Validates an opcode's body parameters and merges them with the `fixed` ones from the URL. Throws `bad_request` in
  * Ganeti's wording.
  */
-export function parametersOf(name: OpcodeName, body: unknown, fixed: Parameters): Parameters {
+export function parseOpcodeParams(name: OpcodeName, body: unknown, fixed: OpcodeParams): OpcodeParams {
   const { takes, needs = [], renamed = {} }: Opcode = OPCODES[name];
-  const given = dictIn(body);
+  const given = requireDict(body);
   // Allow equal duplicates: Ganeti Web Manager sends parameters in both the URL and the body.
   const differs = (key: string): boolean => Object.hasOwn(fixed, key) && fixed[key] !== given[key];
   const clash = Object.keys(given).filter((key) => key === "dry_run" || differs(key));
@@ -31,13 +31,13 @@ export function parametersOf(name: OpcodeName, body: unknown, fixed: Parameters)
   }
   const found: Record<string, unknown> = { ...fixed };
   for (const [key, value] of Object.entries(given)) {
-    const own = Object.hasOwn(renamed, key) ? (renamed[key] ?? key) : key;
-    if (own !== key && Object.hasOwn(given, own))
-      throw badRequest(key, `Parameter '${key}' was renamed to '${own}', but both are specified`);
-    const schema = Object.hasOwn(takes, own)
-      ? takes[own]
-      : Object.hasOwn(COMMON, own)
-        ? COMMON[own]
+    const canonical = Object.hasOwn(renamed, key) ? (renamed[key] ?? key) : key;
+    if (canonical !== key && Object.hasOwn(given, canonical))
+      throw badRequest(key, `Parameter '${key}' was renamed to '${canonical}', but both are specified`);
+    const schema = Object.hasOwn(takes, canonical)
+      ? takes[canonical]
+      : Object.hasOwn(COMMON, canonical)
+        ? COMMON[canonical]
         : undefined;
     if (schema === undefined)
       throw badRequest(
@@ -45,31 +45,31 @@ export function parametersOf(name: OpcodeName, body: unknown, fixed: Parameters)
         `Invalid body parameters: Object ${classNameOf(name)} doesn't support the parameter '${key}'`,
       );
     if (value === null) continue;
-    if (!Value.Check(schema, value)) throw failing(name, own);
-    found[own] = value;
+    if (!Value.Check(schema, value)) throw invalidParameter(name, canonical);
+    found[canonical] = value;
   }
   for (const [key, value] of Object.entries(fixed))
     if (Object.hasOwn(takes, key) && takes[key] !== undefined && !Value.Check(takes[key], value))
-      throw failing(name, key);
-  for (const key of needs) if (found[key] === undefined) throw failing(name, key);
+      throw invalidParameter(name, key);
+  for (const key of needs) if (found[key] === undefined) throw invalidParameter(name, key);
   refuseSecrets(found);
   return found;
 }
 
 /** Drops null values, which clients send for unset options. */
-export function givenIn(params: unknown): Parameters {
+export function withoutNulls(params: unknown): OpcodeParams {
   return Object.fromEntries(Object.entries(params ?? {}).filter(([, value]) => value !== null));
 }
 
 /** Rejects secret OS parameters up front: anyone who can read instances or jobs would see them. */
-function refuseSecrets(params: Parameters): void {
+function refuseSecrets(params: OpcodeParams): void {
   for (const key of ["osparams_private", "osparams_secret"])
     if (Object.keys(params[key] ?? {}).length > 0)
       throw badRequest(key, `'${key}' cannot be kept: let the system fetch its secrets from somewhere else`);
 }
 
 /** Builds Ganeti's error for a missing or invalid parameter. */
-function failing(name: OpcodeName, key: string): Error {
+function invalidParameter(name: OpcodeName, key: string): Error {
   return badRequest(
     key,
     `Invalid body parameters: ("Parameter '${name}.${key}' fails validation", 'wrong_input')`,
@@ -77,17 +77,20 @@ function failing(name: OpcodeName, key: string): Error {
 }
 
 /** Requires the body to be an object. A missing body counts as empty. */
-function dictIn(body: unknown): Parameters {
+function requireDict(body: unknown): OpcodeParams {
   if (body === undefined || body === null) return {};
-  if (typeof body === "object" && !Array.isArray(body)) return body as Parameters;
+  if (typeof body === "object" && !Array.isArray(body)) return body as OpcodeParams;
   throw wrongType(body, "dict");
 }
 
 export function wrongType(body: unknown, expected: "dict" | "str" | "list"): Error {
-  return badRequest("body", `Body contents: Type is '${typeNameOf(body)}', but '${expected}' is expected`);
+  return badRequest(
+    "body",
+    `Body contents: Type is '${pythonTypeName(body)}', but '${expected}' is expected`,
+  );
 }
 
-export function typeNameOf(value: unknown): string {
+export function pythonTypeName(value: unknown): string {
   if (value === undefined || value === null) return "NoneType";
   if (Array.isArray(value)) return "list";
   if (typeof value === "number") return Number.isInteger(value) ? "int" : "float";

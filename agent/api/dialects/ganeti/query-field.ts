@@ -15,7 +15,7 @@ export type Row = Readonly<Record<string, unknown>>;
 export interface Resource {
   readonly fields: readonly Field[];
   /** Returns all rows. Fields that were not requested may be omitted. */
-  readonly rows: (queries: Queries, wanted: ReadonlySet<string>, showsSecrets: boolean) => readonly Row[];
+  readonly rows: (queries: Queries, desired: ReadonlySet<string>, showsSecrets: boolean) => readonly Row[];
 }
 
 export function fields(

@@ -4,7 +4,7 @@ import { listedJobs } from "#shared/jobs/listed.ts";
 import { byText } from "#shared/lib/order.ts";
 import { allGroups } from "#shared/registry/queries/groups.ts";
 import { filtersInOrder } from "#shared/registry/queries/job-filters.ts";
-import { isAtWork, liveJobs } from "#shared/registry/queries/jobs.ts";
+import { isJobRunning, liveJobs } from "#shared/registry/queries/jobs.ts";
 
 import { toFilter } from "./filters.ts";
 import { toGroups } from "./group-view.ts";
@@ -210,7 +210,7 @@ function jobRows({ registry }: Queries): readonly Row[] {
     .map((job) => {
       const full = toFullJob(registry, job);
       const last = job.ops.length - 1;
-      const began = job.ops.map((_op, place) => (place === 0 ? full.start_ts : null));
+      const began = job.ops.map((_op, index) => (index === 0 ? full.start_ts : null));
       return {
         ...full,
         archived: !listed.has(job.id),
@@ -218,7 +218,7 @@ function jobRows({ registry }: Queries): readonly Row[] {
         oppriority: job.ops.map(() => job.priority),
         opstart: began,
         opexec: began,
-        opend: job.ops.map((_op, place) => (place === last ? full.end_ts : null)),
+        opend: job.ops.map((_op, index) => (index === last ? full.end_ts : null)),
       };
     });
 }
@@ -226,14 +226,14 @@ function jobRows({ registry }: Queries): readonly Row[] {
 function lockRows({ registry }: Queries): readonly Row[] {
   const claims = liveJobs(registry).flatMap((job) => job.locks.map((lock) => ({ ...lock, job })));
   return [...Map.groupBy(claims, ({ object }) => object)].map(([name, all]) => {
-    const held = all.filter(({ job }) => isAtWork(job));
+    const held = all.filter(({ job }) => isJobRunning(job));
     const modeOf = (shared = false): string => (shared ? "shared" : "exclusive");
     return {
       name,
       mode: held[0] === undefined ? null : modeOf(held[0].shared),
       owner: held.length === 0 ? null : held.map(({ job }) => `job${job.id}`),
       pending: all
-        .filter(({ job }) => !isAtWork(job))
+        .filter(({ job }) => !isJobRunning(job))
         .map(({ shared, job }) => [modeOf(shared), [`job${job.id}`]]),
     };
   });

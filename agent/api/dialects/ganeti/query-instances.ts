@@ -9,9 +9,9 @@ import { secondariesOf, toInstance } from "./instance-view.ts";
 import { fields, type Field, type Kind, type Row } from "./query-field.ts";
 
 /** Number of NICs that have indexed query fields in Ganeti. */
-const NICS = 8;
+const NIC_FIELDS_MAX = 8;
 
-const OWN = fields(
+const BASE_FIELDS = fields(
   ["name", "Instance", "text", "Name of the instance"],
   ["admin_state", "InstanceState", "text", "What it is to do: up, down or offline"],
   ["admin_state_source", "InstanceStateSource", "text", "Who wants that"],
@@ -81,19 +81,19 @@ const ITEMS = {
   "disk.size": ["disk.sizes", "Disk", "unit", INSTANCE_DISKS_MAX],
   "disk.spindles": ["disk.spindles", "DiskSpindles", "number", INSTANCE_DISKS_MAX],
   "disk.uuid": ["disk.uuids", "DiskUUID", "text", INSTANCE_DISKS_MAX],
-  "nic.bridge": ["nic.bridges", "NicBridge", "text", NICS],
-  "nic.ip": ["nic.ips", "NicIP", "text", NICS],
-  "nic.link": ["nic.links", "NicLink", "text", NICS],
-  "nic.mac": ["nic.macs", "NicMAC", "text", NICS],
-  "nic.mode": ["nic.modes", "NicMode", "text", NICS],
-  "nic.name": ["nic.names", "NicName", "text", NICS],
-  "nic.network": ["nic.networks", "NicNetwork", "text", NICS],
-  "nic.network.name": ["nic.networks.names", "NicNetworkName", "text", NICS],
-  "nic.uuid": ["nic.uuids", "NicUUID", "text", NICS],
-  "nic.vlan": ["nic.vlans", "NicVLAN", "text", NICS],
+  "nic.bridge": ["nic.bridges", "NicBridge", "text", NIC_FIELDS_MAX],
+  "nic.ip": ["nic.ips", "NicIP", "text", NIC_FIELDS_MAX],
+  "nic.link": ["nic.links", "NicLink", "text", NIC_FIELDS_MAX],
+  "nic.mac": ["nic.macs", "NicMAC", "text", NIC_FIELDS_MAX],
+  "nic.mode": ["nic.modes", "NicMode", "text", NIC_FIELDS_MAX],
+  "nic.name": ["nic.names", "NicName", "text", NIC_FIELDS_MAX],
+  "nic.network": ["nic.networks", "NicNetwork", "text", NIC_FIELDS_MAX],
+  "nic.network.name": ["nic.networks.names", "NicNetworkName", "text", NIC_FIELDS_MAX],
+  "nic.uuid": ["nic.uuids", "NicUUID", "text", NIC_FIELDS_MAX],
+  "nic.vlan": ["nic.vlans", "NicVLAN", "text", NIC_FIELDS_MAX],
 } as const satisfies Record<string, readonly [list: string, title: string, kind: Kind, count: number]>;
 
-const PLACES = Object.entries(ITEMS).flatMap(([name, [list, title, kind, count]]) =>
+const INDEXED_FIELDS = Object.entries(ITEMS).flatMap(([name, [list, title, kind, count]]) =>
   Array.from({ length: count }, (_, place) => ({
     name: `${name}/${place}`,
     list,
@@ -105,8 +105,8 @@ const PLACES = Object.entries(ITEMS).flatMap(([name, [list, title, kind, count]]
 
 /** All of Ganeti's instance query fields except the hypervisor-specific ones. */
 export const INSTANCE_FIELDS: readonly Field[] = [
-  ...OWN,
-  ...PLACES.map(({ name, title, kind, list, place }) => ({
+  ...BASE_FIELDS,
+  ...INDEXED_FIELDS.map(({ name, title, kind, list, place }) => ({
     name,
     title,
     kind,
@@ -116,10 +116,10 @@ export const INSTANCE_FIELDS: readonly Field[] = [
 
 export function instanceRows(
   queries: Queries,
-  wanted: ReadonlySet<string>,
+  requested: ReadonlySet<string>,
   showsSecrets: boolean,
 ): readonly Row[] {
-  const places = PLACES.filter(({ name }) => wanted.has(name));
+  const indexedFields = INDEXED_FIELDS.filter(({ name }) => requested.has(name));
   return instanceViews(queries).map((view) => {
     const { instance, host } = view;
     const full: Row = {
@@ -132,7 +132,10 @@ export function instanceRows(
     return {
       ...full,
       ...Object.fromEntries(
-        places.map(({ name, list, place }) => [name, (full[list] as readonly unknown[])[place] ?? null]),
+        indexedFields.map(({ name, list, place }) => [
+          name,
+          (full[list] as readonly unknown[])[place] ?? null,
+        ]),
       ),
       admin_state_source: "admin",
       admin_up: instance.wanted === "up",

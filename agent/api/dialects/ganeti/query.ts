@@ -1,15 +1,15 @@
 import type { FastifyPluginAsync, FastifyRequest } from "fastify";
 
 import type { Queries } from "#agent/api/ports.ts";
-import { seesSecrets } from "#agent/api/wire.ts";
+import { canSeeSecrets } from "#agent/api/wire.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { QUERY_COMPARISONS_MAX } from "#shared/lib/limits.ts";
 import { byText } from "#shared/lib/order.ts";
-import { filterBudget, FilterFault, isMalformed, matcherOf } from "#shared/lib/record-filter.ts";
+import { filterBudget, FilterError, isMalformed, matcherOf } from "#shared/lib/record-filter.ts";
 
-import { partsOf, textIn } from "./arguments.ts";
+import { splitCommaList, queryValue } from "./arguments.ts";
 import { badRequest } from "./errors.ts";
-import { ASK, READ } from "./gates.ts";
+import { READ_PRIVILEGED, READ } from "./gates.ts";
 import type { Field, Resource, Row } from "./query-field.ts";
 import { RESOURCES } from "./query-fields.ts";
 import { serve } from "./serve.ts";
@@ -25,49 +25,51 @@ const STATUS = { known: 0, noSuchField: 1, noData: 2, offline: 4 } as const;
 /** Filtered queries on any resource type, such as `/2/query/node?fields=name,role`. */
 export const queryRoutes: FastifyPluginAsync<{ queries: Queries }> = async (app, { queries }) => {
   const url = "/2/query/:resource";
-  serve(app, { method: "GET", url, config: ASK }, (request) => {
-    const names = textIn(request, "fields");
+  serve(app, { method: "GET", url, config: READ_PRIVILEGED }, (request) => {
+    const names = queryValue(request, "fields");
     if (names === undefined) throw badRequest("fields", "Missing 'fields' query argument");
-    return answer(queries, request, namesIn(names), null);
+    return runQuery(queries, request, parseFieldNames(names), null);
   });
 
-  serve(app, { method: "PUT", url, config: ASK }, (request) => {
+  serve(app, { method: "PUT", url, config: READ_PRIVILEGED }, (request) => {
     const body = (request.body ?? {}) as Readonly<Record<string, unknown>>;
-    const names = body["fields"] ?? textIn(request, "fields");
+    const names = body["fields"] ?? queryValue(request, "fields");
     if (names === undefined) throw badRequest("fields", "Missing 'fields' query argument");
-    return answer(queries, request, namesIn(names), body["qfilter"] ?? body["filter"]);
+    return runQuery(queries, request, parseFieldNames(names), body["qfilter"] ?? body["filter"]);
   });
 
   serve(app, { method: "GET", url: `${url}/fields`, config: READ }, (request) => {
     const { fields } = resourceIn(request);
-    const names = textIn(request, "fields");
+    const names = queryValue(request, "fields");
     if (names === undefined) return { fields: fields.toSorted((a, b) => byText(a.name, b.name)) };
-    return { fields: namesIn(names).map((name) => fieldOf(fields, name)) };
+    return { fields: parseFieldNames(names).map((name) => fieldOf(fields, name)) };
   });
 };
 
-function answer(queries: Queries, request: FastifyRequest, names: readonly string[], filter: unknown) {
+function runQuery(queries: Queries, request: FastifyRequest, names: readonly string[], filter: unknown) {
   const { fields, rows } = resourceIn(request);
   const known = new Set(fields.map(({ name }) => name));
   try {
-    if (isMalformed(filter)) throw new FilterFault("Unknown filter operand or pattern");
+    if (isMalformed(filter)) throw new FilterError("Unknown filter operand or pattern");
     const matches = matcherOf(filter, known, filterBudget(QUERY_COMPARISONS_MAX));
-    const wanted = new Set([...names, ...textsOf(filter)]);
-    const found = rows(queries, wanted, seesSecrets(request)).filter((row) => matches((field) => row[field]));
+    const requested = new Set([...names, ...stringsOf(filter)]);
+    const found = rows(queries, requested, canSeeSecrets(request)).filter((row) =>
+      matches((field) => row[field]),
+    );
     return {
       data: found.map((row) => names.map((name) => valueIn(row, name, known))),
       fields: names.map((name) => fieldOf(fields, name)),
     };
   } catch (error) {
-    if (error instanceof FilterFault) throw badRequest("qfilter", `Can't read the filter: ${error.message}`);
+    if (error instanceof FilterError) throw badRequest("qfilter", `Can't read the filter: ${error.message}`);
     throw error;
   }
 }
 
 /** Returns every string in a filter, which includes its field names. */
-function textsOf(filter: unknown): readonly string[] {
+function stringsOf(filter: unknown): readonly string[] {
   if (typeof filter === "string") return [filter];
-  return Array.isArray(filter) ? filter.flatMap(textsOf) : [];
+  return Array.isArray(filter) ? filter.flatMap(stringsOf) : [];
 }
 
 function valueIn(
@@ -93,8 +95,8 @@ function resourceIn({ params }: FastifyRequest): Resource {
   return found;
 }
 
-function namesIn(names: unknown): readonly string[] {
-  const list = typeof names === "string" ? partsOf(names) : names;
+function parseFieldNames(names: unknown): readonly string[] {
+  const list = typeof names === "string" ? splitCommaList(names) : names;
   const isList = Array.isArray(list) && list.every((name) => typeof name === "string");
   if (!isList) throw badRequest("fields", "The 'fields' parameter should be a list");
   if (list.length > FIELDS_MAX) throw badRequest("fields", `At most ${FIELDS_MAX} fields can be asked for`);

@@ -19,7 +19,7 @@ export const ROLE_LETTERS = {
  * keeps its role until it is marked failed, then is `offline`, because Ganeti's htools fail on a node that is neither
  * offline nor reachable.
  */
-export function rolesNow({
+export function currentNodeRoles({
   registry,
   status,
 }: Pick<Queries, "registry" | "status">): ReadonlyMap<MemberId, NodeRole> {
@@ -39,8 +39,8 @@ export function rolesNow({
       if (outOfService !== undefined) return [peer, outOfService];
       if (failedAt !== null) return [peer, "offline"];
       // A node that was just barred from candidacy may briefly remain a voter.
-      const stands = roles.get(peer) !== "learner" && member.candidacy !== "never";
-      return [peer, stands ? "master-candidate" : "regular"];
+      const isCandidate = roles.get(peer) !== "learner" && member.candidacy !== "never";
+      return [peer, isCandidate ? "master-candidate" : "regular"];
     }),
   );
 }

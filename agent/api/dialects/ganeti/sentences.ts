@@ -1,15 +1,15 @@
-import type { StepWish } from "#shared/jobs/wish.ts";
+import type { StepSpec } from "#shared/jobs/wish.ts";
 
 // Ganeti reports instance errors in the job, not in the HTTP response.
 
 /** Returns a step that fails the job because of invalid input. */
-export function wrongInput(sentence: string): StepWish {
-  return { do: "fail", error: { kind: "bad_request", facts: { field: "parameters", rule: sentence } } };
+export function wrongInput(message: string): StepSpec {
+  return { do: "fail", error: { kind: "bad_request", facts: { field: "parameters", rule: message } } };
 }
 
 /** Returns a step that fails the job because the current state forbids the operation. */
-export function wrongState(what: string, sentence: string): StepWish {
-  return { do: "fail", error: { kind: "change_refused", facts: { what, reason: sentence } } };
+export function wrongState(what: string, message: string): StepSpec {
+  return { do: "fail", error: { kind: "change_refused", facts: { what, reason: message } } };
 }
 
 /** Returns whether an error reason is a full sentence that can be shown as is. */

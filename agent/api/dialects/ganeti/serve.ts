@@ -1,15 +1,15 @@
 import type { FastifyInstance, FastifyRequest } from "fastify";
 
-import type { Gate, Shown } from "#agent/api/gate.ts";
-import { UNCHANGED } from "#agent/api/kept-answers.ts";
+import type { Gate, ResponseSource } from "#agent/api/gate.ts";
+import { NOT_MODIFIED } from "#agent/api/kept-answers.ts";
 
 import { unsupportedMedia } from "./errors.ts";
-import { toText } from "./text.ts";
+import { toPythonJson } from "./text.ts";
 
 interface Route {
   readonly method: "GET" | "PUT" | "POST" | "DELETE";
   readonly url: string;
-  readonly config: { readonly dialect: "ganeti"; readonly gate: Gate; readonly shows?: Shown };
+  readonly config: { readonly dialect: "ganeti"; readonly gate: Gate; readonly shows?: ResponseSource };
   /** The response contains a secret and must not be cached. */
   readonly isSecret?: true;
 }
@@ -25,11 +25,11 @@ export function serve(
     url,
     config,
     handler: async (request, reply) => {
-      const answer = await handler(request);
-      if (answer === UNCHANGED) return reply.code(304).send();
+      const response = await handler(request);
+      if (response === NOT_MODIFIED) return reply.code(304).send();
       reply.header("content-type", "application/json");
       if (isSecret) reply.header("cache-control", "no-store");
-      return reply.send(Buffer.isBuffer(answer) ? answer : toText(answer));
+      return reply.send(Buffer.isBuffer(response) ? response : toPythonJson(response));
     },
   });
 }
@@ -38,7 +38,7 @@ export function serve(
  * Rejects bodies whose Content-Type is not JSON (a charset is allowed), as Ganeti does. This also blocks cross-site
  * requests, which cannot set that type.
  */
-export function refuseOtherMedia(app: FastifyInstance): void {
+export function requireJsonContentType(app: FastifyInstance): void {
   app.addHook("onRequest", (request, _reply, done) => {
     const { headers, rawHeaders } = request.raw;
     const hasBody = Number(headers["content-length"] ?? 0) > 0 || headers["transfer-encoding"] !== undefined;

@@ -1,24 +1,24 @@
 import type { FastifyPluginAsync, FastifyRequest } from "fastify";
 
 import type { Jobs, Queries } from "#agent/api/ports.ts";
-import type { StepWish } from "#shared/jobs/wish.ts";
+import type { StepSpec } from "#shared/jobs/wish.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
-import { flagIn, partsOf, textIn } from "./arguments.ts";
+import { queryFlag, splitCommaList, queryValue } from "./arguments.ts";
 import { badRequest } from "./errors.ts";
 import { WAIT, WRITE } from "./gates.ts";
 import { findNode, nodeNameIn } from "./names.ts";
 import { factsOf, storageOf, toMib } from "./node-view.ts";
-import { parametersOf } from "./parameters.ts";
+import { parseOpcodeParams } from "./parameters.ts";
 import { serve } from "./serve.ts";
 import { submit } from "./submit.ts";
 
 /** Output fields of a storage unit. */
 const FIELDS = ["node", "type", "name", "size", "used", "free", "allocatable"] as const;
 
-const LVM_MS_MAX = 60_000;
+const LVM_TIMEOUT_MS = 60_000;
 /** Number of pages in which a host reports its storage units, twelve per page. */
-const PARTS = 8;
+const LIST_PAGES = 8;
 
 /**
  * Node storage routes: the persistent data directory (`file`), and LVM physical volumes and volume groups if lvm2 is
@@ -38,13 +38,13 @@ export const storageRoutes: FastifyPluginAsync<{ queries: Queries; jobs: Jobs }>
   });
 
   serve(app, { method: "GET", url, config: WAIT }, (request) => {
-    const fields = partsOf(demandText(request, "output_fields"));
+    const fields = splitCommaList(requireQueryValue(request, "output_fields"));
     const unknown = fields.filter((field) => !FIELDS.some((known) => known === field));
     if (unknown.length > 0)
       throw badRequest("output_fields", `Unknown output fields selected: ${unknown.join(", ")}`);
     const name = "OP_NODE_QUERY_STORAGE";
-    const type = textIn(request, "storage_type");
-    const { storage_type = "file" } = parametersOf(
+    const type = queryValue(request, "storage_type");
+    const { storage_type = "file" } = parseOpcodeParams(
       name,
       type === undefined ? {} : { storage_type: type },
       {},
@@ -54,8 +54,8 @@ export const storageRoutes: FastifyPluginAsync<{ queries: Queries; jobs: Jobs }>
     const params = { output_fields: fields, storage_type, nodes: [node] };
     const commands = [exists(node)];
     if (member !== undefined && isLvm(storage_type)) {
-      const asked = { kind: storage_type, fields, node: member.name };
-      const parts = Array.from({ length: PARTS }, (_, part) => ({ ...asked, part }));
+      const query = { kind: storage_type, fields, node: member.name };
+      const parts = Array.from({ length: LIST_PAGES }, (_, part) => ({ ...query, part }));
       return submit(jobs, request, {
         name,
         params,
@@ -80,12 +80,12 @@ export const storageRoutes: FastifyPluginAsync<{ queries: Queries; jobs: Jobs }>
   const change = (
     action: "modify" | "repair",
     { only, done }: { readonly only: string; readonly done: string },
-    stepOf: (request: FastifyRequest, member: Member, name: string) => StepWish,
+    stepOf: (request: FastifyRequest, member: Member, name: string) => StepSpec,
   ) =>
     serve(app, { method: "PUT", url: `${url}/${action}`, config: WRITE }, (request) => {
-      const type = demandText(request, "storage_type");
-      const unit = demandText(request, "name");
-      parametersOf("OP_NODE_QUERY_STORAGE", { storage_type: type }, {});
+      const type = requireQueryValue(request, "storage_type");
+      const unit = requireQueryValue(request, "name");
+      parseOpcodeParams("OP_NODE_QUERY_STORAGE", { storage_type: type }, {});
       if (type !== only)
         throw badRequest("storage_type", `Storage units of type '${type}' can not be ${done}`);
       const node = nodeNameIn(request);
@@ -99,9 +99,9 @@ export const storageRoutes: FastifyPluginAsync<{ queries: Queries; jobs: Jobs }>
       });
     });
   change("modify", { only: "lvm-pv", done: "modified" }, (request, member, name) => {
-    if (textIn(request, "allocatable") === undefined)
+    if (queryValue(request, "allocatable") === undefined)
       throw badRequest("allocatable", "Missing the required 'allocatable' parameter");
-    return onHost("storage.allow", member, [{ name, allocatable: flagIn(request, "allocatable") }]);
+    return onHost("storage.allow", member, [{ name, allocatable: queryFlag(request, "allocatable") }]);
   });
   change("repair", { only: "lvm-vg", done: "repaired" }, (_request, member, name) =>
     onHost("storage.repair", member, [{ name }]),
@@ -112,9 +112,9 @@ function isLvm(type: unknown): boolean {
   return type === "lvm-pv" || type === "lvm-vg";
 }
 
-function onHost(work: string, { peer }: Member, all: readonly Readonly<Record<string, unknown>>[]): StepWish {
+function onHost(work: string, { peer }: Member, all: readonly Readonly<Record<string, unknown>>[]): StepSpec {
   const tasks = all.map((params) => ({ peer, params }));
-  return { do: "hosts", work, timeout_ms: LVM_MS_MAX, tasks };
+  return { do: "hosts", work, timeout_ms: LVM_TIMEOUT_MS, tasks };
 }
 
 function unitOf(queries: Queries, member: Member) {
@@ -134,8 +134,8 @@ function unitOf(queries: Queries, member: Member) {
   } satisfies Record<(typeof FIELDS)[number], unknown>;
 }
 
-function demandText(request: FastifyRequest, name: string): string {
-  const text = textIn(request, name);
+function requireQueryValue(request: FastifyRequest, name: string): string {
+  const text = queryValue(request, name);
   if (text === undefined) throw badRequest(name, `Missing the required '${name}' parameter`);
   return text;
 }

@@ -3,7 +3,7 @@ import type { FastifyInstance, FastifyPluginAsync, FastifyRequest } from "fastif
 import type { Jobs, Queries } from "#agent/api/ports.ts";
 import type { Command } from "#shared/registry/commands.ts";
 
-import { textsIn } from "./arguments.ts";
+import { queryValues } from "./arguments.ts";
 import { badRequest } from "./errors.ts";
 import { READ_TAGS, WRITE } from "./gates.ts";
 import { wrongType } from "./parameters.ts";
@@ -27,18 +27,18 @@ export const tagRoutes: FastifyPluginAsync<{ queries: Queries; jobs: Jobs }> = a
 ) => {
   const tags = () => queries.registry.cluster?.tags ?? [];
   serve(app, { method: "GET", url: "/2/tags", config: READ_TAGS }, tags);
-  changeTags(app, jobs, "/2/tags", () => ({ kind: "cluster", of: "cluster", id: "" }));
+  registerTagWrites(app, jobs, "/2/tags", () => ({ kind: "cluster", of: "cluster", id: "" }));
 };
 
 /** Registers PUT to add tags and DELETE to remove them. */
-export function changeTags(
+export function registerTagWrites(
   app: FastifyInstance,
   jobs: Jobs,
   url: string,
   find: (request: FastifyRequest) => Tagged,
 ): void {
   const change = (type: "tags.add" | "tags.remove") => (request: FastifyRequest) => {
-    const tags = tagsIn(request);
+    const tags = parseTags(request);
     const { kind, of, name, id } = find(request);
     const command: Command = { type, of, id, tags };
     const params = { kind, tags, ...(name === undefined ? {} : { name }) };
@@ -53,8 +53,8 @@ export function changeTags(
  * Reads tags from `?tag=a&tag=b`, as clients send them, or from a body list, as documented. Ganeti ignores the body and
  * reports success without a change; Muster accepts both forms.
  */
-function tagsIn(request: FastifyRequest): string[] {
-  const named = textsIn(request, "tag").filter((tag) => tag !== "");
+function parseTags(request: FastifyRequest): string[] {
+  const named = queryValues(request, "tag").filter((tag) => tag !== "");
   if (named.length > 0) return [...named];
   const { body } = request;
   const listed = body === undefined || body === null ? [] : body;

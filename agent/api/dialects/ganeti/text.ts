@@ -2,12 +2,12 @@
  * Serializes JSON byte for byte like Ganeti: ASCII only, with a trailing newline and spaces after commas and colons,
  * since scripts search for `"status": "success"`.
  */
-export function toText(value: unknown): Buffer {
-  return Buffer.from(`${toPart(value)}\n`, "latin1");
+export function toPythonJson(value: unknown): Buffer {
+  return Buffer.from(`${toPythonJsonFragment(value)}\n`, "latin1");
 }
 
 /** Like `toPythonJson`, without the trailing newline. */
-export function toPart(value: unknown): string {
+export function toPythonJsonFragment(value: unknown): string {
   // Newlines inside JSON strings are escaped, so only formatting newlines match.
   return JSON.stringify(value ?? null, null, 1)
     .replaceAll(/,\n */g, ", ")
@@ -28,6 +28,6 @@ const ENTITIES: Readonly<Record<string, string>> = {
 };
 
 /** Escapes HTML in error messages, which browsers may display. */
-export function escaped(text: string): string {
+export function escapeHtml(text: string): string {
   return text.replaceAll(/[&<>"']/g, (char) => ENTITIES[char] ?? char);
 }

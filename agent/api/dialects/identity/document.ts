@@ -12,13 +12,13 @@ export function toToken(
   { name, role }: Principal,
   base: string | null,
 ): object {
-  const called = { admin: "admin", operator: "member", viewer: "reader" }[role];
+  const roleName = { admin: "admin", operator: "member", viewer: "reader" }[role];
   return {
     methods: ["password"],
     user: { id: name, name, domain: DOMAIN, password_expires_at: null },
     project: PROJECT,
     is_domain: false,
-    roles: [{ id: called, name: called }],
+    roles: [{ id: roleName, name: roleName }],
     issued_at: timeOf(createdAt),
     expires_at: timeOf(expiresAt),
     ...(base === null ? {} : { catalog: catalogAt(base) }),

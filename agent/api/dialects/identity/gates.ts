@@ -6,7 +6,7 @@ export const LOGIN: FastifyContextConfig = {
   dialect,
   gate: { before: "member", auth: "open", needs: "quorum" },
 };
-export const LOOK: FastifyContextConfig = {
+export const READ: FastifyContextConfig = {
   dialect,
   gate: { before: "member", auth: "read", needs: "nothing" },
 };

@@ -1,7 +1,7 @@
 import type { FastifyPluginAsync } from "fastify";
 
 import type { ApiDeps } from "#agent/api/ports.ts";
-import { registerErrorForm } from "#agent/api/wire.ts";
+import { registerErrorFormat } from "#agent/api/wire.ts";
 
 import { toIdentityError } from "./errors.ts";
 import { projectRoutes } from "./projects.ts";
@@ -15,7 +15,7 @@ export const identityDialect: FastifyPluginAsync<Pick<ApiDeps, "commands" | "que
   app,
   deps,
 ) => {
-  registerErrorForm(app, toIdentityError, { paths: ["/v3/auth", "/v3/users"] });
+  registerErrorFormat(app, toIdentityError, { paths: ["/v3/auth", "/v3/users"] });
   await app.register(tokenRoutes, deps);
   await app.register(projectRoutes, deps);
 };

@@ -7,7 +7,7 @@ import type { Queries } from "#agent/api/ports.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 
 import { catalogAt, toProject } from "./document.ts";
-import { LOOK } from "./gates.ts";
+import { READ } from "./gates.ts";
 
 const UserPath = Type.Object({ user: Type.String() });
 
@@ -22,27 +22,27 @@ export const projectRoutes: FastifyPluginAsyncTypebox<{ readonly queries: Querie
   const baseOf = (request: FastifyRequest): string => baseUrl(request, queries.agent);
   const linksOf = (request: FastifyRequest) => ({ self: `${baseOf(request)}${request.originalUrl}` });
   /** Lists the projects that match the query. Unknown filter keys are ignored. */
-  const shown = (request: FastifyRequest): object => {
+  const listProjects = (request: FastifyRequest): object => {
     const project = toProject(baseOf(request));
-    const isMeant = Object.entries(request.query as Readonly<Record<string, unknown>>).every(
+    const matches = Object.entries(request.query as Readonly<Record<string, unknown>>).every(
       ([key, value]) => !Object.hasOwn(project, key) || String(project[key]) === String(value).toLowerCase(),
     );
-    return { projects: isMeant ? [project] : [], links: { ...linksOf(request), previous: null, next: null } };
+    return { projects: matches ? [project] : [], links: { ...linksOf(request), previous: null, next: null } };
   };
-  app.get("/v3/auth/projects", { config: LOOK }, async (request) => shown(request));
-  app.get("/v3/projects", { config: LOOK }, async (request) => shown(request));
-  app.get("/v3/projects/default", { config: LOOK }, async (request) => ({
+  app.get("/v3/auth/projects", { config: READ }, async (request) => listProjects(request));
+  app.get("/v3/projects", { config: READ }, async (request) => listProjects(request));
+  app.get("/v3/projects/default", { config: READ }, async (request) => ({
     project: toProject(baseOf(request)),
   }));
-  app.get("/v3/auth/catalog", { config: LOOK }, async (request) => ({
+  app.get("/v3/auth/catalog", { config: READ }, async (request) => ({
     catalog: catalogAt(baseOf(request)),
     links: linksOf(request),
   }));
-  app.get("/v3/users/:user/projects", { config: LOOK, schema: { params: UserPath } }, async (request) => {
+  app.get("/v3/users/:user/projects", { config: READ, schema: { params: UserPath } }, async (request) => {
     const { user } = request.params;
     const by = request.principal;
     if (by?.role !== "admin" && by?.name !== user) throw new AppError("forbidden", { needs: "write" });
     if (!queries.registry.users.has(user)) throw new AppError("user_not_found", { name: user });
-    return shown(request);
+    return listProjects(request);
   });
 };

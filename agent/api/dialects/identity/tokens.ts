@@ -3,13 +3,13 @@ import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type } from "typebox";
 
 import { baseUrl } from "#agent/api/openstack/links.ts";
-import type { ApiDeps, GoodToken, Principal, WriteContext } from "#agent/api/ports.ts";
+import type { ApiDeps, ValidToken, Principal, WriteContext } from "#agent/api/ports.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import { LOGIN_BODY_BYTES_MAX, PASSWORD_CHARS_MAX } from "#shared/lib/limits.ts";
 import { USER_NAME_CHARS_MAX } from "#shared/registry/limits.ts";
 
 import { toToken } from "./document.ts";
-import { LOGIN, LOOK, REVOKE } from "./gates.ts";
+import { LOGIN, READ, REVOKE } from "./gates.ts";
 
 /** Token lifetime, equal to Keystone's default. */
 const TTL_MS = 3_600_000;
@@ -42,7 +42,7 @@ export const tokenRoutes: FastifyPluginAsyncTypebox<Pick<ApiDeps, "commands" | "
   app,
   { commands, queries },
 ) => {
-  const shown = (request: FastifyRequest, { token, principal }: GoodToken): object => {
+  const tokenResponse = (request: FastifyRequest, { token, principal }: ValidToken): object => {
     const wantsCatalog = !("nocatalog" in (request.query as object));
     return { token: toToken(token, principal, wantsCatalog ? baseUrl(request, queries.agent) : null) };
   };
@@ -54,47 +54,47 @@ export const tokenRoutes: FastifyPluginAsyncTypebox<Pick<ApiDeps, "commands" | "
     let from: { readonly parent?: string } = {};
     if (methods.includes("password") && password !== undefined) {
       const { id = "", name = id, password: secret } = password.user;
-      by = await app.keeper.logIn(request, { username: name, password: secret });
+      by = await app.accessControl.logIn(request, { username: name, password: secret });
     } else if (methods.includes("token") && token !== undefined) {
-      const known = await app.keeper.tokenOf(request, token.id);
+      const known = await app.accessControl.tokenOf(request, token.id);
       by = known.principal;
       // Token exchange must not extend a login forever. If the registry cannot track parents, return the same token.
       if (queries.registry.level < CHAINS_SINCE)
-        return reply.code(201).header("x-subject-token", token.id).send(shown(request, known));
+        return reply.code(201).header("x-subject-token", token.id).send(tokenResponse(request, known));
       from = { parent: known.token.id };
     } else throw new AppError("unauthenticated", {});
     request.principal = by;
     const text = await commands.createLoginToken({ ttlMs: TTL_MS, ...from }, { by });
-    const made = await app.keeper.tokenOf(request, text);
-    return reply.code(201).header("x-subject-token", text).send(shown(request, made));
+    const created = await app.accessControl.tokenOf(request, text);
+    return reply.code(201).header("x-subject-token", text).send(tokenResponse(request, created));
   });
 
   /** Returns the token in `X-Subject-Token`. Rejects with `not_found` if it is invalid. */
-  const subjectOf = async (request: FastifyRequest): Promise<GoodToken & { readonly text: string }> => {
+  const subjectOf = async (request: FastifyRequest): Promise<ValidToken & { readonly text: string }> => {
     const text = String(request.headers["x-subject-token"] ?? "");
     try {
-      return { ...(await app.keeper.tokenOf(request, text)), text };
+      return { ...(await app.accessControl.tokenOf(request, text)), text };
     } catch (error) {
       throw isKind(error, "unauthenticated") ? new AppError("not_found", { what: "the token" }) : error;
     }
   };
   /** Users may inspect and revoke their own tokens; administrators may do so for any token. */
-  const demandOwn = (request: FastifyRequest, { principal }: GoodToken): Principal => {
+  const requireOwnerOrAdmin = (request: FastifyRequest, { principal }: ValidToken): Principal => {
     const by = request.principal;
     if (by === null || (by.role !== "admin" && by.name !== principal.name))
       throw new AppError("forbidden", { needs: "write" });
     return by;
   };
 
-  app.get("/v3/auth/tokens", { config: LOOK }, async (request, reply) => {
+  app.get("/v3/auth/tokens", { config: READ }, async (request, reply) => {
     const found = await subjectOf(request);
-    demandOwn(request, found);
-    return reply.header("x-subject-token", found.text).send(shown(request, found));
+    requireOwnerOrAdmin(request, found);
+    return reply.header("x-subject-token", found.text).send(tokenResponse(request, found));
   });
 
   app.delete("/v3/auth/tokens", { config: REVOKE }, async (request, reply) => {
     const found = await subjectOf(request);
-    const by = demandOwn(request, found);
+    const by = requireOwnerOrAdmin(request, found);
     const { name, role } = by;
     // A viewer is authorized by owning the token, not by role.
     const context: WriteContext = role === "admin" ? { by } : { by: { name, role } };

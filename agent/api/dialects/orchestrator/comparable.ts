@@ -7,27 +7,29 @@ import { LOGIN_FIELDS, type RegisteredNode } from "#shared/registry/records/node
  * Makes equal logins compare equal across two configurations. Their stored forms differ if one predates the cluster's
  * current key. Logins that cannot be decrypted stay as stored.
  */
-export function comparable(
+export function normalizeLoginsForDiff(
   a: Configuration,
   b: Configuration,
   { logins }: Pick<Queries, "logins">,
 ): [Configuration, Configuration] {
-  const opened = (node: RegisteredNode): RegisteredNode => {
+  const decrypt = (node: RegisteredNode): RegisteredNode => {
     try {
       return logins.open(node);
     } catch {
       return node;
     }
   };
-  const besides = (own: Configuration, other: Configuration): Configuration => {
-    const twins = new Map(other.nodes.map((node) => [node.uuid, node]));
+  const normalize = (own: Configuration, other: Configuration): Configuration => {
+    const counterparts = new Map(other.nodes.map((node) => [node.uuid, node]));
     const nodes = own.nodes.map((node) => {
-      const twin = twins.get(node.uuid);
-      return twin === undefined || twin === node || haveSameForm(node, twin) ? node : opened(node);
+      const counterpart = counterparts.get(node.uuid);
+      return counterpart === undefined || counterpart === node || haveSameForm(node, counterpart)
+        ? node
+        : decrypt(node);
     });
     return { ...own, nodes };
   };
-  return [besides(a, b), besides(b, a)];
+  return [normalize(a, b), normalize(b, a)];
 }
 
 function haveSameForm(a: RegisteredNode, b: RegisteredNode): boolean {

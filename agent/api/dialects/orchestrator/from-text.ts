@@ -7,24 +7,24 @@ const FLAGS: ReadonlySet<string> = new Set(["force", "master", "off"]);
  * Coerces strings in numeric and boolean fields, because templates such as Ansible's turn every value into a string.
  * Other strings are left for validation. `cfg` is skipped, as engine options may be real strings.
  */
-export function takeTexts(app: FastifyInstance): void {
+export function registerStringCoercion(app: FastifyInstance): void {
   app.addHook("preValidation", (request, _reply, done) => {
-    request.body = read(request.body, "");
+    request.body = coerce(request.body, "");
     done();
   });
 }
 
 /** Converts a numeric string to a number; other values pass through. */
-export function numberIn(value: unknown): unknown {
+export function coerceNumber(value: unknown): unknown {
   return typeof value === "string" && /^\s*\d{1,15}(?:\.\d{1,15})?\s*$/.test(value) ? Number(value) : value;
 }
 
-function read(value: unknown, key: string): unknown {
+function coerce(value: unknown, key: string): unknown {
   if (typeof value === "string") {
-    if (NUMBERS.has(key)) return numberIn(value);
+    if (NUMBERS.has(key)) return coerceNumber(value);
     return FLAGS.has(key) && /^\s*(?:true|false)\s*$/i.test(value) ? /true/i.test(value) : value;
   }
-  if (Array.isArray(value)) return value.map((part) => read(part, key));
+  if (Array.isArray(value)) return value.map((part) => coerce(part, key));
   if (typeof value !== "object" || value === null || key === "cfg") return value;
-  return Object.fromEntries(Object.entries(value).map(([name, part]) => [name, read(part, name)]));
+  return Object.fromEntries(Object.entries(value).map(([name, part]) => [name, coerce(part, name)]));
 }

@@ -1,15 +1,15 @@
-import { CHANGES_REGISTRY, READS_REGISTRY, type Gate, type Shown } from "#agent/api/gate.ts";
+import { CHANGES_REGISTRY, READS_REGISTRY, type Gate, type ResponseSource } from "#agent/api/gate.ts";
 
 interface RouteConfig {
   readonly dialect: "orchestrator";
   readonly gate: Gate;
-  readonly shows?: Shown;
+  readonly shows?: ResponseSource;
 }
 
 export const READ: RouteConfig = { dialect: "orchestrator", gate: READS_REGISTRY };
 export const WRITE: RouteConfig = { dialect: "orchestrator", gate: CHANGES_REGISTRY };
 
-const shows = (shown: Shown): RouteConfig => ({ ...READ, shows: shown });
+const shows = (shown: ResponseSource): RouteConfig => ({ ...READ, shows: shown });
 
 export const READ_ZONES = shows({ topics: ["zones"] });
 export const READ_ZONE = shows({ record: { topic: "zones", param: "zone" } });
@@ -25,7 +25,7 @@ export const READ_STATUS = shows({
   topics: ["replicaSets", "routers", "nodes", "members", "masters"],
   partly: true,
 });
-export const READ_CONDITIONS = shows({ topics: ["nodes", "members"], partly: true });
+export const READ_NODE_HEALTH = shows({ topics: ["nodes", "members"], partly: true });
 export const READ_VERSIONS = shows({ topics: ["configVersions"] });
 /** All topics that a configuration version snapshots. */
 export const READ_STAGED = shows({

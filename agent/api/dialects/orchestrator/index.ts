@@ -1,10 +1,10 @@
 import type { FastifyPluginAsync } from "fastify";
 
 import type { Commands, Queries } from "#agent/api/ports.ts";
-import { registerErrorForm, trimBodies } from "#agent/api/wire.ts";
+import { registerErrorFormat, trimBodies } from "#agent/api/wire.ts";
 
 import { toOrchestratorError } from "./errors.ts";
-import { takeTexts } from "./from-text.ts";
+import { registerStringCoercion } from "./from-text.ts";
 import { READ } from "./gates.ts";
 import { nodeRoutes } from "./nodes.ts";
 import { replicaSetRoutes } from "./replica-sets.ts";
@@ -19,8 +19,8 @@ export const orchestratorDialect: FastifyPluginAsync<{ commands: Commands; queri
   { commands, queries },
 ) => {
   trimBodies(app, { fields: ["hostname_name", "instance_uuid", "name", "uri", "uuid"], whole: ["cfg"] });
-  takeTexts(app);
-  registerErrorForm(app, toOrchestratorError, { paths: ["/api/v1"], unknown: READ.gate });
+  registerStringCoercion(app);
+  registerErrorFormat(app, toOrchestratorError, { paths: ["/api/v1"], unknown: READ.gate });
   await app.register(zoneRoutes, { commands, queries });
   await app.register(nodeRoutes, { commands, queries });
   await app.register(routerRoutes, { commands, queries });

@@ -17,15 +17,15 @@ const TEXT_CHARS_MAX = 16 * 1024;
  * Caches the node list response per registry index, since monitoring polls it. Records are immutable, so only changed
  * nodes are serialized again.
  */
-export class NodeList {
+export class NodeListCache {
   readonly #encoded = new WeakMap<RegisteredNode, string>();
   #state: Readonly<RegistryState> | null = null;
   #index = -1;
   #body: string | Buffer = "";
-  readonly #form: (node: RegisteredNode) => WireNode;
+  readonly #format: (node: RegisteredNode) => WireNode;
 
-  constructor(form: (node: RegisteredNode) => WireNode) {
-    this.#form = form;
+  constructor(format: (node: RegisteredNode) => WireNode) {
+    this.#format = format;
   }
 
   body(state: Readonly<RegistryState>): string | Buffer {
@@ -38,11 +38,11 @@ export class NodeList {
   }
 
   /** Serializes the response for these nodes, merging in each node's extra fields. */
-  text(nodes: readonly RegisteredNode[], more: ReadonlyMap<string, object>): string {
+  text(nodes: readonly RegisteredNode[], extras: ReadonlyMap<string, object>): string {
     const pairs = nodes.map((node) => {
       const pair = this.#pair(node);
-      const told = more.get(node.uuid);
-      return told === undefined ? pair : `${pair.slice(0, -1)},${JSON.stringify(told).slice(1)}`;
+      const extra = extras.get(node.uuid);
+      return extra === undefined ? pair : `${pair.slice(0, -1)},${JSON.stringify(extra).slice(1)}`;
     });
     return `${HEAD}{${pairs.join(",")}}${TAIL}`;
   }
@@ -50,7 +50,7 @@ export class NodeList {
   #pair(node: RegisteredNode): string {
     const known = this.#encoded.get(node);
     if (known !== undefined) return known;
-    const pair = `${JSON.stringify(node.uuid)}:${JSON.stringify(this.#form(node))}`;
+    const pair = `${JSON.stringify(node.uuid)}:${JSON.stringify(this.#format(node))}`;
     this.#encoded.set(node, pair);
     return pair;
   }

@@ -3,15 +3,15 @@ import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import type { Commands, Queries, Target } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/wire.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { withSecretsKept } from "#shared/lib/secrets.ts";
+import { restoreMaskedSecrets } from "#shared/lib/secrets.ts";
 import { detectedNodes, nodesByUuid } from "#shared/registry/queries/nodes.ts";
 
-import { askNodes } from "./conditions.ts";
-import { askFollowed, knowsDatabases } from "./followed.ts";
-import { READ_CONDITIONS, READ_DETECTED, READ_NODE, READ_NODES, WRITE } from "./gates.ts";
-import { NodeList } from "./node-list.ts";
+import { queryNodeHealth } from "./conditions.ts";
+import { queryConfigProgress, hasDeclaredDatabases } from "./followed.ts";
+import { READ_NODE_HEALTH, READ_DETECTED, READ_NODE, READ_NODES, WRITE } from "./gates.ts";
+import { NodeListCache } from "./node-list.ts";
 import { NodePath, RegisterBody, UpdateBody } from "./schemas.ts";
-import { DONE, masked, ok, sightOf, toWireNode, type Sight } from "./translate.ts";
+import { DONE, maskLogins, ok, nodeViewerFor, toWireNode, type NodeViewer } from "./translate.ts";
 
 // The records that If-Match is checked against.
 const NODES: Target = { topic: "nodes", id: "" };
@@ -22,15 +22,15 @@ export const nodeRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; queries
   app,
   { commands, queries },
 ) => {
-  const lists = new WeakMap<Sight, NodeList>();
+  const lists = new WeakMap<NodeViewer, NodeListCache>();
 
   app.get("/api/v1/registry/nodes/new", { config: READ_DETECTED }, async () =>
     ok(detectedNodes(queries.registry)),
   );
 
-  app.get("/api/v1/registry/nodes/status", { config: READ_CONDITIONS }, async () => {
+  app.get("/api/v1/registry/nodes/status", { config: READ_NODE_HEALTH }, async () => {
     const uuids = nodesByUuid(queries.registry).map(({ uuid }) => uuid);
-    const conditions = await askNodes(queries, uuids);
+    const conditions = await queryNodeHealth(queries, uuids);
     return ok(Object.fromEntries(uuids.map((uuid) => [uuid, conditions.of(uuid)])));
   });
 
@@ -52,13 +52,13 @@ export const nodeRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; queries
       const uuid = request.params.node;
       const stored = queries.registry.nodes.get(uuid);
       // A masked login that is written back leaves the real one as it is.
-      const shown = stored && masked(stored);
+      const view = stored && maskLogins(stored);
       const passed = {
         ...(zone_id !== undefined && { zone_id }),
         ...(uri !== undefined && { uri }),
-        ...(user !== undefined && user !== shown?.user && { user }),
-        ...(repl_user !== undefined && repl_user !== shown?.replUser && { repl_user }),
-        ...(cfg !== undefined && { cfg: withSecretsKept(cfg, stored?.cfg ?? {}) }),
+        ...(user !== undefined && user !== view?.user && { user }),
+        ...(repl_user !== undefined && repl_user !== view?.replUser && { repl_user }),
+        ...(cfg !== undefined && { cfg: restoreMaskedSecrets(cfg, stored?.cfg ?? {}) }),
       };
       await commands.submit({ type: "node.update", uuid, ...passed }, writeContext(request, node(uuid)));
       return DONE;
@@ -66,15 +66,15 @@ export const nodeRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; queries
   );
 
   app.get("/api/v1/registry/node", { config: READ_NODES }, async (request, reply) => {
-    const sight = sightOf(request, queries);
-    const list = lists.get(sight) ?? new NodeList((node) => toWireNode(sight(node)));
-    lists.set(sight, list);
+    const viewNode = nodeViewerFor(request, queries);
+    const list = lists.get(viewNode) ?? new NodeListCache((node) => toWireNode(viewNode(node)));
+    lists.set(viewNode, list);
     const { registry } = queries;
     void reply.type("application/json; charset=utf-8");
-    if (!knowsDatabases(registry)) return reply.send(list.body(registry));
+    if (!hasDeclaredDatabases(registry)) return reply.send(list.body(registry));
     const nodes = nodesByUuid(registry);
     const uuids = nodes.map(({ uuid }) => uuid);
-    return reply.send(list.text(nodes, await askFollowed(queries, uuids, request)));
+    return reply.send(list.text(nodes, await queryConfigProgress(queries, uuids, request)));
   });
 
   // Returns a one-entry map: the API reference uses the same shape for one node and for all.
@@ -85,9 +85,9 @@ export const nodeRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; queries
       const uuid = request.params.node;
       const found = queries.registry.nodes.get(uuid);
       if (found === undefined) throw new AppError("node_not_registered", { node: uuid });
-      const shown = toWireNode(sightOf(request, queries)(found));
-      const followed = await askFollowed(queries, [uuid], request);
-      return ok(Object.fromEntries([[uuid, { ...shown, ...followed.get(uuid) }]]));
+      const view = toWireNode(nodeViewerFor(request, queries)(found));
+      const progress = await queryConfigProgress(queries, [uuid], request);
+      return ok(Object.fromEntries([[uuid, { ...view, ...progress.get(uuid) }]]));
     },
   );
 

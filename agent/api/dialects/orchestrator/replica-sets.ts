@@ -7,9 +7,9 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { replicaSetsByUuid } from "#shared/registry/queries/replica-sets.ts";
 
 import { READ_REPLICA_SETS, READ_STATUS, WRITE } from "./gates.ts";
-import { MasterBody, MemberBody, NewReplicaSetBody, ReplicaSetBody, ReplicaSetPath } from "./schemas.ts";
+import { PrimaryBody, MemberBody, NewReplicaSetBody, ReplicaSetBody, ReplicaSetPath } from "./schemas.ts";
 import { clusterStatus } from "./status.ts";
-import { DONE, ok, sightOf, toWireReplicas } from "./translate.ts";
+import { DONE, ok, nodeViewerFor, toWireReplicas } from "./translate.ts";
 
 const SETS: Target = { topic: "replicaSets", id: "" };
 const set = (uuid: string): Target => ({ topic: "replicaSets", id: uuid });
@@ -24,21 +24,24 @@ export const replicaSetRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; q
     const { uuid = crypto.randomUUID(), replicaset, promise, name } = request.body;
     if (uuid === STATUS) throw new AppError("bad_request", { field: "uuid", rule: `must not be ${STATUS}` });
     await commands.submit(
-      { type: "replicaset.create", uuid, nodes: replicaset, ...ownOf({ promise, name }) },
+      { type: "replicaset.create", uuid, nodes: replicaset, ...extensionsOf({ promise, name }) },
       writeContext(request, SETS),
     );
     return ok({ replicaset_uuid: uuid });
   });
 
   app.get("/api/v1/replicaset", { config: READ_REPLICA_SETS }, async (request) => {
-    const sight = sightOf(request, queries);
+    const viewNode = nodeViewerFor(request, queries);
     const { registry } = queries;
-    const sets = replicaSetsByUuid(registry).map((one) => [one.uuid, toWireReplicas(one, registry, sight)]);
+    const sets = replicaSetsByUuid(registry).map((one) => [
+      one.uuid,
+      toWireReplicas(one, registry, viewNode),
+    ]);
     return ok(Object.fromEntries(sets));
   });
 
   app.get(`/api/v1/replicaset/${STATUS}`, { config: READ_STATUS }, async (request) =>
-    ok({ cluster: await clusterStatus(queries, sightOf(request, queries)) }),
+    ok({ cluster: await clusterStatus(queries, nodeViewerFor(request, queries)) }),
   );
 
   const path = { params: ReplicaSetPath };
@@ -46,7 +49,7 @@ export const replicaSetRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; q
     const uuid = request.params.replicaset;
     const found = queries.registry.replicaSets.get(uuid);
     if (found === undefined) throw new AppError("replicaset_not_found", { replicaset: uuid });
-    const replicas = toWireReplicas(found, queries.registry, sightOf(request, queries));
+    const replicas = toWireReplicas(found, queries.registry, nodeViewerFor(request, queries));
     return ok(Object.fromEntries([[uuid, replicas]]));
   });
 
@@ -55,7 +58,7 @@ export const replicaSetRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; q
     const uuid = request.params.replicaset;
     const { replicaset: nodes, promise, name } = request.body;
     await commands.submit(
-      { type: "replicaset.update", uuid, nodes, ...ownOf({ promise, name }) },
+      { type: "replicaset.update", uuid, nodes, ...extensionsOf({ promise, name }) },
       writeContext(request, set(uuid)),
     );
     return DONE;
@@ -67,8 +70,8 @@ export const replicaSetRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; q
     return DONE;
   });
 
-  const master = { config: WRITE, schema: { ...path, body: MasterBody } };
-  app.post("/api/v1/replicaset/:replicaset/master", master, async (request) => {
+  const primary = { config: WRITE, schema: { ...path, body: PrimaryBody } };
+  app.post("/api/v1/replicaset/:replicaset/master", primary, async (request) => {
     const uuid = request.params.replicaset;
     const node = nodeOf(request.body);
     await commands.submit({ type: "replicaset.set_master", uuid, node }, writeContext(request, set(uuid)));
@@ -78,8 +81,8 @@ export const replicaSetRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; q
   const add = { config: WRITE, schema: { ...path, body: MemberBody } };
   app.post("/api/v1/replicaset/:replicaset/node", add, async (request) => {
     const uuid = request.params.replicaset;
-    const { master: leads, off } = request.body;
-    const role = { ...(leads !== undefined && { master: leads }), ...(off !== undefined && { off }) };
+    const { master: isPrimary, off } = request.body;
+    const role = { ...(isPrimary !== undefined && { master: isPrimary }), ...(off !== undefined && { off }) };
     await commands.submit(
       { type: "replicaset.add_node", uuid, node: nodeOf(request.body), ...role },
       writeContext(request, set(uuid)),
@@ -90,14 +93,14 @@ export const replicaSetRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; q
 
 const STATUS = "status";
 
-type Own = Pick<Static<typeof ReplicaSetBody>, "promise" | "name">;
+type Extensions = Pick<Static<typeof ReplicaSetBody>, "promise" | "name">;
 
 /** Drops undefined fields, so that their stored values stay unchanged. */
-function ownOf({ promise, name }: { [K in keyof Own]: Own[K] | undefined }): Own {
+function extensionsOf({ promise, name }: { [K in keyof Extensions]: Extensions[K] | undefined }): Extensions {
   return { ...(promise !== undefined && { promise }), ...(name !== undefined && { name }) };
 }
 
-function nodeOf({ instance_uuid, hostname_name }: Static<typeof MasterBody>): string {
+function nodeOf({ instance_uuid, hostname_name }: Static<typeof PrimaryBody>): string {
   const node = instance_uuid ?? hostname_name;
   if (node !== undefined) return node;
   throw new AppError("bad_request", { field: "instance_uuid", rule: "is required, or hostname_name" });

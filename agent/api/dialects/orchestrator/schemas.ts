@@ -50,7 +50,7 @@ export const ReplicaSetBody = Type.Object(WholeSet);
 
 /** Identifies a node by UUID or as `HOSTNAME:INSTANCE_NAME`. The UUID takes precedence. */
 const Instance = { instance_uuid: Type.Optional(Uuid), hostname_name: Type.Optional(Uri) };
-export const MasterBody = Type.Object(Instance);
+export const PrimaryBody = Type.Object(Instance);
 export const MemberBody = Type.Object({ ...Instance, ...Role });
 
 export const RouterBody = Type.Object({ uuid: Uuid });

@@ -6,14 +6,14 @@ import { ENGINES } from "#shared/model/engine-kinds.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { stagedConfiguration } from "#shared/registry/queries/configuration.ts";
 import { shardingConfig } from "#shared/registry/queries/sharding.ts";
-import type { OpenNode } from "#shared/registry/records/node.ts";
+import type { DecryptedNode } from "#shared/registry/records/node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
-import { placesOf } from "#shared/databases/seats.ts";
+import { nodeLocationsOf } from "#shared/databases/seats.ts";
 
 import { READ_STAGED, WRITE } from "./gates.ts";
 import { ShardingBody, ShardingQuery } from "./schemas.ts";
-import { DONE, ok, sightOf } from "./translate.ts";
-import { demandVersion } from "./versions.ts";
+import { DONE, ok, nodeViewerFor } from "./translate.ts";
+import { requireVersion } from "./versions.ts";
 
 const SHARDING: Target = { topic: "shardings", id: "" };
 
@@ -24,11 +24,11 @@ export const shardingRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; que
 ) => {
   app.post("/api/v1/sharding/cfg", { config: WRITE, schema: { body: ShardingBody } }, async (request) => {
     const { bucket_count, force } = request.body ?? {};
-    const wished = {
+    const requested = {
       ...(bucket_count !== undefined && { bucket_count }),
       ...(force !== undefined && { force }),
     };
-    await commands.submit({ type: "sharding.set", ...wished }, writeContext(request, SHARDING));
+    await commands.submit({ type: "sharding.set", ...requested }, writeContext(request, SHARDING));
     return DONE;
   });
 
@@ -36,7 +36,7 @@ export const shardingRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; que
   app.get("/api/v1/sharding/cfg", read, async (request) => {
     const { role, uuid, version } = request.query;
     const { registry } = queries;
-    const config = version === undefined ? stagedConfiguration(registry) : demandVersion(queries, version);
+    const config = version === undefined ? stagedConfiguration(registry) : requireVersion(queries, version);
     if (role === "router" && uuid === undefined) {
       throw new AppError("bad_request", {
         field: "uuid",
@@ -46,12 +46,12 @@ export const shardingRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; que
     if (uuid !== undefined && !config.nodes.some((node) => node.uuid === uuid)) {
       throw new AppError("node_not_registered", { node: uuid });
     }
-    const nodes = config.nodes.map(sightOf(request, queries));
-    const places = placesOf(registry);
-    const isOther = (set: ReplicaSet): boolean =>
+    const nodes = config.nodes.map(nodeViewerFor(request, queries));
+    const places = nodeLocationsOf(registry);
+    const isUnsharded = (set: ReplicaSet): boolean =>
       set.nodes.some(({ uuid: node }) => !ENGINES[places.get(node)?.engine ?? "tarantool"].shards);
-    const replicaSets = config.replicaSets.filter((set) => !isOther(set));
-    demandReadable(nodes, replicaSets);
+    const replicaSets = config.replicaSets.filter((set) => !isUnsharded(set));
+    requireUriSafeLogins(nodes, replicaSets);
     const sharded = { ...config, nodes, replicaSets };
     return ok(shardingConfig(sharded, { role: role ?? null, uuid: uuid ?? null }));
   });
@@ -61,7 +61,7 @@ export const shardingRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; que
 const LOGIN = /^[\w!$&'()*+,\-.;=~]+(?::[\w!$&'()*+,\-.;=~]*)?$/;
 
 /** Throws `cfg_error` if a login would make vshard reject the configuration or connect to the wrong address. */
-function demandReadable(nodes: readonly OpenNode[], sets: readonly ReplicaSet[]): void {
+function requireUriSafeLogins(nodes: readonly DecryptedNode[], sets: readonly ReplicaSet[]): void {
   const used = new Set(sets.flatMap((set) => set.nodes.map(({ uuid }) => uuid)));
   const wrong = nodes.find(({ uuid, user = "" }) => used.has(uuid) && user !== "" && !LOGIN.test(user));
   if (wrong === undefined) return;

@@ -1,12 +1,12 @@
 import type { FastifyRequest } from "fastify";
 
 import type { Queries } from "#agent/api/ports.ts";
-import { seesSecrets } from "#agent/api/wire.ts";
+import { canSeeSecrets } from "#agent/api/wire.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { MASK, withoutSecrets } from "#shared/lib/secrets.ts";
 import { oneWayWeights } from "#shared/registry/queries/zones.ts";
 import type { Configuration } from "#shared/registry/records/config-version.ts";
-import type { OpenNode, RegisteredNode, StoredLogin } from "#shared/registry/records/node.ts";
+import type { DecryptedNode, RegisteredNode, StoredLogin } from "#shared/registry/records/node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
@@ -36,7 +36,7 @@ export interface WireNode {
   readonly zone: number;
 }
 
-export function toWireNode(node: OpenNode): WireNode {
+export function toWireNode(node: DecryptedNode): WireNode {
   const { user, hostname, replUser, uri, zoneId, name, cfg } = node;
   return {
     ...(user === undefined ? {} : { user }),
@@ -67,24 +67,26 @@ export interface WireReplica {
 export function toWireReplicas(
   { master, nodes }: ReplicaSet,
   registry: Pick<RegistryState, "nodes">,
-  sight: Sight,
+  viewNode: NodeViewer,
 ): Readonly<Record<string, WireReplica>> {
   const pairs = nodes.flatMap(({ uuid, off }) => {
     const node = registry.nodes.get(uuid);
-    return node === undefined ? [] : [[uuid, toWireReplica(sight(node), { off, master: uuid === master })]];
+    return node === undefined
+      ? []
+      : [[uuid, toWireReplica(viewNode(node), { off, master: uuid === master })]];
   });
   return Object.fromEntries(pairs) as Record<string, WireReplica>;
 }
 
 /** Formats a configuration with the Orchestrator API's response shapes. */
-export function toWireConfiguration(config: Configuration, sight: Sight): object {
+export function toWireConfiguration(config: Configuration, viewNode: NodeViewer): object {
   const nodes = new Map(config.nodes.map((node) => [node.uuid, node]));
   return {
     zones: config.zones,
     weights: config.weights,
-    nodes: Object.fromEntries(config.nodes.map((node) => [node.uuid, toWireNode(sight(node))])),
+    nodes: Object.fromEntries(config.nodes.map((node) => [node.uuid, toWireNode(viewNode(node))])),
     replicasets: Object.fromEntries(
-      config.replicaSets.map((set) => [set.uuid, toWireReplicas(set, { nodes }, sight)]),
+      config.replicaSets.map((set) => [set.uuid, toWireReplicas(set, { nodes }, viewNode)]),
     ),
     routers: config.routers.map(({ uuid }) => uuid),
     bucket_count: config.shardings[0]?.bucketCount ?? null,
@@ -92,7 +94,7 @@ export function toWireConfiguration(config: Configuration, sight: Sight): object
 }
 
 function toWireReplica(
-  node: OpenNode,
+  node: DecryptedNode,
   { off, master }: { readonly off: boolean; readonly master: boolean },
 ): WireReplica {
   const { hostname, repl_user, uri, name, user, zone_id, zone } = toWireNode(node);
@@ -110,12 +112,12 @@ function toWireReplica(
 }
 
 /** Decrypts or masks a node's secrets for a caller. Throws `logins_unavailable` if decryption fails. */
-export type Sight = (node: RegisteredNode) => OpenNode;
+export type NodeViewer = (node: RegisteredNode) => DecryptedNode;
 
 /** Selects the caller's view of nodes. Read-only users see database user names but no passwords. */
-export function sightOf(request: FastifyRequest, { logins }: Pick<Queries, "logins">): Sight {
-  if (!seesSecrets(request)) return forViewers;
-  if (!seesLogins(request)) return masked;
+export function nodeViewerFor(request: FastifyRequest, { logins }: Pick<Queries, "logins">): NodeViewer {
+  if (!canSeeSecrets(request)) return forViewers;
+  if (!seesLogins(request)) return maskLogins;
   request.server.accessAudit.secretRead(request);
   return logins.open;
 }
@@ -125,11 +127,11 @@ function seesLogins({ query }: FastifyRequest): boolean {
   return (query as { readonly logins?: unknown }).logins !== "masked";
 }
 
-function forViewers(node: RegisteredNode): OpenNode {
-  return { ...masked(node), cfg: withoutSecrets(node.cfg) };
+function forViewers(node: RegisteredNode): DecryptedNode {
+  return { ...maskLogins(node), cfg: withoutSecrets(node.cfg) };
 }
 
-export function masked(node: RegisteredNode): OpenNode {
+export function maskLogins(node: RegisteredNode): DecryptedNode {
   const { user, replUser, ...rest } = node;
   return {
     ...rest,

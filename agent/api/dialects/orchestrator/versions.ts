@@ -3,7 +3,7 @@ import { Type, type Static } from "typebox";
 
 import type { Commands, Queries, Target } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/wire.ts";
-import { Forcing } from "#shared/contract/losses.ts";
+import { ForceQuery } from "#shared/contract/losses.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import {
   appliedConfiguration,
@@ -11,23 +11,23 @@ import {
   effectiveConfiguration,
   EMPTY_CONFIGURATION,
   stagedConfiguration,
-  versionCalled,
-  versionNumber,
+  findConfigVersion,
+  parseVersionNumber,
 } from "#shared/registry/queries/configuration.ts";
-import { sparedSets } from "#shared/registry/queries/managed-sets.ts";
+import { preservedSets } from "#shared/registry/queries/managed-sets.ts";
 import type { ConfigVersion, Configuration } from "#shared/registry/records/config-version.ts";
 
-import { comparable } from "./comparable.ts";
-import { demandOptions } from "./options.ts";
+import { normalizeLoginsForDiff } from "./comparable.ts";
+import { requireValidOptions } from "./options.ts";
 import { READ_STAGED, READ_VERSIONS, WRITE } from "./gates.ts";
 import { VersionPath } from "./schemas.ts";
-import { ok, sightOf, toWireConfiguration, warningsOf } from "./translate.ts";
+import { ok, nodeViewerFor, toWireConfiguration, warningsOf } from "./translate.ts";
 
 const VERSIONS: Target = { topic: "configVersions", id: "" };
 
 /** `database`: a managed database that the call may change, by name or uuid; it can be repeated. */
 const Scope = Type.Object({
-  ...Forcing.properties,
+  ...ForceQuery.properties,
   database: Type.Optional(Type.Array(Type.String({ maxLength: 128 }))),
 });
 
@@ -43,9 +43,9 @@ export const versionRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; quer
     ok({ version: appliedConfiguration(queries.registry)?.version ?? 0 }),
   );
 
-  app.post("/api/v1/version", { config: WRITE, schema: { querystring: Forcing } }, async (request) => {
+  app.post("/api/v1/version", { config: WRITE, schema: { querystring: ForceQuery } }, async (request) => {
     const context = writeContext(request, VERSIONS);
-    await demandOptions(queries);
+    await requireValidOptions(queries);
     const { result } = await commands.submit({ type: "config.apply" }, context);
     return ok({ version: result.value.version });
   });
@@ -53,25 +53,29 @@ export const versionRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; quer
   app.get("/api/v1/version/diff", { config: READ_STAGED }, async () => {
     const { registry } = queries;
     const applied = appliedConfiguration(registry);
-    const [from, to] = comparable(effectiveConfiguration(registry), stagedConfiguration(registry), queries);
+    const [from, to] = normalizeLoginsForDiff(
+      effectiveConfiguration(registry),
+      stagedConfiguration(registry),
+      queries,
+    );
     const changes = changesBetween(from, to);
     return ok({ version: applied?.version ?? 0, changes, warnings: warningsOf(registry.weights) });
   });
 
   const one = { params: VersionPath };
   app.get("/api/v1/version/:version", { config: READ_VERSIONS, schema: one }, async (request) => {
-    const { version, createdAt, restores, ...config } = demandVersion(queries, request.params.version);
+    const { version, createdAt, restores, ...config } = requireVersion(queries, request.params.version);
     return ok({
       version,
       created_at_ms: createdAt,
       ...(restores === undefined ? {} : { restores }),
-      ...toWireConfiguration(config, sightOf(request, queries)),
+      ...toWireConfiguration(config, nodeViewerFor(request, queries)),
     });
   });
 
   const scoped = { ...one, querystring: Scope };
   app.post("/api/v1/version/:version/rollback", { config: WRITE, schema: scoped }, async (request) => {
-    const version = versionNumber(request.params.version);
+    const version = parseVersionNumber(request.params.version);
     if (version === null) throw noVersion(request.params.version);
     const context = writeContext(request, VERSIONS);
     const current = effectiveConfiguration(queries.registry);
@@ -112,7 +116,7 @@ function scopeOf(
     if (set === undefined) throw new AppError("not_found", { what: `the database ${text}` });
     return set.uuid;
   });
-  const spared = sparedSets(target, current, included)
+  const spared = preservedSets(target, current, included)
     .map(({ uuid, name = uuid }) => name)
     .toSorted();
   // Below rules level 4 no database can be excluded; sending the field fails with `upgrade_required`.
@@ -120,8 +124,8 @@ function scopeOf(
   return { field, spared: spared.length > 0 ? { unchanged_databases: spared } : {} };
 }
 
-export function demandVersion({ registry }: Queries, text: string): ConfigVersion {
-  const found = versionCalled(registry, text);
+export function requireVersion({ registry }: Queries, text: string): ConfigVersion {
+  const found = findConfigVersion(registry, text);
   if (found === null) throw noVersion(text);
   return found;
 }

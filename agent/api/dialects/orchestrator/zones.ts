@@ -5,7 +5,7 @@ import { writeContext } from "#agent/api/wire.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { zonesById } from "#shared/registry/queries/zones.ts";
 
-import { numberIn } from "./from-text.ts";
+import { coerceNumber } from "./from-text.ts";
 import { READ_WEIGHTS, READ_ZONE, READ_ZONES, WRITE } from "./gates.ts";
 import { WeightsBody, ZoneBody, ZonePath } from "./schemas.ts";
 import { DONE, ok, toZoneId, warningsOf } from "./translate.ts";
@@ -21,7 +21,7 @@ export const zoneRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; queries
   { commands, queries },
 ) => {
   app.post("/api/v1/zone", { config: WRITE, schema: { body: ZoneBody } }, async (request) => {
-    const name = zoneName(request.body.name);
+    const name = validateZoneName(request.body.name);
     const { result } = await commands.submit({ type: "zone.create", name }, writeContext(request, ZONES));
     return ok({ id: result.value.id, name });
   });
@@ -40,7 +40,7 @@ export const zoneRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; queries
     { config: WRITE, schema: { params: ZonePath, body: ZoneBody } },
     async (request) => {
       const id = toZoneId(request.params.zone);
-      const name = zoneName(request.body.name);
+      const name = validateZoneName(request.body.name);
       await commands.submit({ type: "zone.rename", id, name }, writeContext(request, zone(id)));
       return DONE;
     },
@@ -53,7 +53,7 @@ export const zoneRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; queries
   });
 
   app.post("/api/v1/zones/weights", { config: WRITE, schema: { body: WeightsBody } }, async (request) => {
-    const weights = weightsIn(request.body.weights);
+    const weights = parseWeights(request.body.weights);
     await commands.submit({ type: "zones.set_weights", weights }, writeContext(request, WEIGHTS));
     const warnings = warningsOf(weights);
     return warnings.length === 0 ? DONE : ok({ warnings });
@@ -63,17 +63,17 @@ export const zoneRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; queries
 };
 
 /** Parses a map of zone id to zone id to distance (≥ 0). Throws `zones_weights_error`. */
-function weightsIn(given: unknown): Record<string, Record<string, number>> {
-  const no = (reason: string): AppError => new AppError("zones_weights_error", { reason });
+function parseWeights(given: unknown): Record<string, Record<string, number>> {
+  const invalid = (reason: string): AppError => new AppError("zones_weights_error", { reason });
   const isMap = (value: unknown): value is Readonly<Record<string, unknown>> =>
     typeof value === "object" && value !== null && !Array.isArray(value);
-  if (!isMap(given)) throw no("the weights must be a map from zones to maps from zones to numbers");
+  if (!isMap(given)) throw invalid("the weights must be a map from zones to maps from zones to numbers");
   const rows = Object.entries(given).map(([from, row]) => {
-    if (!isMap(row)) throw no(`the weights of the zone ${from} must be a map from zones to numbers`);
-    const distances = Object.entries(row).map(([to, said]) => {
-      const weight = numberIn(said);
+    if (!isMap(row)) throw invalid(`the weights of the zone ${from} must be a map from zones to numbers`);
+    const distances = Object.entries(row).map(([to, raw]) => {
+      const weight = coerceNumber(raw);
       if (typeof weight === "number" && weight >= 0) return [to, weight] as const;
-      throw no(`the weight from zone ${from} to zone ${to} must be a number, 0 or more`);
+      throw invalid(`the weight from zone ${from} to zone ${to} must be a number, 0 or more`);
     });
     return [from, Object.fromEntries(distances)] as const;
   });
@@ -81,7 +81,7 @@ function weightsIn(given: unknown): Record<string, Record<string, number>> {
 }
 
 /** Requires a name that prints unambiguously on one line. */
-function zoneName(name: string): string {
+function validateZoneName(name: string): string {
   if (/[\p{Cc}\p{Cs}\p{Bidi_Control}]/u.test(name) || name.trim() === "") {
     const rule = "must be visible text on one line: not blank, without control characters";
     throw new AppError("bad_request", { field: "name", rule });

@@ -3,17 +3,17 @@ import { Type } from "typebox";
 
 import { AppError } from "#shared/errors/app-error.ts";
 
-import { ActionView, actionsIn, toAction } from "./bdb-actions.ts";
-import { bdbOf } from "./bdb-list.ts";
+import { ActionView, listActions, toAction } from "./bdb-actions.ts";
+import { requireBdb } from "./bdb-list.ts";
 import { BdbPath } from "./bdbs.ts";
 import type { RedisDeps } from "./deps.ts";
-import { Coded } from "./errors.ts";
+import { RedisApiError } from "./errors.ts";
 import { READ, READ_ACTIONS } from "./gates.ts";
 
 const ActionPath = Type.Object({ uid: Type.String({ maxLength: 64 }) });
 
 /** Unsupported Redis Enterprise paths, each with a message that names the alternative. */
-const ELSEWHERE: readonly (readonly [path: string, why: string])[] = [
+const UNSUPPORTED_PATHS: readonly (readonly [path: string, why: string])[] = [
   ["/v1/crdbs", "there are no Active-Active databases: a database is in one cluster"],
   ["/v1/crdbs/*", "there are no Active-Active databases: a database is in one cluster"],
   ["/v1/crdb_tasks", "there are no Active-Active databases: a database is in one cluster"],
@@ -31,15 +31,15 @@ const ELSEWHERE: readonly (readonly [path: string, why: string])[] = [
 export const bdbActionRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, { queries }) => {
   const one = { params: ActionPath, response: { 200: ActionView } };
   app.get("/v1/actions/:uid", { schema: one, config: READ_ACTIONS }, async ({ params }) => {
-    const found = actionsIn(queries.registry).find(({ job }) => String(job.id) === params.uid);
+    const found = listActions(queries.registry).find(({ job }) => String(job.id) === params.uid);
     if (found === undefined) throw new AppError("not_found", { what: `the action ${params.uid}` });
     return toAction(queries.registry, found);
   });
 
   const own = { params: BdbPath, response: { 200: Type.Array(ActionView) } };
   app.get("/v1/actions/bdb/:uid", { schema: own, config: READ_ACTIONS }, async ({ params }) => {
-    const { replicaset } = bdbOf(queries, params.uid);
-    const actions = actionsIn(queries.registry).filter((action) => action.replicaset === replicaset);
+    const { replicaset } = requireBdb(queries, params.uid);
+    const actions = listActions(queries.registry).filter((action) => action.replicaset === replicaset);
     return actions.map((action) => toAction(queries.registry, action));
   });
 
@@ -47,10 +47,10 @@ export const bdbActionRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app,
   const none = { schema: { response: { 200: Type.Array(Type.Unknown()) } }, config: READ };
   app.get("/v1/modules", none, async () => []);
 
-  for (const [path, why] of ELSEWHERE) {
-    const say = async (): Promise<never> => {
-      throw new Coded("not_supported", "not_found", { what: path }, why);
+  for (const [path, why] of UNSUPPORTED_PATHS) {
+    const reject = async (): Promise<never> => {
+      throw new RedisApiError("not_supported", "not_found", { what: path }, why);
     };
-    app.all(path, { config: { ...READ, explains: true } }, say);
+    app.all(path, { config: { ...READ, explains: true } }, reject);
   }
 };

@@ -6,7 +6,7 @@ import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import { hasEnded, type Job } from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-import { BdbFacts } from "./bdb-view.ts";
+import { BdbSettings } from "./bdb-view.ts";
 
 // Presents database jobs as Redis Enterprise actions.
 
@@ -39,7 +39,7 @@ export interface Action {
   /** Replica set UUID. */
   readonly replicaset: string;
   /** The requested database settings, if the job was submitted through this API. */
-  readonly wanted: BdbFacts | null;
+  readonly desired: BdbSettings | null;
 }
 
 /** Returns null if the job is not a database job. */
@@ -47,28 +47,28 @@ function actionOf(job: Job): Action | null {
   const [op] = job.ops;
   const replicaset = op?.params["replicaset"];
   if (op === undefined || !op.name.endsWith("_DATABASE") || typeof replicaset !== "string") return null;
-  const wanted = op.params["database"];
+  const desired = op.params["database"];
   return {
     job,
     name: NAMES[op.name] ?? "SMUpdateBDB",
     replicaset,
-    wanted: Value.Check(BdbFacts, wanted) ? wanted : null,
+    desired: Value.Check(BdbSettings, desired) ? desired : null,
   };
 }
 
 /** Returns all database actions, oldest first. */
-export function actionsIn({ jobs }: Pick<RegistryState, "jobs">): readonly Action[] {
+export function listActions({ jobs }: Pick<RegistryState, "jobs">): readonly Action[] {
   return [...jobs.values()].flatMap((job) => actionOf(job) ?? []).toSorted((a, b) => a.job.id - b.job.id);
 }
 
 export function toAction(
   { replicaSets }: Pick<RegistryState, "replicaSets">,
-  { job, name, replicaset, wanted }: Action,
+  { job, name, replicaset, desired }: Action,
 ): Static<typeof ActionView> {
   const { id, status, ops, turn, receivedAt, endedAt } = job;
   const left = ops.reduce((sum, { steps }) => sum + steps.length, 0);
   const done = Math.max(0, turn - 1);
-  const uid = replicaSets.get(replicaset)?.uid ?? wanted?.uid;
+  const uid = replicaSets.get(replicaset)?.uid ?? desired?.uid;
   const error = ops.find((op) => op.error !== null)?.error ?? null;
   const progress = status === "success" ? 100 : Math.floor((100 * done) / Math.max(1, done + left));
   return {

@@ -1,17 +1,17 @@
 import type { Queries } from "#agent/api/ports.ts";
-import { placesOf } from "#shared/databases/seats.ts";
-import { heardFrom } from "#shared/instances/scene.ts";
-import { sizeIn } from "#shared/lib/sizes.ts";
+import { nodeLocationsOf } from "#shared/databases/seats.ts";
+import { liveReportOf } from "#shared/instances/scene.ts";
+import { parseSizeMib } from "#shared/lib/sizes.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import { hasEnded } from "#shared/registry/records/job.ts";
 import type { RegisteredNode } from "#shared/registry/records/node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 
-import { actionsIn, type Action } from "./bdb-actions.ts";
-import { keepingOf } from "./bdb-options.ts";
-import { FIXED, type BdbFacts, type BdbView } from "./bdb-view.ts";
-import { Coded } from "./errors.ts";
+import { listActions, type Action } from "./bdb-actions.ts";
+import { storageSettingsOf } from "./bdb-options.ts";
+import { FIXED_BDB_FIELDS, type BdbSettings, type BdbView } from "./bdb-view.ts";
+import { RedisApiError } from "./errors.ts";
 
 const MIB = 2 ** 20;
 
@@ -23,32 +23,32 @@ export interface Bdb {
   readonly set: ReplicaSet | null;
   /** The running action, if any. */
   readonly action: Action | null;
-  readonly facts: BdbFacts;
+  readonly facts: BdbSettings;
   readonly status: BdbView["status"];
 }
 
 /** Returns all databases, sorted by uid. */
-export function bdbsIn({ registry }: Queries): readonly Bdb[] {
-  const places = placesOf(registry);
-  const actions = actionsIn(registry);
+export function listBdbs({ registry }: Queries): readonly Bdb[] {
+  const places = nodeLocationsOf(registry);
+  const actions = listActions(registry);
   const found: Bdb[] = [];
   for (const set of registry.replicaSets.values()) {
     const { uid } = set;
     const isRedis = set.nodes.some(({ uuid }) => places.get(uuid)?.engine === "redis");
     if (uid === undefined || !isRedis) continue;
     const racks = set.nodes.map(({ uuid }) => registry.members.get(places.get(uuid)?.peer ?? "")?.rack_id);
-    const isApart = registry.cluster?.rackAware === true && new Set(racks).size === racks.length;
+    const isIsolated = registry.cluster?.rackAware === true && new Set(racks).size === racks.length;
     const own = actions.filter(({ replicaset }) => replicaset === set.uuid);
     const action = own.find(({ job }) => !hasEnded(job)) ?? null;
     const nodes = set.nodes.flatMap(({ uuid }) => registry.nodes.get(uuid) ?? []);
-    const facts = factsOf(set, uid, { nodes, isApart });
+    const facts = factsOf(set, uid, { nodes, isIsolated });
     found.push({ replicaset: set.uuid, set, action, facts, status: statusOf(action) });
   }
   const names = new Set(found.map(({ facts }) => facts.name));
   const seen = new Set(registry.replicaSets.keys());
   // For sets that do not exist, the latest action decides. Only the newest failed creation per name is listed.
   for (const action of actions.toReversed()) {
-    const { wanted: facts, replicaset, job, name } = action;
+    const { desired: facts, replicaset, job, name } = action;
     if (seen.has(replicaset)) continue;
     seen.add(replicaset);
     const isLive = !hasEnded(job);
@@ -62,9 +62,10 @@ export function bdbsIn({ registry }: Queries): readonly Bdb[] {
 }
 
 /** Throws `db_not_found` for an unknown uid. */
-export function bdbOf(queries: Queries, uid: string): Bdb {
-  const found = bdbsIn(queries).find(({ facts }) => String(facts.uid) === uid);
-  if (found === undefined) throw new Coded("db_not_found", "not_found", { what: `the database ${uid}` });
+export function requireBdb(queries: Queries, uid: string): Bdb {
+  const found = listBdbs(queries).find(({ facts }) => String(facts.uid) === uid);
+  if (found === undefined)
+    throw new RedisApiError("db_not_found", "not_found", { what: `the database ${uid}` });
   return found;
 }
 
@@ -72,7 +73,7 @@ export function toBdb(queries: Queries, bdb: Bdb): BdbView {
   const { facts, action, status } = bdb;
   return {
     ...facts,
-    ...FIXED,
+    ...FIXED_BDB_FIELDS,
     status,
     ...(action === null ? {} : { action_uid: String(action.job.id) }),
     // Never empty: clients take the last endpoint without checking that there is one.
@@ -89,25 +90,25 @@ function statusOf(action: Action | null): BdbView["status"] {
 function factsOf(
   set: ReplicaSet,
   uid: number,
-  { nodes, isApart }: { readonly nodes: readonly RegisteredNode[]; readonly isApart: boolean },
-): BdbFacts {
+  { nodes, isIsolated }: { readonly nodes: readonly RegisteredNode[]; readonly isIsolated: boolean },
+): BdbSettings {
   const cfg = nodes[0]?.cfg ?? {};
   const copies = set.nodes.length;
   return {
     uid,
     name: set.name ?? set.uuid,
-    memory_size: copies * bytesIn(cfg[ENGINES.redis.memory.option]),
+    memory_size: copies * parseBytes(cfg[ENGINES.redis.memory.option]),
     port: set.port ?? 0,
     replication: copies > 1,
-    rack_aware: isApart && copies > 1,
-    ...keepingOf(cfg, set.promise),
+    rack_aware: isIsolated && copies > 1,
+    ...storageSettingsOf(cfg, set.promise),
   };
 }
 
 /** Redis also accepts sizes with units, such as `100mb`. */
-function bytesIn(value: unknown): number {
+function parseBytes(value: unknown): number {
   const plain = Number(value ?? 0);
-  return Number.isFinite(plain) ? plain : (sizeIn(value) ?? 0) * MIB;
+  return Number.isFinite(plain) ? plain : (parseSizeMib(value) ?? 0) * MIB;
 }
 
 /** Lists every healthy host, as each proxies to the primary. A set without a proxy port lists the primary. */
@@ -121,7 +122,7 @@ function endpointOf(queries: Queries, { set, facts }: Bdb): BdbView["endpoints"]
   }
   const addresses = membersByUid(registry).flatMap(({ peer, addr, external_addrs: outer }) => {
     const isClosed = membership.view(peer).report?.closedPorts?.some((one) => one.port === port) ?? false;
-    const isOpen = heardFrom({ registry, membership }, peer) !== null && !isClosed;
+    const isOpen = liveReportOf({ registry, membership }, peer) !== null && !isClosed;
     return isOpen ? (outer.length > 0 ? outer : [addr]) : [];
   });
   return endpoint(uid, addresses, port);

@@ -30,59 +30,61 @@ const SnapshotPolicy = Type.Array(
 );
 const Persistence = Type.Enum(["disabled", "snapshot", "aof"]);
 
-export const KEEPING = {
+export const STORAGE_FIELDS = {
   data_persistence: Persistence,
   aof_policy: Type.Enum(["appendfsync-every-sec", "appendfsync-always"]),
   snapshot_policy: SnapshotPolicy,
   eviction_policy: Type.Enum([...EVICTION]),
 };
 /** `persistence` is redisctl's name for `data_persistence`. */
-export const KEEPING_ASKED = { ...KEEPING, persistence: Persistence };
+export const STORAGE_REQUEST_FIELDS = { ...STORAGE_FIELDS, persistence: Persistence };
 
-type Keeping = Partial<Static<Type.TObject<typeof KEEPING>>>;
-type Asked = Partial<Static<Type.TObject<typeof KEEPING_ASKED>>>;
+type StorageSettings = Partial<Static<Type.TObject<typeof STORAGE_FIELDS>>>;
+type StorageRequest = Partial<Static<Type.TObject<typeof STORAGE_REQUEST_FIELDS>>>;
 
 /** Returns the Redis options for the fields that the request sets. Throws `NotAcceptable`. */
-export function cfgOf(asked: Asked, before: Cfg = {}): Record<string, unknown> {
-  const { data_persistence, persistence, aof_policy, snapshot_policy, eviction_policy } = asked;
+export function toRedisOptions(requested: StorageRequest, before: Cfg = {}): Record<string, unknown> {
+  const { data_persistence, persistence, aof_policy, snapshot_policy, eviction_policy } = requested;
   if (data_persistence !== undefined && persistence !== undefined && data_persistence !== persistence)
-    throw wrong("persistence", "must be the same as data_persistence");
-  const known = keepingOf(before);
-  const how = data_persistence ?? persistence;
+    throw invalidPersistence("persistence", "must be the same as data_persistence");
+  const known = storageSettingsOf(before);
+  const mode = data_persistence ?? persistence;
   const policy = snapshot_policy ?? known.snapshot_policy ?? [];
-  if (how === "snapshot" && policy.length === 0)
-    throw wrong("snapshot_policy", 'is needed with snapshots: [{"secs": 3600, "writes": 1}]');
+  if (mode === "snapshot" && policy.length === 0)
+    throw invalidPersistence("snapshot_policy", 'is needed with snapshots: [{"secs": 3600, "writes": 1}]');
   // The policy of an inactive persistence mode has no effect, as in Redis Enterprise.
-  const keeps = how ?? known.data_persistence;
+  const effectiveMode = mode ?? known.data_persistence;
   const save = policy.map(({ secs, writes }) => `${secs} ${writes}`).join(" ");
   return {
-    ...(how === undefined ? {} : { appendonly: how === "aof" ? "yes" : "no" }),
-    ...(how === undefined && snapshot_policy === undefined ? {} : { save: keeps === "snapshot" ? save : "" }),
+    ...(mode === undefined ? {} : { appendonly: mode === "aof" ? "yes" : "no" }),
+    ...(mode === undefined && snapshot_policy === undefined
+      ? {}
+      : { save: effectiveMode === "snapshot" ? save : "" }),
     ...(aof_policy === undefined ? {} : { appendfsync: SYNCS[aof_policy] }),
     ...(eviction_policy === undefined ? {} : { "maxmemory-policy": eviction_policy }),
   };
 }
 
 /** Derives the API settings from Redis options. The agent defaults to AOF, and `safe` durability forces it. */
-export function keepingOf(
+export function storageSettingsOf(
   cfg: Cfg,
   promise?: ReplicaSet["promise"],
-): Keeping & Required<Pick<Keeping, "data_persistence" | "eviction_policy">> {
-  const said = (name: string): string | undefined => {
+): StorageSettings & Required<Pick<StorageSettings, "data_persistence" | "eviction_policy">> {
+  const option = (name: string): string | undefined => {
     const [, value] = Object.entries(cfg).find(([one]) => one.toLowerCase() === name) ?? [];
     if (typeof value === "boolean") return value ? "yes" : "no";
     return typeof value === "string" || typeof value === "number" ? String(value) : undefined;
   };
-  const eviction_policy = EVICTION.find((one) => one === said("maxmemory-policy")) ?? "noeviction";
-  if (promise === "safe" || said("appendonly") !== "no") {
-    const always = promise === "safe" || said("appendfsync") === "always";
+  const eviction_policy = EVICTION.find((one) => one === option("maxmemory-policy")) ?? "noeviction";
+  if (promise === "safe" || option("appendonly") !== "no") {
+    const always = promise === "safe" || option("appendfsync") === "always";
     return {
       data_persistence: "aof",
       aof_policy: always ? "appendfsync-always" : "appendfsync-every-sec",
       eviction_policy,
     };
   }
-  const save = said("save");
+  const save = option("save");
   if (save === "") return { data_persistence: "disabled", eviction_policy };
   const numbers = (save ?? "").split(/\s+/).map(Number);
   const snapshot_policy = numbers.flatMap((secs, i) =>
@@ -95,6 +97,6 @@ export function keepingOf(
   };
 }
 
-function wrong(field: string, rule: string): NotAcceptable {
+function invalidPersistence(field: string, rule: string): NotAcceptable {
   return new NotAcceptable("invalid_data_persistence", { field, rule });
 }

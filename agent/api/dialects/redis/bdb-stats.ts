@@ -1,14 +1,14 @@
 import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type, type Static } from "typebox";
 
-import { placesOf } from "#shared/databases/seats.ts";
+import { nodeLocationsOf } from "#shared/databases/seats.ts";
 import { epochMs, isoSeconds, type EpochMs } from "#shared/lib/time.ts";
 import type { EngineReport } from "#shared/model/engines.ts";
 
-import { bdbOf, bdbsIn, type Bdb } from "./bdb-list.ts";
+import { requireBdb, listBdbs, type Bdb } from "./bdb-list.ts";
 import { BdbPath } from "./bdbs.ts";
 import type { RedisDeps } from "./deps.ts";
-import { Coded, NotAcceptable } from "./errors.ts";
+import { RedisApiError, NotAcceptable } from "./errors.ts";
 import { READ } from "./gates.ts";
 
 /** Rates are per second, averaged since `stime`, unless noted. */
@@ -34,10 +34,10 @@ const METRICS = {
 export const BdbStats = Type.Object({ stime: Type.String(), etime: Type.String(), ...METRICS });
 type BdbStats = Static<typeof BdbStats>;
 
-const Shown = Type.Partial(BdbStats);
-const Intervals = Type.Object({ uid: Type.Integer(), intervals: Type.Array(Shown) });
-const ByUid = Type.Record(Type.String(), Shown);
-const Wanted = Type.Object({ metrics: Type.Optional(Type.String({ maxLength: 4096 })) });
+const PartialStats = Type.Partial(BdbStats);
+const Intervals = Type.Object({ uid: Type.Integer(), intervals: Type.Array(PartialStats) });
+const ByUid = Type.Record(Type.String(), PartialStats);
+const MetricsQuery = Type.Object({ metrics: Type.Optional(Type.String({ maxLength: 4096 })) });
 
 /** Database statistics routes. No history is stored: there is one interval, which ends now. */
 export const bdbStatsRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, { queries, clock }) => {
@@ -45,54 +45,59 @@ export const bdbStatsRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, 
   const statsOf = async (
     bdbs: readonly Bdb[],
     metrics = "",
-  ): Promise<ReadonlyMap<number, Static<typeof Shown>>> => {
+  ): Promise<ReadonlyMap<number, Static<typeof PartialStats>>> => {
     const { registry, engines } = queries;
-    const places = placesOf(registry);
-    const seats = bdbs.flatMap(({ set, facts }) => {
+    const places = nodeLocationsOf(registry);
+    const primaries = bdbs.flatMap(({ set, facts }) => {
       const node = set === null ? null : (registry.masters.get(set.uuid)?.node ?? set.master);
       const peer = places.get(node ?? "")?.peer;
       return peer === undefined ? [] : [{ uid: facts.uid, node, peer }];
     });
-    const answers = (await engines?.of(seats.map(({ peer }) => peer))) ?? new Map<string, never>();
+    const responses = (await engines?.of(primaries.map(({ peer }) => peer))) ?? new Map<string, never>();
     const now = clock.now();
     const names = metrics.split(",").map((name) => name.trim());
-    const found = seats.flatMap(({ uid, node, peer }) => {
-      const report = answers.get(peer)?.find(({ uuid }) => uuid === node)?.report ?? null;
+    const found = primaries.flatMap(({ uid, node, peer }) => {
+      const report = responses.get(peer)?.find(({ uuid }) => uuid === node)?.report ?? null;
       if (report?.counts === undefined) return [];
       const stats = toStats({ ...report, counts: report.counts }, now);
-      const shown = Object.entries(stats).filter(
+      const selected = Object.entries(stats).filter(
         ([name]) => metrics === "" || names.includes(name) || name === "stime" || name === "etime",
       );
-      return [[uid, Object.fromEntries(shown) as Static<typeof Shown>] as const];
+      return [[uid, Object.fromEntries(selected) as Static<typeof PartialStats>] as const];
     });
     return new Map(found);
   };
   const oneOf = async (uid: string, metrics?: string) => {
-    const bdb = bdbOf(queries, uid);
+    const bdb = requireBdb(queries, uid);
     const what = `the database ${bdb.facts.name}`;
     if (bdb.set === null)
       throw new NotAcceptable("bdb_not_active", { field: "uid", rule: `${what} is not active` });
     const stats = (await statsOf([bdb], metrics)).get(bdb.facts.uid);
     if (stats === undefined)
-      throw new Coded("bdb_unavailable", "overloaded", { what }, `${what} does not answer at the moment`);
+      throw new RedisApiError(
+        "bdb_unavailable",
+        "overloaded",
+        { what },
+        `${what} does not answer at the moment`,
+      );
     return { uid: bdb.facts.uid, stats };
   };
 
   const all = {
-    schema: { querystring: Wanted, response: { 200: Type.Array(Intervals) } },
+    schema: { querystring: MetricsQuery, response: { 200: Type.Array(Intervals) } },
     config: READ,
   };
   app.get("/v1/bdbs/stats", all, async ({ query }) => {
-    const stats = await statsOf(bdbsIn(queries), query.metrics);
+    const stats = await statsOf(listBdbs(queries), query.metrics);
     return [...stats].map(([uid, interval]) => ({ uid, intervals: [interval] }));
   });
-  const last = { schema: { querystring: Wanted, response: { 200: ByUid } }, config: READ };
+  const last = { schema: { querystring: MetricsQuery, response: { 200: ByUid } }, config: READ };
   app.get("/v1/bdbs/stats/last", last, async ({ query }) =>
-    Object.fromEntries(await statsOf(bdbsIn(queries), query.metrics)),
+    Object.fromEntries(await statsOf(listBdbs(queries), query.metrics)),
   );
 
   const one = {
-    schema: { params: BdbPath, querystring: Wanted, response: { 200: Intervals } },
+    schema: { params: BdbPath, querystring: MetricsQuery, response: { 200: Intervals } },
     config: READ,
   };
   app.get("/v1/bdbs/stats/:uid", one, async ({ params, query }) => {
@@ -100,7 +105,7 @@ export const bdbStatsRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, 
     return { uid, intervals: [stats] };
   });
   const oneLast = {
-    schema: { params: BdbPath, querystring: Wanted, response: { 200: ByUid } },
+    schema: { params: BdbPath, querystring: MetricsQuery, response: { 200: ByUid } },
     config: READ,
   };
   app.get("/v1/bdbs/stats/last/:uid", oneLast, async ({ params, query }) => {

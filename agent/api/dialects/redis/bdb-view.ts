@@ -1,9 +1,9 @@
 import { Type, type Static } from "typebox";
 
-import { KEEPING } from "./bdb-options.ts";
+import { STORAGE_FIELDS } from "./bdb-options.ts";
 
 /** A database's settings, as requested and as returned. */
-export const BdbFacts = Type.Object({
+export const BdbSettings = Type.Object({
   uid: Type.Integer(),
   name: Type.String(),
   /** Total memory limit of the primary and replicas, in bytes; 0 for no limit. */
@@ -12,12 +12,12 @@ export const BdbFacts = Type.Object({
   port: Type.Integer(),
   replication: Type.Boolean(),
   rack_aware: Type.Boolean(),
-  data_persistence: KEEPING.data_persistence,
-  aof_policy: Type.Optional(KEEPING.aof_policy),
-  snapshot_policy: Type.Optional(KEEPING.snapshot_policy),
-  eviction_policy: KEEPING.eviction_policy,
+  data_persistence: STORAGE_FIELDS.data_persistence,
+  aof_policy: Type.Optional(STORAGE_FIELDS.aof_policy),
+  snapshot_policy: Type.Optional(STORAGE_FIELDS.snapshot_policy),
+  eviction_policy: STORAGE_FIELDS.eviction_policy,
 });
-export type BdbFacts = Readonly<Static<typeof BdbFacts>>;
+export type BdbSettings = Readonly<Static<typeof BdbSettings>>;
 
 const Endpoint = Type.Object({
   uid: Type.String(),
@@ -29,7 +29,7 @@ const Endpoint = Type.Object({
 
 /** The fields of Redis Enterprise's database object that apply to Muster. */
 export const BdbView = Type.Object({
-  ...BdbFacts.properties,
+  ...BdbSettings.properties,
   type: Type.Literal("redis"),
   status: Type.Enum(["pending", "active", "active-change-pending", "delete-pending", "creation-failed"]),
   /** The id of the running action, or of the one that this request started. */
@@ -47,7 +47,7 @@ export const BdbView = Type.Object({
 export type BdbView = Static<typeof BdbView>;
 
 /** Constant values for features that Muster's databases lack. */
-export const FIXED = {
+export const FIXED_BDB_FIELDS = {
   type: "redis",
   shards_count: 1,
   shard_list: [],

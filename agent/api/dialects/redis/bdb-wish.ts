@@ -1,6 +1,6 @@
 import { Type, type Static } from "typebox";
 
-import type { SetWish } from "#shared/databases/founding.ts";
+import type { SetSpec } from "#shared/databases/founding.ts";
 import { usedPorts, SET_PORTS } from "#shared/databases/founding.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { PASSWORD_CHARS_MAX } from "#shared/lib/limits.ts";
@@ -8,17 +8,17 @@ import { SET_NAME, SET_UID_MAX } from "#shared/registry/limits.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-import { cfgOf, KEEPING_ASKED } from "./bdb-options.ts";
-import { Coded, NotAcceptable } from "./errors.ts";
+import { toRedisOptions, STORAGE_REQUEST_FIELDS } from "./bdb-options.ts";
+import { RedisApiError, NotAcceptable } from "./errors.ts";
 
 /** `replication` means a primary and one replica. The cluster decides failover, so no third node is needed. */
-const REPLICATED = 2;
+const REPLICATED_NODE_COUNT = 2;
 /** The Redis user for clients that send no user name. */
-export const LOGIN = "default";
+export const DEFAULT_USER = "default";
 /** Memory that Redis itself needs before it can accept a write. */
-const COPY_BYTES_MIN = 8 * 2 ** 20;
+const NODE_BYTES_MIN = 8 * 2 ** 20;
 /** Redis Enterprise's default. */
-const EVICTION_USUAL = "volatile-lru";
+const EVICTION_DEFAULT = "volatile-lru";
 const TEXT_CHARS_MAX = 4096;
 const LIST_MAX = 1024;
 
@@ -26,7 +26,7 @@ const Text = Type.String({ maxLength: TEXT_CHARS_MAX });
 const Flag = Type.Boolean();
 const Objects = Type.Array(Type.Unknown(), { maxItems: LIST_MAX });
 
-const HONOURED = {
+const SUPPORTED_FIELDS = {
   name: Text,
   type: Type.Enum(["redis", "memcached"]),
   /** Total memory limit of the primary and replicas, in bytes; 0 for no limit. */
@@ -37,11 +37,11 @@ const HONOURED = {
   shards_count: Type.Integer({ minimum: 1 }),
   authentication_redis_pass: Type.String({ maxLength: PASSWORD_CHARS_MAX }),
   rack_aware: Flag,
-  ...KEEPING_ASKED,
+  ...STORAGE_REQUEST_FIELDS,
 };
 
 /** Fields that are rejected if their value enables an unsupported feature. */
-const REFUSED = {
+const UNSUPPORTED_FIELDS = {
   module_list: Objects,
   oss_cluster: Flag,
   roles_permissions: Objects,
@@ -61,12 +61,16 @@ const REFUSED = {
 
 /** A database request body. Unknown fields are ignored. */
 export const BdbBody = Type.Partial(
-  Type.Object({ uid: Type.Integer({ minimum: 1, maximum: SET_UID_MAX }), ...HONOURED, ...REFUSED }),
+  Type.Object({
+    uid: Type.Integer({ minimum: 1, maximum: SET_UID_MAX }),
+    ...SUPPORTED_FIELDS,
+    ...UNSUPPORTED_FIELDS,
+  }),
 );
 export type BdbBody = Static<typeof BdbBody>;
 
 /** Throws `NotAcceptable` for the first field that requests an unsupported feature. */
-export function refuseMissing(wanted: BdbBody): void {
+export function rejectUnsupportedFeatures(body: BdbBody): void {
   const hasAny = (list: readonly unknown[] = []): boolean => list.length > 0;
   const rules: readonly (readonly [
     wrong: boolean,
@@ -74,79 +78,79 @@ export function refuseMissing(wanted: BdbBody): void {
     field: keyof BdbBody,
     rule: string,
   ])[] = [
-    [wanted.type === "memcached", "type_not_supported", "type", "must be redis"],
-    [hasAny(wanted.module_list), "missing_module", "module_list", "must be empty: there are no modules here"],
+    [body.type === "memcached", "type_not_supported", "type", "must be redis"],
+    [hasAny(body.module_list), "missing_module", "module_list", "must be empty: there are no modules here"],
     [
-      (wanted.shards_count ?? 1) > 1,
+      (body.shards_count ?? 1) > 1,
       "invalid_sharding",
       "shards_count",
       "must be 1: a database is whole on each of its hosts",
     ],
     [
-      wanted.oss_cluster === true,
+      body.oss_cluster === true,
       "invalid_oss_cluster_configuration",
       "oss_cluster",
       "must be false: there is one shard",
     ],
     [
-      hasAny(wanted.roles_permissions),
+      hasAny(body.roles_permissions),
       "redis_acl_unsupported",
       "roles_permissions",
       "must be empty: a database has one login, with authentication_redis_pass",
     ],
     [
-      wanted.default_user === false,
+      body.default_user === false,
       "redis_acl_unsupported",
       "default_user",
       "must be true: clients are the default user",
     ],
-    [wanted.crdt === true, "crdt_not_supported", "crdt", "must be false: a database is in one cluster"],
-    [wanted.bigstore === true, "bigstore_not_supported", "bigstore", "must be false: data is in memory"],
+    [body.crdt === true, "crdt_not_supported", "crdt", "must be false: a database is in one cluster"],
+    [body.bigstore === true, "bigstore_not_supported", "bigstore", "must be false: data is in memory"],
     [
-      hasAny(wanted.replica_sources),
+      hasAny(body.replica_sources),
       "replica_of_not_supported",
       "replica_sources",
       "must be empty: a database gets its data from its clients or from a backup",
     ],
     [
-      hasAny(wanted.sync_sources),
+      hasAny(body.sync_sources),
       "replica_of_not_supported",
       "sync_sources",
       "must be empty: a database gets its data from its clients or from a backup",
     ],
-    [wanted.ssl === true, "tls_not_supported", "ssl", "must be false: databases speak no TLS here"],
+    [body.ssl === true, "tls_not_supported", "ssl", "must be false: databases speak no TLS here"],
     [
-      !["disabled", ""].includes(wanted.tls_mode ?? ""),
+      !["disabled", ""].includes(body.tls_mode ?? ""),
       "tls_not_supported",
       "tls_mode",
       "must be disabled: databases speak no TLS here",
     ],
     [
-      wanted.data_internode_encryption === true,
+      body.data_internode_encryption === true,
       "tls_not_supported",
       "data_internode_encryption",
       "must be false: copies of a database speak no TLS to each other here",
     ],
     [
-      (wanted.disabled_commands ?? "") !== "",
+      (body.disabled_commands ?? "") !== "",
       "setting_not_supported",
       "disabled_commands",
       "must be empty: clients may run all commands but those for administrators",
     ],
     [
-      hasAny(wanted.use_nodes),
+      hasAny(body.use_nodes),
       "setting_not_supported",
       "use_nodes",
       "must be empty: the cluster chooses the nodes",
     ],
     [
-      hasAny(wanted.avoid_nodes),
+      hasAny(body.avoid_nodes),
       "setting_not_supported",
       "avoid_nodes",
       "must be empty: the cluster chooses the nodes; drain those that are to get nothing",
     ],
     [
-      wanted.backup === true,
+      body.backup === true,
       "setting_not_supported",
       "backup",
       "must be false: when all databases are backed up is a setting of the agents, database.backup_interval_h",
@@ -158,49 +162,52 @@ export function refuseMissing(wanted: BdbBody): void {
   throw new NotAcceptable(code, { field, rule });
 }
 
-/** Builds the replica set spec, without uid and login. Throws `NotAcceptable` or `Coded`. */
-export function setWishOf(state: Readonly<RegistryState>, body: BdbBody): SetWish {
-  refuseMissing(body);
-  const { name = "", memory_size, port = 0, rack_aware: apart = false } = body;
+/** Builds the replica set spec, without uid and login. Throws `NotAcceptable` or `RedisApiError`. */
+export function setSpecOf(state: Readonly<RegistryState>, body: BdbBody): SetSpec {
+  rejectUnsupportedFeatures(body);
+  const { name = "", memory_size, port = 0, rack_aware: rackAware = false } = body;
   if (name === "") throw new NotAcceptable("missing_db_name", { field: "name", rule: "is required" });
   if (memory_size === undefined)
     throw new NotAcceptable("missing_memory_size", { field: "memory_size", rule: "is required, in bytes" });
-  demandName(state, name);
-  const copies = copiesOf(body);
-  demandPort(state, port);
-  if (apart) demandRacks(state, copies);
+  requireName(state, name);
+  const copies = nodeCountOf(body);
+  requirePort(state, port);
+  if (rackAware) requireRacks(state, copies);
   return {
     replicaset: crypto.randomUUID(),
     name,
     engine: "redis",
     promise: "fast",
-    memory: memoryOfEach(memory_size, copies),
+    memory: memoryPerNode(memory_size, copies),
     port: port === 0 ? null : port,
-    cfg: cfgOf({ eviction_policy: EVICTION_USUAL, ...body }),
+    cfg: toRedisOptions({ eviction_policy: EVICTION_DEFAULT, ...body }),
     copies: Array.from({ length: copies }, () => crypto.randomUUID()),
-    ...(apart ? { apart } : {}),
+    ...(rackAware ? { apart: rackAware } : {}),
   };
 }
 
-export function copiesOf({ replication = false }: Pick<BdbBody, "replication">): number {
-  return replication ? REPLICATED : 1;
+export function nodeCountOf({ replication = false }: Pick<BdbBody, "replication">): number {
+  return replication ? REPLICATED_NODE_COUNT : 1;
 }
 
-export function demandName(state: Readonly<RegistryState>, name: string, own = ""): void {
+export function requireName(state: Readonly<RegistryState>, name: string, own = ""): void {
   if (!new RegExp(SET_NAME).test(name)) {
     const rule = "must have letters, digits and .-_ only, 63 at most, and begin with a letter or a digit";
     throw new AppError("bad_request", { field: "name", rule });
   }
-  const isMade = liveJobs(state).some(
+  const isBeingCreated = liveJobs(state).some(
     ({ ops: [op] }) => op?.name === "CREATE_DATABASE" && op.params["name"] === name,
   );
   const taken =
-    isMade || [...state.replicaSets.values()].some((set) => set.name === name && set.uuid !== own);
+    isBeingCreated || [...state.replicaSets.values()].some((set) => set.name === name && set.uuid !== own);
   if (taken)
-    throw new Coded("db_name_exists", "bad_request", { field: "name", rule: "is that of another database" });
+    throw new RedisApiError("db_name_exists", "bad_request", {
+      field: "name",
+      rule: "is that of another database",
+    });
 }
 
-export function demandPort(state: Readonly<RegistryState>, port: number, own?: number): void {
+export function requirePort(state: Readonly<RegistryState>, port: number, own?: number): void {
   if (port === 0 || port === own) return;
   const { first, last } = SET_PORTS;
   const wrong = (rule: string) => new NotAcceptable("port_unavailable", { field: "port", rule });
@@ -208,7 +215,7 @@ export function demandPort(state: Readonly<RegistryState>, port: number, own?: n
   if (usedPorts(state).has(port)) throw wrong("is in use");
 }
 
-export function demandRacks({ cluster }: Readonly<RegistryState>, copies: number): void {
+export function requireRacks({ cluster }: Readonly<RegistryState>, copies: number): void {
   const wrong = (code: "not_rack_aware" | "rack_awareness_violation", rule: string) =>
     new NotAcceptable(code, { field: "rack_aware", rule });
   if (cluster?.rackAware !== true)
@@ -217,15 +224,15 @@ export function demandRacks({ cluster }: Readonly<RegistryState>, copies: number
 }
 
 /** Divides the total memory limit among the nodes. Returns null for no limit. */
-export function memoryOfEach(bytes: number, copies: number): number | null {
+export function memoryPerNode(bytes: number, copies: number): number | null {
   if (bytes === 0) return null;
   const each = Math.floor(bytes / copies);
-  if (each >= COPY_BYTES_MIN) return each;
-  const rule = `must be at least ${COPY_BYTES_MIN * copies}: it is in bytes, and counts all ${copies} copies`;
+  if (each >= NODE_BYTES_MIN) return each;
+  const rule = `must be at least ${NODE_BYTES_MIN * copies}: it is in bytes, and counts all ${copies} copies`;
   if (copies === 1)
     throw new AppError("bad_request", {
       field: "memory_size",
-      rule: `must be at least ${COPY_BYTES_MIN}, in bytes`,
+      rule: `must be at least ${NODE_BYTES_MIN}, in bytes`,
     });
   throw new NotAcceptable("replication_size_violation", { field: "memory_size", rule });
 }

@@ -2,16 +2,16 @@ import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type } from "typebox";
 
 import { DryRunEnded, isDryRun } from "#agent/api/dry-run.ts";
-import { hangUpSignal } from "#agent/api/hang-up.ts";
+import { disconnectSignal } from "#agent/api/hang-up.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { BOOTSTRAP_ACTIONS, isMember, type BootstrapState } from "#shared/bootstrap/machine.ts";
-import { requested } from "#shared/model/losses.ts";
+import { requestedLoss } from "#shared/model/losses.ts";
 
 import type { RedisDeps } from "./deps.ts";
-import { LOOK, START } from "./gates.ts";
+import { BOOTSTRAP_STATUS, BOOTSTRAP_START } from "./gates.ts";
 import { LocalNodeInfo, toLocalNodeInfo } from "./host-facts.ts";
 import { BootstrapBody } from "./schemas.ts";
-import { BootstrapStatus, STATE_WORDS, toStatus, wordOf } from "./status.ts";
+import { BootstrapStatus, STATE_NAMES, toStatus, stateNameOf } from "./status.ts";
 import { toBootstrapRequest } from "./translate.ts";
 
 /** The Redis Enterprise docs use all three, with `/v1/boostrap` in a table and `/bootstrap` in examples. */
@@ -26,9 +26,9 @@ export const BootstrapView = Type.Object({
 const Path = Type.Object({ action: Type.String() });
 
 /** `wait` is handled by the hook in agent/api/bootstrap-waits.ts. */
-const Wishes = Type.Object({
+const WaitQuery = Type.Object({
   wait: Type.Optional(Type.String()),
-  state: Type.Optional(Type.Enum([...STATE_WORDS])),
+  state: Type.Optional(Type.Enum([...STATE_NAMES])),
 });
 
 /** Routes that report and start this host's bootstrap. */
@@ -36,41 +36,45 @@ export const bootstrapRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (
   app,
   { commands, queries, clock },
 ) => {
-  const teller = () => ({
+  const statusContext = () => ({
     now: clock.now(),
     leaderKnown: queries.status().leader !== null,
     steps: queries.bootstrap.steps,
   });
-  const waitsFor = (state: BootstrapState): string => wordOf(state, teller());
+  const waitsFor = (state: BootstrapState): string => stateNameOf(state, statusContext());
 
   for (const path of BOOTSTRAP_PATHS) {
-    const schema = { querystring: Wishes, response: { 200: BootstrapView } };
-    app.get(path, { schema, config: { dialect: "redis", gate: LOOK, waitsFor } }, async ({ principal }) => {
-      const { state, uid } = queries.bootstrap;
-      // An anonymous caller, admitted before the host joined or by `bootstrap.open_status`, gets only the state.
-      if (principal === null && isMember(state)) {
-        return { bootstrap_status: { state: wordOf(state, teller()) } };
-      }
-      return {
-        bootstrap_status: toStatus(state, teller()),
-        local_node_info: toLocalNodeInfo(queries.agent, uid, queries.inventory.current()),
-      };
-    });
+    const schema = { querystring: WaitQuery, response: { 200: BootstrapView } };
+    app.get(
+      path,
+      { schema, config: { dialect: "redis", gate: BOOTSTRAP_STATUS, waitsFor } },
+      async ({ principal }) => {
+        const { state, uid } = queries.bootstrap;
+        // An anonymous caller, admitted before the host joined or by `bootstrap.open_status`, gets only the state.
+        if (principal === null && isMember(state)) {
+          return { bootstrap_status: { state: stateNameOf(state, statusContext()) } };
+        }
+        return {
+          bootstrap_status: toStatus(state, statusContext()),
+          local_node_info: toLocalNodeInfo(queries.agent, uid, queries.inventory.current()),
+        };
+      },
+    );
 
     for (const action of BOOTSTRAP_ACTIONS) {
-      const config = { dialect: "redis", gate: START } as const;
+      const config = { dialect: "redis", gate: BOOTSTRAP_START } as const;
       app.post(`${path}/${action}`, { schema: { body: BootstrapBody }, config }, async (request, reply) => {
-        const wanted = toBootstrapRequest(action, request.body);
+        const desired = toBootstrapRequest(action, request.body);
         if (isDryRun(request)) {
-          const found = await commands.validateBootstrap(action, wanted, hangUpSignal(request));
+          const found = await commands.validateBootstrap(action, desired, disconnectSignal(request));
           if (!found.ok)
             throw new AppError("change_refused", {
               what: "recover the cluster",
               reason: found.failure.details.message,
             });
-          throw new DryRunEnded((found.recovery?.losses ?? []).map((text) => requested("data", text)));
+          throw new DryRunEnded((found.recovery?.losses ?? []).map((text) => requestedLoss("data", text)));
         }
-        await commands.startBootstrap(action, wanted);
+        await commands.startBootstrap(action, desired);
         // Send no body: a client script treats any body, even `{}`, as an error.
         return reply.code(200).send();
       });
@@ -78,7 +82,7 @@ export const bootstrapRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (
 
     // Without these routes, a mistyped action would get a misleading "not in a cluster" error.
     for (const unknown of [`${path}/:action`, `${path}/validate/:action`]) {
-      const config = { dialect: "redis", gate: START, explains: true } as const;
+      const config = { dialect: "redis", gate: BOOTSTRAP_START, explains: true } as const;
       app.post(unknown, { schema: { params: Path }, config }, async ({ params: { action } }) => {
         const what = `the bootstrap action ${action}`;
         throw new AppError(

@@ -2,12 +2,12 @@ import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type, type Static } from "typebox";
 
 import type { Queries } from "#agent/api/ports.ts";
-import { hasPlace, membersByUid } from "#shared/registry/queries/members.ts";
+import { ownsMemberSlot, membersByUid } from "#shared/registry/queries/members.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
 import type { RedisDeps } from "./deps.ts";
 import { READ, READ_NODES } from "./gates.ts";
-import { knowsLeader, livenessOf } from "./liveness.ts";
+import { hasKnownLeader, livenessOf } from "./liveness.ts";
 import { memberOf, NodePath } from "./nodes.ts";
 
 const Finding = { result: Type.Boolean(), error: Type.Optional(Type.String()) };
@@ -19,7 +19,7 @@ const ClusterCheck = Type.Object({
   /** Muster extension: a cluster-level error that belongs to no node. */
   error: Type.Optional(Type.String()),
 });
-const MasterHealth = Type.Object({ status: Type.Enum(["active", "inactive"]) });
+const PrimaryHealth = Type.Object({ status: Type.Enum(["active", "inactive"]) });
 
 /** Node and cluster health as this agent sees it. Install scripts join the next host only if all checks pass. */
 export const checkRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, { queries }) => {
@@ -36,28 +36,28 @@ export const checkRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, { q
   const cluster = { response: { 200: ClusterCheck } };
   app.get("/v1/cluster/check", { schema: cluster, config: READ_NODES }, async () => {
     const nodes = membersByUid(queries.registry)
-      .filter((member) => counts(queries, member))
+      .filter((member) => affectsHealth(queries, member))
       .map((member) => checkNode(queries, member));
-    const led = knowsLeader(queries);
+    const hasLeader = hasKnownLeader(queries);
     return {
-      cluster_test_result: led && nodes.every(({ result }) => result),
+      cluster_test_result: hasLeader && nodes.every(({ result }) => result),
       nodes: nodes.map((node) => ({ ...node, node_uid: String(node.node_uid) })),
-      ...(led ? {} : { error: "no leader is known; look for voters that are down" }),
+      ...(hasLeader ? {} : { error: "no leader is known; look for voters that are down" }),
     };
   });
 
-  const master = { response: { 200: MasterHealth } };
-  app.get("/v1/local/node/master_healthcheck", { schema: master, config: READ }, async () => ({
-    status: knowsLeader(queries) ? ("active" as const) : ("inactive" as const),
+  const primary = { response: { 200: PrimaryHealth } };
+  app.get("/v1/local/node/master_healthcheck", { schema: primary, config: READ }, async () => ({
+    status: hasKnownLeader(queries) ? ("active" as const) : ("inactive" as const),
   }));
 };
 
 /** Excludes aborted joins: they are cleaned up automatically and must not block the next host. */
-function counts({ membership }: Queries, member: Member): boolean {
-  return hasPlace(member) || membership.view(member.peer).liveness !== "dead";
+function affectsHealth({ membership }: Queries, member: Member): boolean {
+  return ownsMemberSlot(member) || membership.view(member.peer).liveness !== "dead";
 }
 
-const COMPLAINTS = {
+const ERROR_MESSAGES = {
   provisioning: "the node is still joining",
   down: "the node is down or was not heard of yet",
 } as const;
@@ -65,5 +65,5 @@ const COMPLAINTS = {
 function checkNode(queries: Queries, member: Member): Static<typeof NodeCheck> {
   const status = livenessOf(queries, member);
   if (status === "active") return { node_uid: member.uid, result: true };
-  return { node_uid: member.uid, result: false, error: COMPLAINTS[status] };
+  return { node_uid: member.uid, result: false, error: ERROR_MESSAGES[status] };
 }

@@ -8,14 +8,14 @@ import { CERTIFICATE_CHARS_MAX, DNS_SUFFIXES_MAX, PASSWORD_MIN_LENGTH_MAX } from
 import { isoSeconds } from "#shared/lib/time.ts";
 import { RULES, type CommandOf } from "#shared/registry/commands.ts";
 import type { ClusterInfo } from "#shared/registry/records/cluster.ts";
-import { notYet } from "#shared/registry/requirements.ts";
+import { checkRulesLevel } from "#shared/registry/requirements.ts";
 
 import type { RedisDeps } from "./deps.ts";
 import { NotAcceptable } from "./errors.ts";
 import { READ_CLUSTER, WRITE } from "./gates.ts";
-import { PROTECTION, refuseUnsupported } from "./protection.ts";
+import { SECURITY_FIELDS, refuseUnsupported } from "./protection.ts";
 import { DnsSuffixBody } from "./schemas.ts";
-import { given, toDnsSuffix } from "./translate.ts";
+import { omitUnset, toDnsSuffix } from "./translate.ts";
 
 export const ClusterView = Type.Object({
   name: Type.String(),
@@ -41,22 +41,22 @@ const ClusterBody = Type.Partial(
     mtls_trusted_ca: Type.String({ maxLength: CERTIFICATE_CHARS_MAX }),
     dns_suffixes: Type.Array(DnsSuffixBody, { maxItems: DNS_SUFFIXES_MAX }),
     password_min_length: Type.Integer({ minimum: 1, maximum: PASSWORD_MIN_LENGTH_MAX }),
-    ...PROTECTION,
+    ...SECURITY_FIELDS,
   }),
 );
 
-const Mode = Type.Object({ dry_run: Type.Optional(Type.Enum(["", "true", "1", "false", "0"])) });
+const DryRunQuery = Type.Object({ dry_run: Type.Optional(Type.Enum(["", "true", "1", "false", "0"])) });
 
 export const clusterRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, { commands, queries }) => {
   const read = { schema: { response: { 200: ClusterView } }, config: READ_CLUSTER };
   app.get("/v1/cluster", read, async () => toCluster(queries, clusterOf(queries)));
 
-  const schema = { body: ClusterBody, querystring: Mode, response: { 200: ClusterView } };
+  const schema = { body: ClusterBody, querystring: DryRunQuery, response: { 200: ClusterView } };
   app.put("/v1/cluster", { schema, config: WRITE }, async (request) => {
     const command = toCommand(clusterOf(queries), request.body);
     const context = writeContext(request);
     const { dry_run = "false" } = request.query;
-    if (dry_run !== "false" && dry_run !== "0") return toCluster(queries, tried(queries, command));
+    if (dry_run !== "false" && dry_run !== "0") return toCluster(queries, previewCommand(queries, command));
     await commands.submit(command, context);
     return toCluster(queries, clusterOf(queries));
   });
@@ -90,13 +90,13 @@ function toCommand(cluster: ClusterInfo, body: Static<typeof ClusterBody>): Comm
     ...(mtls_trusted_ca === undefined ? {} : { trusted_ca: mtls_trusted_ca }),
     ...(dns_suffixes === undefined ? {} : { dns_suffixes: dns_suffixes.map(toDnsSuffix) }),
     // Omit an unchanged value, so that echoing a GET works even if older agents lack the setting.
-    ...(password_min_length === undefined || password_min_length === minLengthIn(cluster)
+    ...(password_min_length === undefined || password_min_length === passwordMinLengthOf(cluster)
       ? {}
       : { password_min_length }),
   };
 }
 
-export function minLengthIn({ passwordMinLength = 1 }: ClusterInfo): number {
+export function passwordMinLengthOf({ passwordMinLength = 1 }: ClusterInfo): number {
   return passwordMinLength;
 }
 
@@ -105,11 +105,13 @@ const PEM = /^\s*(-----BEGIN CERTIFICATE-----\s+(?:[A-Za-z0-9+/=]+\s+)+-----END 
 /** Returns whether the text holds only complete PEM certificates (RFC 7468, section 5). */
 function isCertificates(text: string): boolean {
   if (!PEM.test(text)) return false;
-  return [...text.matchAll(/-----BEGIN CERTIFICATE-----([^-]+)/g)].every(([, body = ""]) => isWhole(body));
+  return [...text.matchAll(/-----BEGIN CERTIFICATE-----([^-]+)/g)].every(([, body = ""]) =>
+    isCompleteDer(body),
+  );
 }
 
 /** Detects truncation by comparing a DER value with its length prefix (X.690, section 8.1.3). */
-function isWhole(base64: string): boolean {
+function isCompleteDer(base64: string): boolean {
   let der: string;
   try {
     der = atob(base64);
@@ -124,15 +126,15 @@ function isWhole(base64: string): boolean {
 }
 
 /** Returns the cluster record that the command would produce, for `?dry_run`. Throws the reducer's error. */
-function tried(queries: Queries, command: CommandOf<"cluster.configure">): ClusterInfo {
+function previewCommand(queries: Queries, command: CommandOf<"cluster.configure">): ClusterInfo {
   // A shallow copy suffices: the reducer replaces the cluster record instead of mutating it.
-  const trial = { ...queries.registry };
-  const { index, at } = trial;
-  const early = notYet(trial, command, undefined, at);
+  const scratch = { ...queries.registry };
+  const { index, at } = scratch;
+  const early = checkRulesLevel(scratch, command, undefined, at);
   if (early !== null) throw AppError.of(early);
-  const outcome = RULES["cluster.configure"].reduce(trial, command, { index, at, by: "agent" });
+  const outcome = RULES["cluster.configure"].reduce(scratch, command, { index, at, by: "agent" });
   if (!outcome.ok) throw AppError.of(outcome.refusal);
-  return trial.cluster ?? clusterOf(queries);
+  return scratch.cluster ?? clusterOf(queries);
 }
 
 function toCluster({ agent }: Queries, cluster: ClusterInfo): Static<typeof ClusterView> {
@@ -142,10 +144,10 @@ function toCluster({ agent }: Queries, cluster: ClusterInfo): Static<typeof Clus
     name: cluster.name,
     created_time: isoSeconds(cluster.createdAt),
     rack_aware: cluster.rackAware,
-    ...given({ cnm_https_port: port("https"), cnm_http_port: port("http") }),
+    ...omitUnset({ cnm_https_port: port("https"), cnm_http_port: port("http") }),
     mtls_trusted_ca: cluster.trustedCa,
     dns_suffixes: [...cluster.dnsSuffixes],
-    password_min_length: minLengthIn(cluster),
+    password_min_length: passwordMinLengthOf(cluster),
     email_alerts: false,
     incarnation: cluster.incarnation,
     ...(cluster.recoveredAt === null ? {} : { recovered_time: isoSeconds(cluster.recoveredAt) }),

@@ -10,7 +10,7 @@ const NOT_ACCEPTABLE = 406;
 const STATUS_OF_CLASS = { ...HTTP_STATUS, unmet_condition: NOT_ACCEPTABLE };
 
 /** Error kinds with their own HTTP status, per the "Error codes" table of the bootstrap API reference. */
-const STATUS: Partial<Record<ErrorKind, number>> = {
+const STATUS_OVERRIDES: Partial<Record<ErrorKind, number>> = {
   connect_error: NOT_ACCEPTABLE,
   access_denied: NOT_ACCEPTABLE,
   invalid_license: NOT_ACCEPTABLE,
@@ -76,13 +76,13 @@ const OTHER_CODES = {
 } as const;
 type OtherCode = keyof typeof OTHER_CODES;
 
-export const OWN_CODES: readonly (readonly [code: string, status: number])[] = [
+export const REDIS_ERROR_CODES: readonly (readonly [code: string, status: number])[] = [
   ...NOT_ACCEPTABLE_CODES.map((code) => [code, NOT_ACCEPTABLE] as const),
   ...Object.entries(OTHER_CODES),
 ];
 
 /** An error with a Redis Enterprise `error_code`. */
-export class Coded<K extends ErrorKind = ErrorKind> extends AppError<K> {
+export class RedisApiError<K extends ErrorKind = ErrorKind> extends AppError<K> {
   readonly code: NotAcceptableCode | OtherCode;
 
   constructor(code: NotAcceptableCode | OtherCode, kind: K, facts: ErrorFacts[K], message?: string) {
@@ -96,7 +96,7 @@ export class Coded<K extends ErrorKind = ErrorKind> extends AppError<K> {
 }
 
 /** A Redis Enterprise API error with status 406. */
-export class NotAcceptable extends Coded<"bad_request"> {
+export class NotAcceptable extends RedisApiError<"bad_request"> {
   constructor(code: NotAcceptableCode, facts: BadField) {
     super(code, "bad_request", facts);
   }
@@ -109,9 +109,9 @@ export class NotAcceptable extends Coded<"bad_request"> {
 export function toRedisError(error: AppError): WireError {
   const { kind } = error;
   const [status, code] =
-    error instanceof Coded
+    error instanceof RedisApiError
       ? [error.status, error.code]
-      : [STATUS[kind] ?? STATUS_OF_CLASS[classOf(kind)], CODES[kind] ?? kind];
+      : [STATUS_OVERRIDES[kind] ?? STATUS_OF_CLASS[classOf(kind)], CODES[kind] ?? kind];
   const facts = error.facts as { readonly field?: string };
   const known = facts.field !== undefined || isBootstrapError(kind);
   const details = known ? { error_details: { ...facts, message: error.message } } : {};

@@ -12,9 +12,14 @@ export const WRITE = { dialect, gate: CHANGES_REGISTRY } as const satisfies Fast
 export const WRITE_CLUSTER: FastifyContextConfig = { dialect, gate: CHANGES_CLUSTER };
 
 /** Bootstrap status is public until a cluster exists; any credentials are ignored until then. */
-export const LOOK: Gate = { before: "any", auth: "once_member", needs: "nothing", bare: true };
+export const BOOTSTRAP_STATUS: Gate = { before: "any", auth: "once_member", needs: "nothing", bare: true };
 /** For starting or validating a bootstrap. */
-export const START: Gate = { before: "any", auth: "once_member", needs: "nothing", callers: "bootstrap" };
+export const BOOTSTRAP_START: Gate = {
+  before: "any",
+  auth: "once_member",
+  needs: "nothing",
+  callers: "bootstrap",
+};
 
 // Liveness, leadership and host inventory are not in the registry.
 export const READ_NODES: FastifyContextConfig = { ...READ, shows: { topics: ["members"], partly: true } };

@@ -66,9 +66,9 @@ export function toHostFields(facts: HostFacts | null) {
   const { cpu, os, memory_total } = facts?.static ?? {};
   const uptime = facts?.live.uptime_s;
   const [persistent, ephemeral, bigstore] = (["persistent", "ephemeral", "bigstore"] as const).map((kind) =>
-    folder(facts, kind),
+    storagePath(facts, kind),
   );
-  const known = present({
+  const known = omitNullish({
     architecture: cpu?.architecture,
     cores: cpu?.cores,
     total_memory: memory_total,
@@ -86,7 +86,7 @@ export function toHostFields(facts: HostFacts | null) {
   return { ...known, supported_database_versions: [] };
 }
 
-function folder(facts: HostFacts | null, kind: StoragePath["kind"]): StoragePath | undefined {
+function storagePath(facts: HostFacts | null, kind: StoragePath["kind"]): StoragePath | undefined {
   return facts?.live.storage.find((path) => path.kind === kind);
 }
 
@@ -96,14 +96,14 @@ export function factsOf({ agent, inventory, membership }: Queries, peer: MemberI
   return membership.view(peer).report?.facts ?? null;
 }
 
-function toAvailableAddress({ address, format, if_name, private: inner }: HostAddress) {
-  return { address, format, if_name, private: inner };
+function toAvailableAddress({ address, format, if_name, private: isPrivate }: HostAddress) {
+  return { address, format, if_name, private: isPrivate };
 }
 
 type Present<T> = { [K in keyof T]?: NonNullable<T[K]> };
 
 /** Drops null and undefined fields, because clients test for a field's presence. */
-function present<T extends object>(record: T): Present<T> {
+function omitNullish<T extends object>(record: T): Present<T> {
   const entries = Object.entries(record).filter(([, value]) => value !== null && value !== undefined);
   return Object.fromEntries(entries) as Present<T>;
 }

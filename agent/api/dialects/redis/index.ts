@@ -1,6 +1,6 @@
 import type { FastifyPluginAsync } from "fastify";
 
-import { registerErrorForm, trimBodies } from "#agent/api/wire.ts";
+import { registerErrorFormat, trimBodies } from "#agent/api/wire.ts";
 
 import { bdbActionRoutes } from "./bdb-action-routes.ts";
 import { bdbChangeRoutes } from "./bdb-change.ts";
@@ -37,7 +37,7 @@ export const redisDialect: FastifyPluginAsync<RedisDeps> = async (app, deps) => 
       "username",
     ],
   });
-  registerErrorForm(app, toRedisError, { paths: ["/v1", "/bootstrap"], unknown: READ.gate });
+  registerErrorFormat(app, toRedisError, { paths: ["/v1", "/bootstrap"], unknown: READ.gate });
   await app.register(bootstrapRoutes, deps);
   await app.register(validateRoutes, deps);
   await app.register(nodeRoutes, deps);

@@ -15,12 +15,12 @@ function isIpv4(text: string): boolean {
 function isIpv6(text: string): boolean {
   const [left = "", right, ...more] = text.split("::");
   if (more.length > 0) return false;
-  const count = groupsIn(left, right === undefined) + groupsIn(right ?? "", true);
+  const count = countGroups(left, right === undefined) + countGroups(right ?? "", true);
   return right === undefined ? count === GROUPS : count < GROUPS;
 }
 
 /** Counts 16-bit IPv6 groups; NaN if invalid. A trailing IPv4 address counts as two (RFC 4291, 2.2.3). */
-function groupsIn(text: string, last: boolean): number {
+function countGroups(text: string, last: boolean): number {
   if (text === "") return 0;
   const groups = text.split(":");
   const tail = groups.at(-1) ?? "";

@@ -26,11 +26,11 @@ const OBJECTS: Readonly<Record<string, TSchema>> = {
   user: UserView,
 };
 
-const Wanted = Type.Object({ object: Type.Optional(Type.String({ maxLength: 128 })) });
+const SchemaQuery = Type.Object({ object: Type.Optional(Type.String({ maxLength: 128 })) });
 
 /** GET /v1/jsonschema?object=NAME: the schema of one object; without a name, all of them. */
 export const jsonSchemaRoutes: FastifyPluginAsyncTypebox = async (app) => {
-  app.get("/v1/jsonschema", { schema: { querystring: Wanted }, config: READ }, async ({ query }) => {
+  app.get("/v1/jsonschema", { schema: { querystring: SchemaQuery }, config: READ }, async ({ query }) => {
     const { object = "" } = query;
     if (object === "") return OBJECTS;
     const found = Object.hasOwn(OBJECTS, object) ? OBJECTS[object] : undefined;

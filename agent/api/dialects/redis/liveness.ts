@@ -19,6 +19,6 @@ export function livenessOf({ agent, membership }: Queries, member: Member): Node
   return self || membership.isAlive(member.peer) ? "active" : "down";
 }
 
-export function knowsLeader(queries: Queries): boolean {
+export function hasKnownLeader(queries: Queries): boolean {
   return queries.status().leader !== null;
 }

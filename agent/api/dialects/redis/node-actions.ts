@@ -38,7 +38,7 @@ export const nodeActionRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app
       throw new NotAcceptable("action_not_supported", { field: "action", rule });
     }
     const member = memberOf(queries, uid);
-    demandEmpty(queries, member);
+    requireEmpty(queries, member);
     // No idempotency key is needed: a retry finds that the node is gone.
     const { key: _key, ...context } = writeContext(request);
     await commands.removeMember(member.peer, { ...context, force: true });
@@ -50,7 +50,7 @@ export const nodeActionRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app
  * Throws `change_refused` if the node has instances or primaries. Unlike Redis Enterprise, Muster leaves moving them to
  * the operator.
  */
-function demandEmpty({ registry }: Queries, { peer, name }: Member): void {
+function requireEmpty({ registry }: Queries, { peer, name }: Member): void {
   const { instances = [] } = hostLoads(registry).get(peer) ?? {};
   const sets = [...registry.masters.values()].filter(({ host, node }) => host === peer && node !== null);
   const names = [...instances.map((one) => one.name), ...sets.map(({ replicaset }) => replicaset)];

@@ -10,7 +10,7 @@ import { READ_NODES } from "./gates.ts";
 import { factsOf } from "./host-facts.ts";
 import { livenessOf, NODE_STATUS } from "./liveness.ts";
 import { memberOf, NodePath } from "./nodes.ts";
-import { given } from "./translate.ts";
+import { omitUnset } from "./translate.ts";
 
 /** A node's current status. Sizes are in bytes; unknown values are omitted. */
 export const NodeStatusView = Type.Object({
@@ -52,7 +52,7 @@ function toNodeStatus(queries: Queries, member: Member): Static<typeof NodeStatu
     role: queries.status().leader === member.peer ? "master" : "slave",
     node_status: livenessOf(queries, member),
     software_version: member.software_version,
-    ...given({
+    ...omitUnset({
       cores: facts?.static.cpu.cores,
       total_memory: facts?.static.memory_total ?? member.memory_bytes,
       free_ram: facts?.live.memory_free,

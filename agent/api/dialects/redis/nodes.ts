@@ -16,7 +16,7 @@ import { READ_NODES, WRITE } from "./gates.ts";
 import { factsOf, HOST_FIELDS, toHostFields } from "./host-facts.ts";
 import { isIpAddress } from "./ip-address.ts";
 import { livenessOf, NODE_STATUS } from "./liveness.ts";
-import { given } from "./translate.ts";
+import { omitUnset } from "./translate.ts";
 
 /** Redis Enterprise's default for `max_listeners` and `max_redis_servers`. */
 const SERVERS_DEFAULT = 100;
@@ -50,7 +50,7 @@ export const NodeView = Type.Object({
 export const NodePath = Type.Object({ uid: Type.String() });
 
 const Address = Type.String({ minLength: 1, maxLength: 256 });
-const Places = Type.Integer({ minimum: 0, maximum: 65_535 });
+const CountLimit = Type.Integer({ minimum: 0, maximum: 65_535 });
 
 /** Changeable node settings. Other fields are ignored. */
 const NodeBody = Type.Partial(
@@ -58,8 +58,8 @@ const NodeBody = Type.Partial(
     addr: Address,
     external_addr: Type.Array(Address, { maxItems: HOST_ADDRESSES_MAX }),
     accept_servers: Type.Boolean(),
-    max_listeners: Places,
-    max_redis_servers: Places,
+    max_listeners: CountLimit,
+    max_redis_servers: CountLimit,
     rack_id: Type.String({ maxLength: 4096 }),
     second_rack_id: Type.String({ maxLength: 4096 }),
     recovery_path: Type.String({ maxLength: 4096 }),
@@ -83,7 +83,7 @@ export const nodeRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, { co
     const { uid } = request.params;
     const { addr, external_addr, accept_servers, max_listeners, max_redis_servers, ...racks } = request.body;
     const member = memberOf(queries, uid);
-    const { rack_id, second_rack_id } = given({
+    const { rack_id, second_rack_id } = omitUnset({
       rack_id: racks.rack_id,
       second_rack_id: racks.second_rack_id,
     });
@@ -91,11 +91,11 @@ export const nodeRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, { co
     checkRack("rack_id", rack_id);
     checkRack("second_rack_id", second_rack_id);
     const isChanged = addr !== undefined && addr !== member.addr;
-    if (isChanged && livenessOf(queries, member) !== "down" && !isMended(queries, member, addr)) {
+    if (isChanged && livenessOf(queries, member) !== "down" && !isAddressCorrection(queries, member, addr)) {
       const rule = `cannot be changed while node ${uid} is online, except from an address that is not its own to one that is`;
       throw new NotAcceptable("node_not_offline", { field: "addr", rule });
     }
-    const changes = given({
+    const changes = omitUnset({
       addr,
       external_addrs: external_addr,
       accept_servers,
@@ -111,7 +111,7 @@ export const nodeRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, { co
 };
 
 /** Returns whether the node owns the new address but not the recorded one, which was misset while it was down. */
-function isMended(queries: Queries, { peer, addr }: Member, to: string): boolean {
+function isAddressCorrection(queries: Queries, { peer, addr }: Member, to: string): boolean {
   const own = factsOf(queries, peer)?.static.addresses.map(({ address }) => address) ?? [];
   return !own.includes(addr) && own.includes(to);
 }
@@ -151,7 +151,7 @@ function toNode(queries: Queries, member: Member): Static<typeof NodeView> {
     software_version: member.software_version,
     use_internal_ipv6: member.use_internal_ipv6 ?? false,
     bigstore_enabled: member.bigstore_enabled ?? false,
-    ...given({ bigstore_driver: member.bigstore_driver, total_memory: member.memory_bytes }),
+    ...omitUnset({ bigstore_driver: member.bigstore_driver, total_memory: member.memory_bytes }),
     max_listeners: member.max_listeners ?? SERVERS_DEFAULT,
     max_redis_servers: member.max_redis_servers ?? SERVERS_DEFAULT,
     max_redis_forks: UNLIMITED,

@@ -13,7 +13,7 @@ export const RoleView = Type.Object({ uid: Type.Integer(), name: Type.String(), 
 const OPERATOR_UID = 100;
 
 /** The roles that users can hold. Other accepted roles map to one of these. */
-const ROLES_SHOWN: readonly Static<typeof RoleView>[] = [
+const CANONICAL_ROLES: readonly Static<typeof RoleView>[] = [
   { uid: 1, name: "Admin", management: "admin" },
   { uid: 3, name: "Cluster Viewer", management: "cluster_viewer" },
   { uid: OPERATOR_UID, name: "Operator", management: "operator" },
@@ -21,7 +21,7 @@ const ROLES_SHOWN: readonly Static<typeof RoleView>[] = [
 
 /** Returns the roles available at a registry rules level. */
 export function rolesAt(level: number): Static<typeof RoleView>[] {
-  return ROLES_SHOWN.filter(({ uid }) => uid !== OPERATOR_UID || level >= OPERATORS_SINCE);
+  return CANONICAL_ROLES.filter(({ uid }) => uid !== OPERATOR_UID || level >= OPERATORS_SINCE);
 }
 
 /** Uids of the closest Redis Enterprise roles: Admin and Cluster Viewer. */
@@ -49,13 +49,13 @@ const UIDS: Readonly<Record<number, Role>> = {
  * Resolves the role given by name or uid; null if neither is set. Throws `NotAcceptable` for a role without an exact
  * equivalent.
  */
-export function roleOf(said: {
+export function roleOf(body: {
   readonly role?: string | undefined;
   readonly role_uids?: readonly number[] | undefined;
 }): Role | null {
-  const { role = "", role_uids: uids = [] } = said;
-  const byWord = role === "" ? [] : [Object.hasOwn(ROLES, role) ? ROLES[role] : undefined];
-  const found = new Set([...byWord, ...uids.map((uid) => UIDS[uid])]);
+  const { role = "", role_uids: uids = [] } = body;
+  const byName = role === "" ? [] : [Object.hasOwn(ROLES, role) ? ROLES[role] : undefined];
+  const found = new Set([...byName, ...uids.map((uid) => UIDS[uid])]);
   if (found.size === 0) return null;
   const [first] = found;
   if (found.size === 1 && first !== undefined) return first;

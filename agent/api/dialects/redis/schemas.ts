@@ -25,20 +25,20 @@ const Text = Type.String({ maxLength: TEXT_CHARS_MAX });
 const Flag = Type.Boolean();
 const Address = Type.String({ maxLength: 260 });
 const Pem = Type.String({ maxLength: CERTIFICATE_CHARS_MAX });
-const Places = Type.Integer({ minimum: 0, maximum: NODE_SERVERS_MAX });
+const CountLimit = Type.Integer({ minimum: 0, maximum: NODE_SERVERS_MAX });
 /** The port of a Redis Enterprise service that Muster does not run. */
 const ServicePort = Type.Integer({ minimum: 1024, maximum: 65_535 });
 
 /** An enum that also accepts the empty string as unset. */
-const Word = <const W extends readonly string[]>(words: W) =>
+const EnumOrEmpty = <const W extends readonly string[]>(words: W) =>
   Type.Unsafe<W[number] | "">(Type.Union([Type.Enum([...words]), Type.Literal("")]));
 
 /** An object whose fields are all optional. Unknown fields are allowed. */
-const Some = <P extends Type.TProperties>(properties: P) => Type.Partial(Type.Object(properties));
+const PartialObject = <P extends Type.TProperties>(properties: P) => Type.Partial(Type.Object(properties));
 
-const ProxyPolicy = Word(["single", "all-master-shards", "all-nodes"]);
+const ProxyPolicy = EnumOrEmpty(["single", "all-master-shards", "all-nodes"]);
 
-const Cluster = Some({
+const Cluster = PartialObject({
   name: Text,
   /** Also accepts a single string, as in Redis Enterprise's documentation on certificates. */
   nodes: Type.Union([Address, Type.Array(Address, { maxItems: JOIN_NODES_MAX })]),
@@ -47,7 +47,7 @@ const Cluster = Some({
   rack_aware: Type.Unknown(),
 });
 
-const Credentials = Some({
+const Credentials = PartialObject({
   username: Type.String({ maxLength: USER_NAME_CHARS_MAX }),
   password: Type.String({ maxLength: PASSWORD_CHARS_MAX }),
   /** Muster extension: a join token. */
@@ -57,7 +57,7 @@ const Credentials = Some({
   trusted_ca: Pem,
 });
 
-const Identity = Some({
+const Identity = PartialObject({
   uid: Type.Integer({ minimum: 1 }),
   name: Type.String({ maxLength: 253 }),
   addr: Address,
@@ -69,22 +69,22 @@ const Identity = Some({
   use_internal_ipv6: Flag,
 });
 
-const Node = Some({
+const Node = PartialObject({
   identity: Identity,
-  limits: Some({ max_listeners: Places, max_redis_servers: Places }),
-  paths: Some({
+  limits: PartialObject({ max_listeners: CountLimit, max_redis_servers: CountLimit }),
+  paths: PartialObject({
     persistent_path: Text,
     ephemeral_path: Text,
     bigstore_path: Text,
     ccs_persistent_path: Text,
   }),
   bigstore_enabled: Flag,
-  bigstore_driver: Word(["rocksdb", "speedb"]),
+  bigstore_driver: EnumOrEmpty(["rocksdb", "speedb"]),
 });
 
-const Policy = Some({
+const Policy = PartialObject({
   rack_aware: Flag,
-  default_shards_placement: Word(["dense", "sparse"]),
+  default_shards_placement: EnumOrEmpty(["dense", "sparse"]),
   default_sharded_proxy_policy: ProxyPolicy,
   default_non_sharded_proxy_policy: ProxyPolicy,
   default_fork_evict_ram: Flag,
@@ -102,12 +102,12 @@ export const DnsSuffixBody = Type.Object({
   ),
 });
 
-const Module = Some({
+const Module = PartialObject({
   name: Text,
-  location: Some({
-    location_type: Word(["http", "https"]),
+  location: PartialObject({
+    location_type: EnumOrEmpty(["http", "https"]),
     url: Text,
-    credentials: Some({
+    credentials: PartialObject({
       username: Type.String({ maxLength: USER_NAME_CHARS_MAX }),
       password: Type.String({ maxLength: PASSWORD_CHARS_MAX }),
     }),
@@ -118,8 +118,8 @@ const Module = Some({
  * Body of `POST /v1/bootstrap/{action}` and its validation route, for all Redis Enterprise versions. docs/api/redis.md
  * lists each field's effect. Unknown fields are allowed: real clients send many.
  */
-export const BootstrapBody = Some({
-  action: Word(BOOTSTRAP_ACTIONS),
+export const BootstrapBody = PartialObject({
+  action: EnumOrEmpty(BOOTSTRAP_ACTIONS),
   cluster: Cluster,
   credentials: Credentials,
   node: Node,

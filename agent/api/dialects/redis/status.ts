@@ -10,7 +10,7 @@ import type {
 import { isoSeconds, type EpochMs } from "#shared/lib/time.ts";
 
 /** From the "Response" table of Redis Enterprise's bootstrap API reference. */
-export const STATE_WORDS = [
+export const STATE_NAMES = [
   "idle",
   "initiated",
   "creating_cluster",
@@ -19,7 +19,7 @@ export const STATE_WORDS = [
   "error",
   "completed",
 ] as const;
-type StateWord = (typeof STATE_WORDS)[number];
+type StateName = (typeof STATE_NAMES)[number];
 
 const Step = Type.Object({
   name: Type.String(),
@@ -30,7 +30,7 @@ const Step = Type.Object({
 
 /** The `bootstrap_status` object. Times are UTC in whole seconds: `2014-08-29T11:19:49Z`. */
 export const BootstrapStatus = Type.Object({
-  state: Type.Enum([...STATE_WORDS]),
+  state: Type.Enum([...STATE_NAMES]),
   /** Muster extension: why a former member is `idle`, or what remains unresolved despite `completed`. */
   reason: Type.Optional(Type.String()),
   start_time: Type.Optional(Type.String()),
@@ -46,47 +46,50 @@ export type BootstrapStatus = Static<typeof BootstrapStatus>;
  * How long a failed recovery stays visible to polling clients if the cluster has a leader again. Without a leader it
  * stays until the next attempt.
  */
-const RECOVERY_TOLD_MS = 3_600_000;
+const RECOVERY_ERROR_TTL_MS = 3_600_000;
 
 /** Inputs of the bootstrap status other than the state itself. */
-export interface Teller {
+export interface StatusContext {
   readonly now: EpochMs;
   readonly leaderKnown: boolean;
   readonly steps: readonly BootstrapStepRecord[];
 }
 
-const RUNNING_WORDS = {
+const RUNNING_STATE_NAMES = {
   create_cluster: "creating_cluster",
   join_cluster: "joining_cluster",
   recover_cluster: "recovering_cluster",
-} as const satisfies Record<BootstrapAction, StateWord>;
+} as const satisfies Record<BootstrapAction, StateName>;
 
 /** Returns the API's state name. A failed recovery shows as `error`, although the host remains a member. */
-export function wordOf(state: BootstrapState, teller: Pick<Teller, "now" | "leaderKnown">): StateWord {
-  if (state.name === "running") return RUNNING_WORDS[state.action];
-  return failedRecovery(state, teller) === null ? state.name : "error";
+export function stateNameOf(
+  state: BootstrapState,
+  context: Pick<StatusContext, "now" | "leaderKnown">,
+): StateName {
+  if (state.name === "running") return RUNNING_STATE_NAMES[state.action];
+  return failedRecovery(state, context) === null ? state.name : "error";
 }
 
-export function toStatus(state: BootstrapState, teller: Teller): BootstrapStatus {
-  const told = { state: wordOf(state, teller) };
-  const steps = teller.steps.length === 0 ? {} : { steps: teller.steps.map(toStep) };
-  const recovery = failedRecovery(state, teller);
-  if (recovery !== null) return { ...told, ...times(recovery), ...toError(recovery.failure), ...steps };
+export function toStatus(state: BootstrapState, context: StatusContext): BootstrapStatus {
+  const base = { state: stateNameOf(state, context) };
+  const steps = context.steps.length === 0 ? {} : { steps: context.steps.map(toStep) };
+  const recovery = failedRecovery(state, context);
+  if (recovery !== null) return { ...base, ...times(recovery), ...toError(recovery.failure), ...steps };
   switch (state.name) {
     case "idle":
-      return { ...told, ...(state.reason === undefined ? {} : { reason: state.reason }), ...steps };
+      return { ...base, ...(state.reason === undefined ? {} : { reason: state.reason }), ...steps };
     case "initiated":
     case "running":
-      return { ...told, start_time: isoSeconds(state.startedAt), ...steps };
+      return { ...base, start_time: isoSeconds(state.startedAt), ...steps };
     case "completed":
       return {
-        ...told,
+        ...base,
         ...(state.doubt === undefined ? {} : { reason: state.doubt }),
         ...times(state),
         ...steps,
       };
     case "error":
-      return { ...told, ...times(state), ...toError(state.failure), ...steps };
+      return { ...base, ...times(state), ...toError(state.failure), ...steps };
   }
 }
 
@@ -97,10 +100,10 @@ export function toError({ code, details }: BootstrapFailure) {
 
 function failedRecovery(
   state: BootstrapState,
-  { now, leaderKnown }: Pick<Teller, "now" | "leaderKnown">,
+  { now, leaderKnown }: Pick<StatusContext, "now" | "leaderKnown">,
 ): FailedRecovery | null {
   if (state.name !== "completed" || state.recovery === undefined) return null;
-  return !leaderKnown || now - state.recovery.endedAt < RECOVERY_TOLD_MS ? state.recovery : null;
+  return !leaderKnown || now - state.recovery.endedAt < RECOVERY_ERROR_TTL_MS ? state.recovery : null;
 }
 
 function times({ startedAt, endedAt }: { readonly startedAt: EpochMs; readonly endedAt: EpochMs }) {

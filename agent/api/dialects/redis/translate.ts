@@ -14,14 +14,14 @@ const RETRY_TIME_S = 15;
  * templates produce them. Throws `config_error` if `action` differs from the path.
  */
 export function toBootstrapRequest(action: BootstrapAction, body: BootstrapBody): BootstrapRequest {
-  const { action: said = "" } = body;
-  if (said !== "" && said !== action) {
+  const { action: bodyAction = "" } = body;
+  if (bodyAction !== "" && bodyAction !== action) {
     throw new AppError("config_error", { field: "action", rule: `must be ${action}, as in the path` });
   }
   const { cluster = {}, node = {}, credentials = {}, policy = {}, dns_suffixes = [] } = body;
   const { limits = {}, paths = {} } = node;
   return {
-    ...given({
+    ...omitUnset({
       clusterName: cluster.name,
       license: body.license,
       recoveryFilename: body.recovery_filename,
@@ -31,15 +31,15 @@ export function toBootstrapRequest(action: BootstrapAction, body: BootstrapBody)
     apiPort: body.cnm_https_port ?? API_PORT,
     credentials: toCredentials(credentials),
     identity: toIdentity(node.identity),
-    limits: given({ maxListeners: limits.max_listeners, maxRedisServers: limits.max_redis_servers }),
-    paths: given({
+    limits: omitUnset({ maxListeners: limits.max_listeners, maxRedisServers: limits.max_redis_servers }),
+    paths: omitUnset({
       persistent: paths.persistent_path,
       ephemeral: paths.ephemeral_path,
       bigstore: paths.bigstore_path,
     }),
-    bigstore: given({ enabled: node.bigstore_enabled, driver: node.bigstore_driver }),
+    bigstore: omitUnset({ enabled: node.bigstore_enabled, driver: node.bigstore_driver }),
     rackAware: isRackAware(body),
-    policy: given({
+    policy: omitUnset({
       default_shards_placement: policy.default_shards_placement,
       default_sharded_proxy_policy: policy.default_sharded_proxy_policy,
       default_non_sharded_proxy_policy: policy.default_non_sharded_proxy_policy,
@@ -65,14 +65,14 @@ function toCredentials({
   trusted_ca,
 }: NonNullable<BootstrapBody["credentials"]>): BootstrapRequest["credentials"] {
   const others = { token, clientCert: client_cert, clientKey: client_key, trustedCa: trusted_ca };
-  return { username, password, ...given(others) };
+  return { username, password, ...omitUnset(others) };
 }
 
 function toIdentity(
   identity: NonNullable<BootstrapBody["node"]>["identity"] = {},
 ): BootstrapRequest["identity"] {
   return {
-    ...given({
+    ...omitUnset({
       uid: identity.uid,
       name: identity.name,
       addr: identity.addr,
@@ -94,7 +94,7 @@ export function toDnsSuffix({
   use_internal_addr,
   slaves,
 }: NonNullable<BootstrapBody["dns_suffixes"]>[number]): BootstrapRequest["dnsSuffixes"][number] {
-  return { name, ...given({ cluster_default, use_aaaa_ns, use_internal_addr, slaves }) };
+  return { name, ...omitUnset({ cluster_default, use_aaaa_ns, use_internal_addr, slaves }) };
 }
 
 /**
@@ -106,10 +106,10 @@ function isRackAware({ policy = {}, cluster = {}, node = {} }: BootstrapBody): b
   return policy.rack_aware ?? (cluster.rack_aware === true && rack_id !== "");
 }
 
-type Given<T> = { [K in keyof T]?: Exclude<T[K], undefined | ""> };
+type WithoutUnset<T> = { [K in keyof T]?: Exclude<T[K], undefined | ""> };
 
 /** Drops fields that are undefined or empty strings. */
-export function given<T extends object>(fields: T): Given<T> {
+export function omitUnset<T extends object>(fields: T): WithoutUnset<T> {
   const entries = Object.entries(fields).filter(([, value]) => value !== undefined && value !== "");
-  return Object.fromEntries(entries) as Given<T>;
+  return Object.fromEntries(entries) as WithoutUnset<T>;
 }

@@ -9,10 +9,10 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { PASSWORD_CHARS_MAX } from "#shared/lib/limits.ts";
 import { USER_NAME_CHARS_MAX } from "#shared/registry/limits.ts";
 import { isoSeconds } from "#shared/lib/time.ts";
-import { userCalled, usersByUid } from "#shared/registry/queries/users.ts";
+import { findUserByName, usersByUid } from "#shared/registry/queries/users.ts";
 import type { User } from "#shared/registry/records/user.ts";
 
-import { clusterOf, minLengthIn } from "./cluster.ts";
+import { clusterOf, passwordMinLengthOf } from "./cluster.ts";
 import type { RedisDeps } from "./deps.ts";
 import { NotAcceptable } from "./errors.ts";
 import { READ, READ_USERS, WRITE } from "./gates.ts";
@@ -75,7 +75,7 @@ export const userRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, { co
     check("email", userNameRule(email));
     const changes = toChanges(request.body);
     const context = contextOf(request, password);
-    const same = userCalled(queries.registry.users, email);
+    const same = findUserByName(queries.registry.users, email);
     if (same !== null) throw new AppError("user_exists", { name: same.name });
     const verifier = await commands.verifierOf(checkedPassword(password, queries), context);
     const command = { type: "user.create", name: email, role: "viewer", ...changes, verifier } as const;
@@ -103,8 +103,8 @@ export const userRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, { co
   });
 
   /** In Redis Enterprise this replaces a user's password list; a Muster user has exactly one password. */
-  const renewal = { body: NewPassword };
-  app.put("/v1/users/password", { schema: renewal, config: WRITE }, async (request, reply) => {
+  const passwordChange = { body: NewPassword };
+  app.put("/v1/users/password", { schema: passwordChange, config: WRITE }, async (request, reply) => {
     const { username, new_password: password } = request.body;
     const context = contextOf(request, password);
     const { name } = userOf(queries, username ?? context.by.name);
@@ -140,7 +140,8 @@ export const userRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, { co
 /** Finds a user by uid or by email, which events use as the id. Throws `user_not_found`. */
 function userOf({ registry }: Queries, uid: string): User {
   const found =
-    [...registry.users.values()].find((user) => String(user.uid) === uid) ?? userCalled(registry.users, uid);
+    [...registry.users.values()].find((user) => String(user.uid) === uid) ??
+    findUserByName(registry.users, uid);
   if (found === null) throw new AppError("user_not_found", { name: uid });
   return found;
 }
@@ -170,7 +171,7 @@ function contextOf(request: FastifyRequest, password: string | undefined): Write
 }
 
 function checkedPassword(password: string, queries: Queries): string {
-  check("password", passwordRule(password, minLengthIn(clusterOf(queries))));
+  check("password", passwordRule(password, passwordMinLengthOf(clusterOf(queries))));
   return password;
 }
 

@@ -1,6 +1,6 @@
 import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 
-import { hangUpSignal } from "#agent/api/hang-up.ts";
+import { disconnectSignal } from "#agent/api/hang-up.ts";
 import { sendError, type WireError } from "#agent/api/wire.ts";
 import { isBootstrapError, toFailure } from "#shared/bootstrap/failure.ts";
 import { BOOTSTRAP_ACTIONS, type BootstrapFailure } from "#shared/bootstrap/machine.ts";
@@ -12,7 +12,7 @@ import { isoSeconds } from "#shared/lib/time.ts";
 import { BOOTSTRAP_PATHS } from "./bootstrap.ts";
 import type { RedisDeps } from "./deps.ts";
 import { toRedisError } from "./errors.ts";
-import { START } from "./gates.ts";
+import { BOOTSTRAP_START } from "./gates.ts";
 import { BootstrapBody } from "./schemas.ts";
 import { toError } from "./status.ts";
 import { toBootstrapRequest } from "./translate.ts";
@@ -23,15 +23,15 @@ import { toBootstrapRequest } from "./translate.ts";
  */
 export const validateRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, { commands }) => {
   // Report a malformed request like any other validation failure.
-  app.setErrorHandler((error, request, reply) => sendError(request, reply, toVerdict, error));
+  app.setErrorHandler((error, request, reply) => sendError(request, reply, toValidationError, error));
   for (const path of BOOTSTRAP_PATHS) {
     for (const action of BOOTSTRAP_ACTIONS) {
-      const config = { dialect: "redis", gate: START } as const;
+      const config = { dialect: "redis", gate: BOOTSTRAP_START } as const;
       const url = `${path}/validate/${action}`;
       app.post(url, { schema: { body: BootstrapBody }, config }, async (request, reply) => {
-        const wanted = toBootstrapRequest(action, request.body);
-        const found = await commands.validateBootstrap(action, wanted, hangUpSignal(request));
-        if (!found.ok) return reply.code(NOT_ACCEPTABLE).send(refusal(found.failure));
+        const desired = toBootstrapRequest(action, request.body);
+        const found = await commands.validateBootstrap(action, desired, disconnectSignal(request));
+        if (!found.ok) return reply.code(NOT_ACCEPTABLE).send(failureBody(found.failure));
         return found.recovery === undefined ? reply.send() : reply.send(toPlan(found.recovery));
       });
     }
@@ -41,7 +41,7 @@ export const validateRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, 
 const NOT_ACCEPTABLE = 406;
 
 /** Builds the body that `GET /v1/bootstrap` would return after this failure, plus a top-level error code. */
-function refusal(failure: BootstrapFailure) {
+function failureBody(failure: BootstrapFailure) {
   const { error_code, error_details } = toError(failure);
   return {
     error_code,
@@ -52,10 +52,10 @@ function refusal(failure: BootstrapFailure) {
 }
 
 /** Formats request errors as validation failures. */
-function toVerdict(error: AppError): WireError {
+function toValidationError(error: AppError): WireError {
   const { kind } = error;
   const found = kind !== "internal_error" && (kind === "bad_request" || isBootstrapError(kind));
-  return found ? { status: NOT_ACCEPTABLE, body: refusal(toFailure(error)) } : toRedisError(error);
+  return found ? { status: NOT_ACCEPTABLE, body: failureBody(toFailure(error)) } : toRedisError(error);
 }
 
 function toPlan(plan: RecoveryPlan): RecoveryOutline {

@@ -20,7 +20,7 @@ export const aboutRoutes: FastifyPluginAsync<Pick<SenlinDeps, "queries">> = asyn
   app.get("/services", { config: ADMIN }, async () => ({
     services: membersByUid(queries.registry).map(({ peer, uuid, name, addedAt }) => {
       const { liveness, report } = membership.view(peer);
-      const heardAt = epochMs(report?.facts.collected_at_ms ?? addedAt);
+      const reportedAt = epochMs(report?.facts.collected_at_ms ?? addedAt);
       return {
         binary: BINARY,
         disabled_reason: null,
@@ -29,7 +29,7 @@ export const aboutRoutes: FastifyPluginAsync<Pick<SenlinDeps, "queries">> = asyn
         state: liveness === "alive" || liveness === "suspect" ? "up" : "down",
         status: "enabled",
         topic: BINARY,
-        updated_at: timeOf(heardAt)?.slice(0, -1) ?? null,
+        updated_at: timeOf(reportedAt)?.slice(0, -1) ?? null,
       };
     }),
   }));

@@ -1,8 +1,8 @@
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import { byText } from "#shared/lib/order.ts";
 import { epochMs } from "#shared/lib/time.ts";
-import { drawnId } from "#shared/registry/queries/elastic.ts";
-import type { Departure } from "#shared/registry/records/departure.ts";
+import { deterministicId } from "#shared/registry/queries/elastic.ts";
+import type { PendingNodeRemoval } from "#shared/registry/records/departure.ts";
 import { hasEnded, type Job } from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
@@ -22,7 +22,7 @@ export interface Action {
   readonly status: Status;
   /** For a child action, the parent's job. */
   readonly job: Job;
-  readonly departure: Departure | null;
+  readonly departure: PendingNodeRemoval | null;
 }
 
 const CLUSTER_ACTIONS = [
@@ -68,17 +68,17 @@ function actionOf({ elasticClusters }: Pick<State, "elasticClusters">, job: Job)
 }
 
 /** Builds the child action for a node that waits on a lifecycle hook. */
-function partOf(
+function childActionOf(
   { elasticNodes }: Pick<State, "elasticNodes">,
-  departure: Departure,
+  departure: PendingNodeRemoval,
   { job }: Action,
 ): Action {
   const { id, node, name: of, cluster, destroys, waits } = departure;
   const name = destroys ? "NODE_DELETE" : "NODE_LEAVE";
   const isGone = !waits && elasticNodes.get(node)?.cluster !== cluster;
-  const whole = STATUSES[job.status];
+  const parent = STATUSES[job.status];
   const open = waits ? "WAITING_LIFECYCLE_COMPLETION" : "RUNNING";
-  const left = hasEnded(job) ? (whole === "SUCCEEDED" ? "FAILED" : whole) : open;
+  const left = hasEnded(job) ? (parent === "SUCCEEDED" ? "FAILED" : parent) : open;
   return { id, name, target: node, of, cluster, status: isGone ? "SUCCEEDED" : left, job, departure };
 }
 
@@ -89,14 +89,14 @@ export function actionsOf(state: Pick<State, (typeof ACTION_TOPICS)[number]>): R
   const all = [...state.jobs.values()].flatMap((job) => actionOf(state, job) ?? []);
   const actions = new Map(all.map((action) => [action.id, action]));
   for (const departure of state.departures.values()) {
-    const whole = actions.get(departure.action);
-    if (whole !== undefined) actions.set(departure.id, partOf(state, departure, whole));
+    const parent = actions.get(departure.action);
+    if (parent !== undefined) actions.set(departure.id, childActionOf(state, departure, parent));
   }
   return actions;
 }
 
 /** The actions that this one waits for, and those that wait for it. */
-function relativesOf({ departures }: State, { id, status, departure }: Action) {
+function dependenciesOf({ departures }: State, { id, status, departure }: Action) {
   const children = [...departures.values()].filter(({ action, waits }) => waits && action === id);
   return {
     depended_by: status === "WAITING_LIFECYCLE_COMPLETION" ? [departure?.action] : [],
@@ -114,8 +114,8 @@ function reasonOf({ id, name, status, job }: Action): string {
   // An update waits for its nodes to run, so a node in error status means that it failed.
   if (isKind(error, "change_refused") && error.facts.reason.endsWith("has status error"))
     return "Failed in updating nodes.";
-  const isLate = isKind(error, "change_refused") && error.facts.reason.endsWith("come about in time");
-  return isLate ? `${name} [${id.slice(0, 8)}] timeout` : error.message;
+  const isTimeout = isKind(error, "change_refused") && error.facts.reason.endsWith("come about in time");
+  return isTimeout ? `${name} [${id.slice(0, 8)}] timeout` : error.message;
 }
 
 /** Returns a name such as `attach_policy_7d85…`, from the action type and target id. */
@@ -125,17 +125,21 @@ function titleOf({ name, target }: Action): string {
 }
 
 /** `includesClusterId`: whether the requested microversion has the `cluster_id` field. */
-export function toAction(state: State, action: Action, { isTold }: { readonly isTold: boolean }) {
+export function toAction(
+  state: State,
+  action: Action,
+  { includesClusterId }: { readonly includesClusterId: boolean },
+) {
   const { id, name, target, cluster, job } = action;
   const params = job.ops[0]?.params ?? {};
   const seconds = (at: number | null): number | null => (at === null ? null : at / 1000);
   return {
     action: name,
     cause: action.departure === null ? params["cause"] : "Derived Action with Lifecycle Hook",
-    ...(isTold ? { cluster_id: cluster ?? "" } : {}),
+    ...(includesClusterId ? { cluster_id: cluster ?? "" } : {}),
     created_at: timeOf(job.receivedAt),
     data: {},
-    ...relativesOf(state, action),
+    ...dependenciesOf(state, action),
     end_time: seconds(job.endedAt),
     id,
     inputs: action.departure === null ? params["inputs"] : {},
@@ -169,8 +173,8 @@ export const LEVELS = ["CRITICAL", "ERROR", "WARNING", "INFO", "DEBUG"] as const
 /** Derives events from jobs, so an event exists as long as its job is retained. */
 export function eventsOf(state: Parameters<typeof actionsOf>[0]): ReadonlyMap<string, Event> {
   const events = new Map<string, Event>();
-  const add = (event: Omit<Event, "id">, place: number): void => {
-    const id = drawnId("event", event.action.id, place);
+  const add = (event: Omit<Event, "id">, index: number): void => {
+    const id = deterministicId("event", event.action.id, index);
     events.set(id, { ...event, id });
   };
   for (const action of actionsOf(state).values()) {
@@ -179,9 +183,9 @@ export function eventsOf(state: Parameters<typeof actionsOf>[0]): ReadonlyMap<st
     if (startedAt !== null)
       add({ at: startedAt, level: "INFO", status: "start", reason: action.id.slice(0, 8), action }, 0);
     if (endedAt === null) continue;
-    const isWell = status === "success";
-    const level = isWell ? "INFO" : status === "canceled" ? "WARNING" : "ERROR";
-    add({ at: endedAt, level, status: isWell ? "end" : "error", reason: reasonOf(action), action }, 1);
+    const succeeded = status === "success";
+    const level = succeeded ? "INFO" : status === "canceled" ? "WARNING" : "ERROR";
+    add({ at: endedAt, level, status: succeeded ? "end" : "error", reason: reasonOf(action), action }, 1);
   }
   return events;
 }
@@ -189,13 +193,13 @@ export function eventsOf(state: Parameters<typeof actionsOf>[0]): ReadonlyMap<st
 export function toEvent(
   state: State,
   { id, at, level, status, reason, action }: Event,
-  { isPlain }: { readonly isPlain: boolean },
+  { omitsCluster }: { readonly omitsCluster: boolean },
 ) {
   const cluster = action.cluster === null ? undefined : state.elasticClusters.get(action.cluster);
   return {
     action: action.name,
     cluster:
-      cluster === undefined || isPlain
+      cluster === undefined || omitsCluster
         ? null
         : {
             config: cluster.config,

@@ -15,19 +15,19 @@ import {
   typeOf,
 } from "./action-view.ts";
 import type { SenlinDeps } from "./deps.ts";
-import { refusal } from "./errors.ts";
-import { found, missing } from "./find.ts";
-import { demandVersion, shows, WRITE } from "./gates.ts";
-import { listed, oneOf, type Listing } from "./lists.ts";
-import { knows } from "./service.ts";
-import { partOf, textIn } from "./values.ts";
+import { senlinError } from "./errors.ts";
+import { findResource, resourceNotFound } from "./find.ts";
+import { requireVersion, readsTopics, WRITE } from "./gates.ts";
+import { applyListQuery, oneOf, type Listing } from "./lists.ts";
+import { hasMicroversion } from "./service.ts";
+import { unwrapBody, stringField } from "./values.ts";
 
 interface Path {
   Params: { readonly id: string };
 }
 
 /** The microversion that added `cluster_id` to actions. */
-const TELLS_CLUSTER = 14;
+const CLUSTER_ID_SINCE = 14;
 /** Statuses in which an action can be canceled. */
 const CANCELLABLE = ["INIT", "WAITING", "READY", "RUNNING", "WAITING_LIFECYCLE_COMPLETION"];
 const STATUSES = [...CANCELLABLE, "SUCCEEDED", "FAILED", "CANCELLED", "SUSPENDED"];
@@ -77,54 +77,59 @@ const GOPHERCLOUD = /\bgophercloud\//i;
 
 /** Routes for Senlin actions, which are jobs, and their events. */
 export const actionRoutes: FastifyPluginAsync<SenlinDeps> = async (app, { queries, jobs }) => {
-  const known = (identity: string): Action => {
+  const requireAction = (identity: string): Action => {
     const actions = actionsOf(queries.registry);
-    const action = found(actions, identity);
-    if (action === null) throw missing("action", identity);
+    const action = findResource(actions, identity);
+    if (action === null) throw resourceNotFound("action", identity);
     return action;
   };
 
-  app.get("/actions", { config: shows(...ACTION_TOPICS) }, async (request) => {
-    const isTold = knows(request, TELLS_CLUSTER);
-    const actions = listed(request, actionsOf(queries.registry).values(), ACTIONS);
-    return { actions: actions.map((action) => toAction(queries.registry, action, { isTold })) };
+  app.get("/actions", { config: readsTopics(...ACTION_TOPICS) }, async (request) => {
+    const includesClusterId = hasMicroversion(request, CLUSTER_ID_SINCE);
+    const actions = applyListQuery(request, actionsOf(queries.registry).values(), ACTIONS);
+    return { actions: actions.map((action) => toAction(queries.registry, action, { includesClusterId })) };
   });
-  app.get<Path>("/actions/:id", { config: shows(...ACTION_TOPICS) }, async (request) => ({
-    action: toAction(queries.registry, known(request.params.id), { isTold: knows(request, TELLS_CLUSTER) }),
+  app.get<Path>("/actions/:id", { config: readsTopics(...ACTION_TOPICS) }, async (request) => ({
+    action: toAction(queries.registry, requireAction(request.params.id), {
+      includesClusterId: hasMicroversion(request, CLUSTER_ID_SINCE),
+    }),
   }));
 
   app.post("/actions", { config: WRITE }, async () => {
-    throw refusal("Forbidden", "You are not authorized to complete this operation.");
+    throw senlinError("Forbidden", "You are not authorized to complete this operation.");
   });
 
   app.patch<Path>("/actions/:id", { config: WRITE }, async (request, reply) => {
-    demandVersion(request, 12);
-    const wanted = textIn(partOf(request.body, "action", true), "status");
-    if (wanted !== "CANCELLED")
-      throw refusal("BadRequest", `Unknown status ${wanted ?? "None"} for action ${request.params.id}.`);
-    const { id, job, status } = known(request.params.id);
+    requireVersion(request, 12);
+    const desired = stringField(unwrapBody(request.body, "action", true), "status");
+    if (desired !== "CANCELLED")
+      throw senlinError("BadRequest", `Unknown status ${desired ?? "None"} for action ${request.params.id}.`);
+    const { id, job, status } = requireAction(request.params.id);
     if (!CANCELLABLE.includes(status)) {
       const allowed = CANCELLABLE.map((one) => `'${one}'`).join(", ");
       const why = `is in status (${status}) while expected status must be one of ([${allowed}]).`;
-      throw refusal("ActionImmutable", `Action (${id.slice(0, 8)}) ${why}`);
+      throw senlinError("ActionImmutable", `Action (${id.slice(0, 8)}) ${why}`);
     }
     await jobs.cancel(job.id, writeContext(request));
     const message = "The request is accepted for processing.<br /><br />\n\n\n";
     return reply.code(202).send({ message, code: "202 Accepted", title: "Accepted" });
   });
 
-  const shown = ({ headers }: FastifyRequest, event: Event) =>
-    toEvent(queries.registry, event, { isPlain: GOPHERCLOUD.test(headers["user-agent"] ?? "") });
-  app.get("/events", { config: shows("jobs", "elasticClusters") }, async (request) => ({
-    events: listed(request, eventsOf(queries.registry).values(), EVENTS).map((event) =>
-      shown(request, event),
+  const formatEvent = ({ headers }: FastifyRequest, event: Event) =>
+    toEvent(queries.registry, event, { omitsCluster: GOPHERCLOUD.test(headers["user-agent"] ?? "") });
+  app.get("/events", { config: readsTopics("jobs", "elasticClusters") }, async (request) => ({
+    events: applyListQuery(request, eventsOf(queries.registry).values(), EVENTS).map((event) =>
+      formatEvent(request, event),
     ),
   }));
-  app.get<Path>("/events/:id", { config: shows("jobs", "elasticClusters") }, async (request) => {
+  app.get<Path>("/events/:id", { config: readsTopics("jobs", "elasticClusters") }, async (request) => {
     const { params } = request;
     const events = eventsOf(queries.registry);
-    const event = found(new Map([...events].map(([id, one]) => [id, { ...one, name: "" }])), params.id);
-    if (event === null) throw missing("event", params.id);
-    return { event: shown(request, event) };
+    const event = findResource(
+      new Map([...events].map(([id, one]) => [id, { ...one, name: "" }])),
+      params.id,
+    );
+    if (event === null) throw resourceNotFound("event", params.id);
+    return { event: formatEvent(request, event) };
   });
 };

@@ -1,10 +1,10 @@
-import { malformed, refusal } from "./errors.ts";
+import { malformed, senlinError } from "./errors.ts";
 
 type Step = string | number | typeof EACH;
 const EACH = Symbol("each");
 
 /** A JSONPath segment: a name, `*`, or a bracket expression. */
-const PIECE = /^(?:\.?([\w-]+|\*)|\[(?:(\d+)|'([^']*)'|"([^"]*)"|(\*))\])/;
+const SEGMENT = /^(?:\.?([\w-]+|\*)|\[(?:(\d+)|'([^']*)'|"([^"]*)"|(\*))\])/;
 
 /**
  * Returns each item's first match of a JSONPath (`name`, `$.details.image`, `data.ports[0]`, `metadata.*`). Items
@@ -18,24 +18,24 @@ export function attributesOf(items: readonly { readonly id: string }[], steps: r
 }
 
 /** Throws for an invalid path. */
-export function stepsOf(path: string): readonly Step[] {
+export function parseJsonPath(path: string): readonly Step[] {
   // A Python client sends the string `None` when given no path.
   if (path.trim() === "" || path.trim() === "None") throw malformed("Required path attribute is missing.");
   const steps: Step[] = [];
   let rest = path.startsWith("$") ? path.slice(1) : path;
   while (rest !== "") {
-    const [piece = "", name, index, single, double, each] = PIECE.exec(rest) ?? [];
+    const [segment = "", name, index, single, double, each] = SEGMENT.exec(rest) ?? [];
     // Consecutive names must be separated by a dot.
-    const isApart = steps.length === 0 || piece.startsWith(".") || piece.startsWith("[");
-    if (piece === "" || !isApart) {
+    const isSeparated = steps.length === 0 || segment.startsWith(".") || segment.startsWith("[");
+    if (segment === "" || !isSeparated) {
       const at = path.length - rest.length;
       const token = rest.charAt(0);
-      throw refusal("BadRequest", `Invalid attribute path - ${at} near token ${token} (${token}).`);
+      throw senlinError("BadRequest", `Invalid attribute path - ${at} near token ${token} (${token}).`);
     }
     if (index !== undefined) steps.push(Number(index));
     else if (name === "*" || each !== undefined) steps.push(EACH);
     else steps.push(name ?? single ?? double ?? "");
-    rest = rest.slice(piece.length);
+    rest = rest.slice(segment.length);
   }
   return steps;
 }

@@ -1,5 +1,5 @@
-import { VersionRefused, versionText } from "#agent/api/openstack/microversions.ts";
-import { PHRASES } from "#agent/api/openstack/phrases.ts";
+import { MicroversionError, versionText } from "#agent/api/openstack/microversions.ts";
+import { STATUS_MESSAGES } from "#agent/api/openstack/phrases.ts";
 import { HTTP_STATUS, type WireError } from "#agent/api/wire.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import { classOf } from "#shared/errors/classes.ts";
@@ -40,30 +40,30 @@ class TypedError extends AppError {
   }
 }
 
-export function refusal(type: ErrorType, message: string, retryAfterS: number | null = null): AppError {
+export function senlinError(type: ErrorType, message: string, retryAfterS: number | null = null): AppError {
   return new TypedError(type, message, retryAfterS);
 }
 
 export function malformed(message: string): AppError {
-  return refusal("HTTPBadRequest", message);
+  return senlinError("HTTPBadRequest", message);
 }
 
 /** An unknown path or unsupported method. */
-export class NothingHere extends AppError<"not_found"> {
+export class RouteNotFound extends AppError<"not_found"> {
   constructor(url: string) {
-    super("not_found", { what: url }, PHRASES[404]);
+    super("not_found", { what: url }, STATUS_MESSAGES[404]);
   }
 }
 
 const STATUSES: Readonly<Record<number, readonly [title: string, explanation: string]>> = {
-  400: ["Bad Request", PHRASES[400]],
+  400: ["Bad Request", STATUS_MESSAGES[400]],
   401: [
     "Unauthorized",
     "This server could not verify that you are authorized to access the document you requested.",
   ],
   403: ["Forbidden", "Access was denied to this resource."],
-  404: ["Not Found", PHRASES[404]],
-  406: ["Not Acceptable", PHRASES[400]],
+  404: ["Not Found", STATUS_MESSAGES[404]],
+  406: ["Not Acceptable", STATUS_MESSAGES[400]],
   409: ["Conflict", "There was a conflict when trying to complete your request."],
   500: [
     "Internal Server Error",
@@ -73,12 +73,12 @@ const STATUSES: Readonly<Record<number, readonly [title: string, explanation: st
 };
 
 export function toSenlinError(error: AppError): WireError {
-  const isUnsupported = error instanceof VersionRefused && error.reason === "unsupported";
+  const isUnsupported = error instanceof MicroversionError && error.reason === "unsupported";
   const code = isUnsupported ? 406 : HTTP_STATUS[classOf(error.kind)];
   const [title, explanation] = STATUSES[code] ?? [String(code), "The request could not be carried out."];
-  if (error instanceof NothingHere)
+  if (error instanceof RouteNotFound)
     return { status: code, body: { message: error.message, code: `${code} ${title}`, title } };
-  const message = sentenceOf(error);
+  const message = messageOf(error);
   const retry = error instanceof TypedError ? error.retryAfterS : null;
   return {
     status: code,
@@ -98,18 +98,18 @@ const BY_STATUS: Readonly<Record<number, string>> = {
 
 function typeOf(error: AppError, code: number): string {
   if (error instanceof TypedError) return error.type;
-  if (error instanceof VersionRefused)
+  if (error instanceof MicroversionError)
     return error.reason === "unsupported" ? "InvalidGlobalAPIVersion" : "HTTPBadRequest";
   return BY_STATUS[code] ?? "ServiceUnavailable";
 }
 
-function sentenceOf(error: AppError): string {
-  if (error instanceof VersionRefused) {
+function messageOf(error: AppError): string {
+  if (error instanceof MicroversionError) {
     if (error.reason === "malformed")
-      return `API Version String '${error.wanted}' is of invalid format. It must be of format 'major.minor'.`;
-    if (error.reason === "not_named") return PHRASES[400];
+      return `API Version String '${error.requested}' is of invalid format. It must be of format 'major.minor'.`;
+    if (error.reason === "not_named") return STATUS_MESSAGES[400];
     const [min, max] = [CLUSTERING.min, CLUSTERING.max].map(versionText);
-    return `Version '${error.wanted}' is not supported by the API. Minimum is '${min}' and maximum is '${max}'.`;
+    return `Version '${error.requested}' is not supported by the API. Minimum is '${min}' and maximum is '${max}'.`;
   }
   if (isKind(error, "unauthenticated"))
     return "The name and password of a user of this cluster are required, by HTTP Basic (--os-auth-type http_basic).";

@@ -1,6 +1,6 @@
 import { isUuid } from "#shared/lib/ids.ts";
 
-import { refusal } from "./errors.ts";
+import { senlinError } from "./errors.ts";
 
 interface Named {
   readonly id: string;
@@ -8,19 +8,19 @@ interface Named {
 }
 
 /** Finds a resource by id (any case), then name, then id prefix. Null if none matches; throws if ambiguous. */
-export function found<T extends Named>(items: ReadonlyMap<string, T>, identity: string): T | null {
+export function findResource<T extends Named>(items: ReadonlyMap<string, T>, identity: string): T | null {
   const exact = isUuid(identity) ? items.get(identity.toLowerCase()) : undefined;
   if (exact !== undefined) return exact;
-  const called = [...items.values()].filter(({ name }) => name === identity);
+  const named = [...items.values()].filter(({ name }) => name === identity);
   const short = identity.toLowerCase();
-  const meant =
-    called.length > 0 || identity === ""
-      ? called
+  const matches =
+    named.length > 0 || identity === ""
+      ? named
       : [...items.values()].filter(({ id }) => id.startsWith(short));
-  const [first, second] = meant;
+  const [first, second] = matches;
   if (second !== undefined) {
     const rule = "Please be more specific.";
-    throw refusal(
+    throw senlinError(
       "MultipleChoices",
       `Multiple results found matching the query criteria '${identity}'. ${rule}`,
     );
@@ -29,19 +29,28 @@ export function found<T extends Named>(items: ReadonlyMap<string, T>, identity: 
 }
 
 /** Finds a resource named in the URL path, or throws a 404. */
-export function demanded<T extends Named>(items: ReadonlyMap<string, T>, what: string, identity: string): T {
-  const item = found(items, identity);
-  if (item === null) throw missing(what, identity);
+export function requireResource<T extends Named>(
+  items: ReadonlyMap<string, T>,
+  what: string,
+  identity: string,
+): T {
+  const item = findResource(items, identity);
+  if (item === null) throw resourceNotFound(what, identity);
   return item;
 }
 
-export function missing(what: string, identity: string) {
-  return refusal("ResourceNotFound", `The ${what} '${identity}' could not be found.`);
+export function resourceNotFound(what: string, identity: string) {
+  return senlinError("ResourceNotFound", `The ${what} '${identity}' could not be found.`);
 }
 
 /** Finds a resource named in the request body, or throws a 400. */
-export function specified<T extends Named>(items: ReadonlyMap<string, T>, what: string, identity: string): T {
-  const item = found(items, identity);
-  if (item === null) throw refusal("BadRequest", `The specified ${what} '${identity}' could not be found.`);
+export function requireReferenced<T extends Named>(
+  items: ReadonlyMap<string, T>,
+  what: string,
+  identity: string,
+): T {
+  const item = findResource(items, identity);
+  if (item === null)
+    throw senlinError("BadRequest", `The specified ${what} '${identity}' could not be found.`);
   return item;
 }

@@ -1,4 +1,4 @@
-import type { Form } from "./values.ts";
+import type { BodySchema } from "./values.ts";
 
 const NUMBER = ["integer", "string", "null"] as const;
 const FLAG = ["boolean", "string", "integer", "null"] as const;
@@ -6,7 +6,7 @@ const TEXT = ["string", "null"] as const;
 const MAP = ["object", "null", "text"] as const;
 
 /** Allowed request body fields, used for validation and for the OpenAPI document. */
-export const FORMS = {
+export const BODY_SCHEMAS = {
   newCluster: {
     name: ["string", "!"],
     profile_id: ["string", "!"],
@@ -57,4 +57,4 @@ export const FORMS = {
   },
   receiverChange: { name: TEXT, action: TEXT, params: MAP },
   message: { cluster: TEXT, action: TEXT, params: MAP },
-} as const satisfies Record<string, Form>;
+} as const satisfies Record<string, BodySchema>;

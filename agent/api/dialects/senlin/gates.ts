@@ -4,8 +4,8 @@ import { CHANGES_REGISTRY, READS_REGISTRY } from "#agent/api/gate.ts";
 import { versionText } from "#agent/api/openstack/microversions.ts";
 import type { Topic } from "#shared/registry/tables.ts";
 
-import { refusal } from "./errors.ts";
-import { knows, versionOf } from "./service.ts";
+import { senlinError } from "./errors.ts";
+import { hasMicroversion, versionOf } from "./service.ts";
 
 const dialect = "senlin";
 
@@ -17,7 +17,7 @@ export const ADMIN = {
   gate: { ...READS_REGISTRY, auth: "write" },
 } as const satisfies FastifyContextConfig;
 /** Version discovery needs no credentials, because clients do it before logging in. */
-export const LOOK: FastifyContextConfig = {
+export const DISCOVERY: FastifyContextConfig = {
   dialect,
   gate: { before: "any", auth: "open", needs: "nothing" },
 };
@@ -28,13 +28,13 @@ export const TRIGGER: FastifyContextConfig = {
 };
 
 /** Route config for a read whose response depends only on these registry topics. */
-export function shows(...topics: readonly [Topic, ...Topic[]]): FastifyContextConfig {
+export function readsTopics(...topics: readonly [Topic, ...Topic[]]): FastifyContextConfig {
   return { ...READ, shows: { topics: [...topics] } };
 }
 
 /** Throws if the requested microversion is below 1.`minor`. */
-export function demandVersion(request: FastifyRequest, minor: number): void {
-  if (knows(request, minor)) return;
-  const asked = versionText(versionOf(request));
-  throw refusal("MethodVersionNotFound", `API version '${asked}' is not supported on this method.`);
+export function requireVersion(request: FastifyRequest, minor: number): void {
+  if (hasMicroversion(request, minor)) return;
+  const requested = versionText(versionOf(request));
+  throw senlinError("MethodVersionNotFound", `API version '${requested}' is not supported on this method.`);
 }

@@ -1,13 +1,13 @@
 import type { FastifyPluginAsync } from "fastify";
 
-import { markAnswers, negotiateVersions } from "#agent/api/openstack/microversions.ts";
-import { registerErrorForm, trimBodies } from "#agent/api/wire.ts";
+import { addOpenStackHeaders, negotiateVersions } from "#agent/api/openstack/microversions.ts";
+import { registerErrorFormat, trimBodies } from "#agent/api/wire.ts";
 
 import { aboutRoutes } from "./about.ts";
 import { actionRoutes } from "./actions.ts";
 import { clusterRoutes } from "./clusters.ts";
 import type { SenlinDeps } from "./deps.ts";
-import { NothingHere, toSenlinError } from "./errors.ts";
+import { RouteNotFound, toSenlinError } from "./errors.ts";
 import { READ } from "./gates.ts";
 import { nodeRoutes } from "./nodes.ts";
 import { profileRoutes } from "./profiles.ts";
@@ -23,8 +23,8 @@ export const senlinDialect: FastifyPluginAsync<SenlinDeps> = async (app, deps) =
     fields: ["cluster_id", "identity", "name", "nodes", "policy_id", "profile_id"],
     whole: ["config", "metadata", "params", "spec"],
   });
-  registerErrorForm(app, toSenlinError, { paths: ["/clustering", "/v1/webhooks"], unknown: READ.gate });
-  markAnswers(app, CLUSTERING, ["x-openstack-request-id"]);
+  registerErrorFormat(app, toSenlinError, { paths: ["/clustering", "/v1/webhooks"], unknown: READ.gate });
+  addOpenStackHeaders(app, CLUSTERING, ["x-openstack-request-id"]);
   await app.register(versionRoutes, deps);
   await app.register(async (api) => {
     negotiateVersions(api, CLUSTERING);
@@ -44,7 +44,7 @@ export const senlinDialect: FastifyPluginAsync<SenlinDeps> = async (app, deps) =
     await api.register(webhookRoutes, { ...deps, prefix: "/v1" });
     // Senlin never returns 405: an unsupported method is a 404.
     api.all("/clustering/*", { config: { ...READ, explains: true } }, async ({ originalUrl }) => {
-      throw new NothingHere(originalUrl);
+      throw new RouteNotFound(originalUrl);
     });
   });
 };

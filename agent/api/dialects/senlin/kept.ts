@@ -1,6 +1,6 @@
 import type { FastifyInstance, FastifyRequest } from "fastify";
 
-import { KeptAnswers } from "#agent/api/kept-answers.ts";
+import { ResponseCache } from "#agent/api/kept-answers.ts";
 import { versionText } from "#agent/api/openstack/microversions.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import type { Topic } from "#shared/registry/tables.ts";
@@ -10,20 +10,20 @@ import { versionOf } from "./service.ts";
 const BYTES_MAX = 8 * 1024 * 1024;
 
 /** Creates a cache for list responses that depend only on these registry topics. */
-export function keptLists(
+export function createListCache(
   { history }: FastifyInstance,
   queries: Pick<Queries, "registry">,
   topics: readonly Topic[],
-): KeptAnswers {
+): ResponseCache {
   const version = (): string => {
     const { topicVersions } = queries.registry;
     // Topic versions are only comparable within one registry history, so include its id.
     return [history.stamp(0), ...topics.map((topic) => topicVersions[topic])].join(" ");
   };
   const toText = (value: unknown): Buffer => Buffer.from(JSON.stringify(value));
-  return new KeptAnswers({ version }, { toText, bytesMax: BYTES_MAX });
+  return new ResponseCache({ version }, { toText, bytesMax: BYTES_MAX });
 }
 
-export function askedFor(request: FastifyRequest): string {
+export function listCacheKey(request: FastifyRequest): string {
   return `${versionText(versionOf(request))} ${request.url}`;
 }

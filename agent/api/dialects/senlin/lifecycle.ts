@@ -6,21 +6,21 @@ import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts
 import { actionsOf } from "./action-view.ts";
 import type { SenlinDeps } from "./deps.ts";
 import { malformed } from "./errors.ts";
-import { missing } from "./find.ts";
-import { demandVersion } from "./gates.ts";
-import { isMap, textIn } from "./values.ts";
+import { resourceNotFound } from "./find.ts";
+import { requireVersion } from "./gates.ts";
+import { isMap, stringField } from "./values.ts";
 
 /** The minor microversion that introduced `complete_lifecycle`. */
 const SINCE = 9;
 
 /** Returns the token of a `complete_lifecycle` body, or null for any other action. */
-export function tokenIn(request: FastifyRequest): string | null {
+export function parseLifecycleToken(request: FastifyRequest): string | null {
   const { body } = request;
   const [first, second] = isMap(body) ? Object.entries(body) : [];
   if (first?.[0] !== "complete_lifecycle" || second !== undefined) return null;
   if (!isMap(first[1])) throw malformed("The data provided is not a map");
-  demandVersion(request, SINCE);
-  const token = textIn(first[1], "lifecycle_action_token");
+  requireVersion(request, SINCE);
+  const token = stringField(first[1], "lifecycle_action_token");
   if (token === undefined) throw malformed("'lifecycle_action_token' is a required property");
   return token.toLowerCase();
 }
@@ -36,7 +36,7 @@ export async function completeLifecycle(
 ): Promise<string> {
   const departure = queries.registry.departures.get(token);
   if (departure === undefined && actionsOf(queries.registry).has(token)) return token;
-  if (departure?.cluster !== id) throw missing("action", token);
+  if (departure?.cluster !== id) throw resourceNotFound("action", token);
   const { action } = departure;
   await commands.submit({ type: "elasticcluster.let_go", id, action, only: token }, writeContext(request));
   return token;

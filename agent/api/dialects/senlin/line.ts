@@ -1,36 +1,42 @@
-import type { JobWish } from "#shared/jobs/wish.ts";
-import { lineOf, orderWish, type ElasticOrder, type Subject, type Wanted } from "#shared/elastic/orders.ts";
+import type { JobSpec } from "#shared/jobs/wish.ts";
+import {
+  queueLockOf,
+  orderJobSpec,
+  type ElasticOrder,
+  type ActionSubject,
+  type ActionRequest,
+} from "#shared/elastic/orders.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-import { refusal } from "./errors.ts";
+import { senlinError } from "./errors.ts";
 
 /** Retry-After value for a full queue. */
 const RETRY_AFTER_S = 5;
 
-interface Wait {
+interface QueueOptions {
   readonly order: ElasticOrder;
-  readonly subject: Subject;
+  readonly subject: ActionSubject;
   /** Limit on the cluster's queued actions of any kind; `what` names them in the error. */
-  readonly most: number;
+  readonly maxQueued: number;
   readonly what: string;
 }
 
 /** Builds a job that is planned once earlier actions on its cluster finish. It stays queued however long that takes. */
-export function inLine(
+export function queuedJobSpec(
   registry: Readonly<RegistryState>,
-  wanted: Wanted,
+  desired: ActionRequest,
   cluster: Pick<ElasticCluster, "id" | "name">,
-  { order, subject, most, what }: Wait,
-): JobWish {
-  const line = lineOf(cluster);
+  { order, subject, maxQueued, what }: QueueOptions,
+): JobSpec {
+  const queueLock = queueLockOf(cluster);
   const waiting = liveJobs(registry).filter(({ locks }) =>
-    locks.some(({ object }) => object === line.object),
+    locks.some(({ object }) => object === queueLock.object),
   );
-  if (waiting.length >= most) {
+  if (waiting.length >= maxQueued) {
     const why = `${waiting.length} ${what} wait for the cluster '${cluster.name}' already.`;
-    throw refusal("ActionConflict", why, RETRY_AFTER_S);
+    throw senlinError("ActionConflict", why, RETRY_AFTER_S);
   }
-  return { ...orderWish(wanted, subject, order), locks: [line] };
+  return { ...orderJobSpec(desired, subject, order), locks: [queueLock] };
 }

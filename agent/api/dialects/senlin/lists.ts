@@ -16,33 +16,34 @@ export interface Listing<T> {
   /** Sort keys; the first is the default. */
   readonly sorts: Readonly<Record<string, (item: T) => Key>>;
   /** Whether errors quote the name of an unknown parameter. */
-  readonly quotes?: true;
+  readonly quotesParams?: true;
   /** The list accepts no pagination or project parameters. */
-  readonly isWhole?: true;
+  readonly isUnpaged?: true;
 }
 
 type Query = Readonly<Record<string, string | readonly string[] | undefined>>;
 
 /** Filters, sorts and paginates items according to the query. Throws for invalid parameters. */
-export function listed<T>(
+export function applyListQuery<T>(
   { query }: Pick<FastifyRequest, "query">,
   items: Iterable<T>,
   listing: Listing<T>,
 ): readonly T[] {
-  const { id, filters, isWhole = false, quotes = false } = listing;
+  const { id, filters, isUnpaged = false, quotesParams = false } = listing;
   const given = query as Query;
-  const paging = ["sort", ...(isWhole ? [] : ["limit", "marker", "global_project"])];
-  const strange = Object.keys(given).find((key) => !paging.includes(key) && !Object.hasOwn(filters, key));
-  if (strange !== undefined) throw malformed(`Invalid parameter ${quotes ? `'${strange}'` : strange}`);
-  const limit = limitIn(last(given["limit"]));
+  const paging = ["sort", ...(isUnpaged ? [] : ["limit", "marker", "global_project"])];
+  const unknownKey = Object.keys(given).find((key) => !paging.includes(key) && !Object.hasOwn(filters, key));
+  if (unknownKey !== undefined)
+    throw malformed(`Invalid parameter ${quotesParams ? `'${unknownKey}'` : unknownKey}`);
+  const limit = parseLimit(last(given["limit"]));
   const marker = last(given["marker"]) ?? null;
   if (marker !== null && !isUuid(marker))
     throw malformed(`The value for marker is not a valid UUID: '${marker}'.`);
   queryFlag(given, "global_project");
-  const order = orderOf(last(given["sort"]) ?? "", listing);
+  const order = comparatorOf(last(given["sort"]) ?? "", listing);
   const tests = Object.entries(filters).flatMap(([key, { of, read = (text: string) => text }]) => {
-    const wanted = new Set([given[key] ?? []].flat().map((text) => read(text, key)));
-    return wanted.size === 0 ? [] : [(item: T) => wanted.has(of(item) ?? "")];
+    const desired = new Set([given[key] ?? []].flat().map((text) => read(text, key)));
+    return desired.size === 0 ? [] : [(item: T) => desired.has(of(item) ?? "")];
   });
   const found = [...items].filter((item) => tests.every((test) => test(item))).sort(order);
   const after = marker === null ? -1 : found.findIndex((item) => id(item) === marker.toLowerCase());
@@ -61,10 +62,10 @@ export function oneOf(words: readonly string[], others: Readonly<Record<string, 
 /** Parses a query flag, which must be `true` or `false`. */
 export function queryFlag(query: Query, key: string): boolean | undefined {
   const text = last(query[key]);
-  return text === undefined ? undefined : wordFlag(text, key);
+  return text === undefined ? undefined : parseBoolean(text, key);
 }
 
-export function wordFlag(text: string, key: string): boolean {
+export function parseBoolean(text: string, key: string): boolean {
   const word = text.toLowerCase();
   if (word !== "true" && word !== "false") throw malformed(`Invalid value '${text}' specified for '${key}'`);
   return word === "true";
@@ -74,14 +75,14 @@ function last(value: Query[string]): string | undefined {
   return [value ?? []].flat().at(-1);
 }
 
-function limitIn(text: string | undefined): number | null {
+function parseLimit(text: string | undefined): number | null {
   if (text === undefined) return null;
   if (!/^[+-]?\d{1,15}$/.test(text)) throw malformed(`The value for limit must be an integer: '${text}'.`);
   if (Number(text) < 0) throw malformed("Value must be >= 0 for field 'limit'.");
   return Number(text);
 }
 
-function orderOf<T>(sort: string, { id, sorts }: Listing<T>): (a: T, b: T) => number {
+function comparatorOf<T>(sort: string, { id, sorts }: Listing<T>): (a: T, b: T) => number {
   const [first = ""] = Object.keys(sorts);
   const parts = (sort === "" ? first : sort).split(",").map((part) => {
     const [key = "", dir = "asc"] = part.split(":");
@@ -93,15 +94,15 @@ function orderOf<T>(sort: string, { id, sorts }: Listing<T>): (a: T, b: T) => nu
   });
   return (a, b) => {
     for (const { of, sign } of parts) {
-      const order = compared(of(a), of(b));
+      const order = compareKeys(of(a), of(b));
       if (order !== 0) return order * sign;
     }
-    return compared(id(a), id(b));
+    return compareKeys(id(a), id(b));
   };
 }
 
 /** Null sorts first. */
-function compared(a: Key, b: Key): number {
+function compareKeys(a: Key, b: Key): number {
   if (a === b) return 0;
   if (a === null) return -1;
   if (b === null) return 1;

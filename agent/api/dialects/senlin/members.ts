@@ -1,33 +1,33 @@
 import { repr, str } from "#agent/api/openstack/python.ts";
-import { faultIn } from "#shared/elastic/sizes.ts";
+import { checkSizeLimits } from "#shared/elastic/sizes.ts";
 import { nodesOfCluster } from "#shared/registry/queries/elastic.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 
 import type { SenlinDeps } from "./deps.ts";
 import { malformed } from "./errors.ts";
-import { found } from "./find.ts";
-import { no, type OrderFor } from "./order-for.ts";
-import { flagIn, isMap, type Values } from "./values.ts";
+import { findResource } from "./find.ts";
+import { badRequest, type OrderBuilder } from "./order-for.ts";
+import { booleanField, isMap, type Values } from "./values.ts";
 
 // Actions that add, remove and replace the nodes of an elastic cluster.
 
 type Deps = Pick<SenlinDeps, "queries">;
 /** The offending nodes, and a function that formats their error message. */
-type Fault = readonly [names: readonly string[], say: (names: string) => string];
+type Violation = readonly [names: readonly string[], format: (names: string) => string];
 
 /** Throws one error with a line per violation. */
-function demandNone(faults: readonly Fault[]): void {
-  const said = faults.flatMap(([names, say]) => (names.length === 0 ? [] : [say(repr(names))]));
-  if (said.length > 0) throw no(said.join("\n"));
+function requireNoViolations(faults: readonly Violation[]): void {
+  const messages = faults.flatMap(([names, format]) => (names.length === 0 ? [] : [format(repr(names))]));
+  if (messages.length > 0) throw badRequest(messages.join("\n"));
 }
 
-function demandSize(cluster: ElasticCluster, desired: number): void {
-  const fault = faultIn(cluster, { desired, minSize: null, maxSize: null, strict: true });
-  if (fault !== null) throw no(fault);
+function requireSize(cluster: ElasticCluster, desired: number): void {
+  const fault = checkSizeLimits(cluster, { desired, minSize: null, maxSize: null, strict: true });
+  if (fault !== null) throw badRequest(fault);
 }
 
-function nodesIn(given: Values): readonly string[] {
+function parseNodeNames(given: Values): readonly string[] {
   const { nodes = [] } = given;
   // Senlin treats a string as a list of characters until its type check; this keeps the same errors.
   const items: unknown = typeof nodes === "string" ? Array.from(nodes) : nodes;
@@ -40,14 +40,16 @@ function nodesIn(given: Values): readonly string[] {
 }
 
 /** Throws an error that lists any nodes not found. */
-function nodesCalled({ queries }: Deps, names: readonly string[]): readonly ElasticNode[] {
-  const nodes = names.map((name) => found(queries.registry.elasticNodes, name));
-  demandNone([[names.filter((_name, i) => nodes[i] === null), (lost) => `Nodes not found: ${lost}.`]]);
+function resolveNodes({ queries }: Deps, names: readonly string[]): readonly ElasticNode[] {
+  const nodes = names.map((name) => findResource(queries.registry.elasticNodes, name));
+  requireNoViolations([
+    [names.filter((_name, i) => nodes[i] === null), (lost) => `Nodes not found: ${lost}.`],
+  ]);
   return nodes.flatMap((node) => node ?? []);
 }
 
 /** Returns predicates for the conditions that stop a node from joining the cluster. */
-function hindrances({ queries }: Deps, { profile }: ElasticCluster) {
+function joinBlockers({ queries }: Deps, { profile }: ElasticCluster) {
   const { profiles } = queries.registry;
   return {
     isOwned: ({ cluster }: ElasticNode): boolean => cluster !== null,
@@ -57,36 +59,36 @@ function hindrances({ queries }: Deps, { profile }: ElasticCluster) {
   };
 }
 
-export function addNodes(given: Values, deps: Deps): OrderFor {
-  const names = nodesIn(given);
+export function addNodes(given: Values, deps: Deps): OrderBuilder {
+  const names = parseNodeNames(given);
   return (cluster) => {
-    const nodes = nodesCalled(deps, names);
-    const { isOwned, isIdle, isStrange } = hindrances(deps, cluster);
+    const nodes = resolveNodes(deps, names);
+    const { isOwned, isIdle, isStrange } = joinBlockers(deps, cluster);
     const idsOf = (isBad: (node: ElasticNode) => boolean): readonly string[] =>
       nodes.filter(isBad).map(({ id }) => id);
-    demandNone([
+    requireNoViolations([
       [idsOf(isOwned), (ids) => `Nodes ${ids} already owned by some cluster.`],
       [idsOf(isIdle), (ids) => `Nodes are not ACTIVE: ${ids}.`],
       [idsOf(isStrange), (ids) => `Profile type of nodes ${ids} does not match that of the cluster.`],
     ]);
-    demandSize(cluster, nodesOfCluster(deps.queries.registry, cluster.id).length + nodes.length);
+    requireSize(cluster, nodesOfCluster(deps.queries.registry, cluster.id).length + nodes.length);
     return { what: "add_nodes", nodes: nodes.map(({ id }) => id) };
   };
 }
 
-export function delNodes(given: Values, deps: Deps): OrderFor {
-  const names = nodesIn(given);
-  const destroys = flagIn(given, "destroy_after_deletion") ?? false;
+export function delNodes(given: Values, deps: Deps): OrderBuilder {
+  const names = parseNodeNames(given);
+  const destroys = booleanField(given, "destroy_after_deletion") ?? false;
   return (cluster) => {
-    const nodes = nodesCalled(deps, names);
-    const strange = nodes.filter((node) => node.cluster !== cluster.id).map(({ id }) => id);
-    demandNone([[strange, (ids) => `Nodes not members of specified cluster: ${ids}.`]]);
-    demandSize(cluster, nodesOfCluster(deps.queries.registry, cluster.id).length - nodes.length);
+    const nodes = resolveNodes(deps, names);
+    const nonMembers = nodes.filter((node) => node.cluster !== cluster.id).map(({ id }) => id);
+    requireNoViolations([[nonMembers, (ids) => `Nodes not members of specified cluster: ${ids}.`]]);
+    requireSize(cluster, nodesOfCluster(deps.queries.registry, cluster.id).length - nodes.length);
     return { what: "del_nodes", nodes: nodes.map(({ id }) => id), destroys };
   };
 }
 
-export function replaceNodes(given: Values, deps: Deps): OrderFor {
+export function replaceNodes(given: Values, deps: Deps): OrderBuilder {
   const { nodes } = given;
   if (!isMap(nodes) || Object.keys(nodes).length === 0) throw malformed("The data provided is not a map");
   const pairs = Object.entries(nodes).map(([old, replacement]) => {
@@ -97,19 +99,19 @@ export function replaceNodes(given: Values, deps: Deps): OrderFor {
     throw malformed("Map contains duplicated values");
   return (cluster) => {
     const { elasticNodes } = deps.queries.registry;
-    const lostOld = pairs.flatMap(([old]) => (found(elasticNodes, old) === null ? [old] : []));
+    const lostOld = pairs.flatMap(([old]) => (findResource(elasticNodes, old) === null ? [old] : []));
     const known = pairs.filter(([old]) => !lostOld.includes(old));
-    const lostNew = known.flatMap(([, name]) => (found(elasticNodes, name) === null ? [name] : []));
+    const lostNew = known.flatMap(([, name]) => (findResource(elasticNodes, name) === null ? [name] : []));
     const swaps = known.flatMap(([old, name]) => {
-      const [leaving, coming] = [found(elasticNodes, old), found(elasticNodes, name)];
+      const [leaving, coming] = [findResource(elasticNodes, old), findResource(elasticNodes, name)];
       return leaving === null || coming === null ? [] : [{ old, name, leaving, coming }];
     });
     const outside = swaps.flatMap(({ old, leaving }) => (leaving.cluster === cluster.id ? [] : [old]));
-    const { isOwned, isIdle, isStrange } = hindrances(deps, cluster);
+    const { isOwned, isIdle, isStrange } = joinBlockers(deps, cluster);
     const namesOf = (isBad: (node: ElasticNode) => boolean): readonly string[] =>
       swaps.filter(({ coming }) => isBad(coming)).map(({ name }) => name);
     const notMembers = `to be replaced are not members of the cluster ${cluster.id}.`;
-    demandNone([
+    requireNoViolations([
       [outside, (names) => `The specified nodes ${names} ${notMembers}`],
       [namesOf(isOwned), (names) => `Nodes ${names} already member of a cluster.`],
       [namesOf(isIdle), (names) => `Nodes are not ACTIVE: ${names}.`],

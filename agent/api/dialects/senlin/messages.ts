@@ -4,13 +4,13 @@ import { writeContext } from "#agent/api/wire.ts";
 import { clusterSubject } from "#shared/elastic/orders.ts";
 import type { Receiver } from "#shared/registry/records/receiver.ts";
 
-import { orderIn } from "./cluster-actions.ts";
+import { parseMessageOrder } from "./cluster-actions.ts";
 import type { SenlinDeps } from "./deps.ts";
-import { refusal } from "./errors.ts";
-import { found } from "./find.ts";
-import { FORMS } from "./forms.ts";
-import { inLine } from "./line.ts";
-import { formed, isMap, mapIn, textIn } from "./values.ts";
+import { senlinError } from "./errors.ts";
+import { findResource } from "./find.ts";
+import { BODY_SCHEMAS } from "./forms.ts";
+import { queuedJobSpec } from "./line.ts";
+import { validateFields, isMap, mapField, stringField } from "./values.ts";
 
 /** Maximum queued messages per cluster. */
 const WAITING_MAX = 32;
@@ -22,19 +22,19 @@ export async function notify(
   receiver: Receiver,
 ): Promise<void> {
   if (receiver.kind !== "message")
-    throw refusal("BadRequest", "Notifying non-message receiver is not allowed.");
-  const given = formed(isMap(request.body) ? request.body : {}, FORMS.message);
-  const identity = textIn(given, "cluster") ?? receiver.cluster;
-  const name = textIn(given, "action") ?? receiver.action;
+    throw senlinError("BadRequest", "Notifying non-message receiver is not allowed.");
+  const given = validateFields(isMap(request.body) ? request.body : {}, BODY_SCHEMAS.message);
+  const identity = stringField(given, "cluster") ?? receiver.cluster;
+  const name = stringField(given, "action") ?? receiver.action;
   if (identity === null || name === null)
-    throw refusal("BadRequest", "Both cluster identity and action must be specified.");
-  const cluster = found(queries.registry.elasticClusters, identity);
-  if (cluster === null) throw refusal("BadRequest", `Cluster (${identity}) cannot be found.`);
-  const inputs = { ...receiver.params, ...mapIn(given, "params") };
-  const order = orderIn(name, inputs);
+    throw senlinError("BadRequest", "Both cluster identity and action must be specified.");
+  const cluster = findResource(queries.registry.elasticClusters, identity);
+  if (cluster === null) throw senlinError("BadRequest", `Cluster (${identity}) cannot be found.`);
+  const inputs = { ...receiver.params, ...mapField(given, "params") };
+  const order = parseMessageOrder(name, inputs);
 
-  const wanted = { action: crypto.randomUUID(), cause: "Receiver", inputs } as const;
-  const wait = { order, subject: clusterSubject(cluster), most: WAITING_MAX, what: "messages" };
-  const wish = inLine(queries.registry, wanted, cluster, wait);
-  await jobs.submit(wish, writeContext(request));
+  const desired = { action: crypto.randomUUID(), cause: "Receiver", inputs } as const;
+  const wait = { order, subject: clusterSubject(cluster), maxQueued: WAITING_MAX, what: "messages" };
+  const spec = queuedJobSpec(queries.registry, desired, cluster, wait);
+  await jobs.submit(spec, writeContext(request));
 }

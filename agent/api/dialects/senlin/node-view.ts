@@ -1,5 +1,5 @@
 import type { Queries } from "#agent/api/ports.ts";
-import { instanceView, shownParamsOf, type InstanceView } from "#shared/instances/views.ts";
+import { instanceView, visibleParamsOf, type InstanceView } from "#shared/instances/views.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 
 import { timeOf } from "./views.ts";
@@ -23,19 +23,19 @@ export function toDetails(
   const { host, status } = instanceView({ registry, membership }, known);
   const { memory, vcpus } = known;
   return {
-    addresses: host === null ? {} : { host: [{ addr: host.addr, port, version: versionOf(host.addr) }] },
+    addresses: host === null ? {} : { host: [{ addr: host.addr, port, version: ipVersionOf(host.addr) }] },
     created_at: timeOf(known.createdAt),
     flavor: `${vcpus}x${memory.max}`,
     host: host?.name ?? null,
     id: known.uuid,
     image: known.system,
-    metadata: shownParamsOf(known, showsSecrets),
+    metadata: visibleParamsOf(known, showsSecrets),
     name: known.name,
     status: STATUSES[status] ?? "ERROR",
     updated_at: timeOf(known.changedAt),
   };
 }
 
-function versionOf(address: string): 4 | 6 {
+function ipVersionOf(address: string): 4 | 6 {
   return address.includes(":") ? 6 : 4;
 }

@@ -1,36 +1,54 @@
 import type { FastifyPluginAsync } from "fastify";
 
-import { seesSecrets, writeContext } from "#agent/api/wire.ts";
+import { canSeeSecrets, writeContext } from "#agent/api/wire.ts";
 import { nodeName } from "#shared/registry/queries/elastic.ts";
-import { instanceCalled } from "#shared/registry/queries/instances.ts";
-import { actionWish, type ElasticOrder, nodeSubject, orderWish } from "#shared/elastic/orders.ts";
+import { resolveInstance } from "#shared/registry/queries/instances.ts";
+import { actionJobSpec, type ElasticOrder, nodeSubject, orderJobSpec } from "#shared/elastic/orders.ts";
 import { commands } from "#shared/elastic/plans/action.ts";
-import { newNodeOf, sizeWithOneMore } from "#shared/elastic/plans/nodes.ts";
-import { faultIn } from "#shared/elastic/sizes.ts";
-import { namedType, profileType } from "#shared/elastic/specs.ts";
+import { newNodeIdOf, sizeWithOneMore } from "#shared/elastic/plans/nodes.ts";
+import { checkSizeLimits } from "#shared/elastic/sizes.ts";
+import { specTypeNameOf, profileType } from "#shared/elastic/specs.ts";
 import type { Command } from "#shared/registry/commands.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import { ElasticNodeStatus, type ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 
-import { accepted, begin, demandFree, demandIdle, isBusy, soon, takesNodes } from "./begin.ts";
-import { recoveryIn } from "./cluster-actions.ts";
-import { forceIn } from "./clusters.ts";
+import {
+  replyAccepted,
+  submitAction,
+  requireClusterUnlocked,
+  requireNodeUnlocked,
+  isBusy,
+  previewResult,
+  canAddNodeConcurrently,
+} from "./begin.ts";
+import { parseRecovery } from "./cluster-actions.ts";
+import { parseForce } from "./clusters.ts";
 import type { SenlinDeps } from "./deps.ts";
-import { malformed, refusal } from "./errors.ts";
-import { demanded, found, missing, specified } from "./find.ts";
-import { FORMS } from "./forms.ts";
-import { demandVersion, READ, shows, WRITE } from "./gates.ts";
-import { askedFor, keptLists } from "./kept.ts";
-import { inLine } from "./line.ts";
-import { listed, oneOf, queryFlag, type Listing } from "./lists.ts";
+import { malformed, senlinError } from "./errors.ts";
+import { requireResource, findResource, resourceNotFound, requireReferenced } from "./find.ts";
+import { BODY_SCHEMAS } from "./forms.ts";
+import { requireVersion, READ, readsTopics, WRITE } from "./gates.ts";
+import { listCacheKey, createListCache } from "./kept.ts";
+import { queuedJobSpec } from "./line.ts";
+import { applyListQuery, oneOf, queryFlag, type Listing } from "./lists.ts";
 import { toDetails } from "./node-view.ts";
 import { operationOf } from "./operations.ts";
-import { allowedForNode } from "./operators.ts";
-import { byOf, changed, demandUnused } from "./profiles.ts";
-import { knows } from "./service.ts";
-import { flagIn, formed, isMap, mapIn, nameIn, onlyOne, partOf, textIn, type Values } from "./values.ts";
-import { toNode, UNTOUCHED } from "./views.ts";
+import { authorizeNodeOrder } from "./operators.ts";
+import { userNameOf, requireChanges, requireUnused } from "./profiles.ts";
+import { hasMicroversion } from "./service.ts";
+import {
+  booleanField,
+  validateFields,
+  isMap,
+  mapField,
+  nameField,
+  singleEntry,
+  unwrapBody,
+  stringField,
+  type Values,
+} from "./values.ts";
+import { toNode, INITIAL_STATE } from "./views.ts";
 
 interface Path {
   Params: { readonly id: string };
@@ -39,8 +57,8 @@ interface Path {
 /** Maximum queued node deletions per cluster. */
 const DELETIONS_MAX = 256;
 /** The microversion that added `tainted` to nodes. */
-const TAINTED = 13;
-const SHOWN = ["elasticNodes", "elasticClusters", "profiles", "instances"] as const;
+const TAINTED_SINCE = 13;
+const READ_TOPICS = ["elasticNodes", "elasticClusters", "profiles", "instances"] as const;
 
 export const NODE_LISTING: Listing<ElasticNode> = {
   id: ({ id }) => id,
@@ -65,143 +83,161 @@ export const NODE_LISTING: Listing<ElasticNode> = {
 /** Senlin node routes. A node is an instance, standalone or in an elastic cluster. */
 export const nodeRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) => {
   const { queries } = deps;
-  const known = (identity: string): ElasticNode => demanded(queries.registry.elasticNodes, "node", identity);
+  const requireNode = (identity: string): ElasticNode =>
+    requireResource(queries.registry.elasticNodes, "node", identity);
   const clusterOf = ({ cluster }: ElasticNode): ElasticCluster | null =>
     cluster === null ? null : (queries.registry.elasticClusters.get(cluster) ?? null);
 
-  const kept = keptLists(app, queries, SHOWN);
-  app.get("/nodes", { config: shows(...SHOWN) }, async (request, reply) => {
-    const text = kept.text(askedFor(request), () => {
+  const cache = createListCache(app, queries, READ_TOPICS);
+  app.get("/nodes", { config: readsTopics(...READ_TOPICS) }, async (request, reply) => {
+    const text = cache.text(listCacheKey(request), () => {
       const query = request.query as Record<string, string | undefined>;
       const { cluster_id: identity } = query;
       if (identity !== undefined && identity !== "") {
-        const cluster = found(queries.registry.elasticClusters, identity);
-        if (cluster === null) throw refusal("BadRequest", `Cannot find the given cluster: ${identity}.`);
+        const cluster = findResource(queries.registry.elasticClusters, identity);
+        if (cluster === null) throw senlinError("BadRequest", `Cannot find the given cluster: ${identity}.`);
         query["cluster_id"] = cluster.id;
       }
-      const isTold = knows(request, TAINTED);
-      const nodes = listed(request, queries.registry.elasticNodes.values(), NODE_LISTING);
-      return { nodes: nodes.map((node) => toNode(queries.registry, node, { isTold })) };
+      const includesTainted = hasMicroversion(request, TAINTED_SINCE);
+      const nodes = applyListQuery(request, queries.registry.elasticNodes.values(), NODE_LISTING);
+      return { nodes: nodes.map((node) => toNode(queries.registry, node, { includesTainted })) };
     });
     return reply.type("application/json").send(text);
   });
 
   app.get<Path>("/nodes/:id", { config: READ }, async (request) => {
     const isDetailed = queryFlag(request.query as Record<string, string>, "show_details") ?? false;
-    const node = known(request.params.id);
-    const shown = toNode(queries.registry, node, { isTold: knows(request, TAINTED) });
+    const node = requireNode(request.params.id);
+    const view = toNode(queries.registry, node, { includesTainted: hasMicroversion(request, TAINTED_SINCE) });
     return {
-      node: isDetailed ? { ...shown, details: toDetails(queries, node, seesSecrets(request)) } : shown,
+      node: isDetailed ? { ...view, details: toDetails(queries, node, canSeeSecrets(request)) } : view,
     };
   });
 
   app.post("/nodes", { config: WRITE }, async (request, reply) => {
-    const given = formed(partOf(request.body, "node"), FORMS.newNode);
+    const given = validateFields(unwrapBody(request.body, "node"), BODY_SCHEMAS.newNode);
     const own = {
-      name: nameIn(given) ?? "",
-      role: textIn(given, "role") ?? "",
-      metadata: mapIn(given, "metadata") ?? {},
+      name: nameField(given) ?? "",
+      role: stringField(given, "role") ?? "",
+      metadata: mapField(given, "metadata") ?? {},
     };
-    const profile = specified(queries.registry.profiles, "profile", textIn(given, "profile_id") ?? "");
-    const wanted = textIn(given, "cluster_id") ?? "";
-    const owner = wanted === "" ? null : specified(queries.registry.elasticClusters, "cluster", wanted);
-    const drawn: string = crypto.randomUUID();
-    let id = drawn;
-    const { action, wish } = await begin(deps, writeContext(request), { inputs: {} }, (wanted) => {
-      const cluster = owner === null ? null : demanded(queries.registry.elasticClusters, "cluster", owner.id);
+    const profile = requireReferenced(
+      queries.registry.profiles,
+      "profile",
+      stringField(given, "profile_id") ?? "",
+    );
+    const desired = stringField(given, "cluster_id") ?? "";
+    const owner =
+      desired === "" ? null : requireReferenced(queries.registry.elasticClusters, "cluster", desired);
+    const randomId: string = crypto.randomUUID();
+    let id = randomId;
+    const { action, spec } = await submitAction(deps, writeContext(request), { inputs: {} }, (requested) => {
+      const cluster =
+        owner === null ? null : requireResource(queries.registry.elasticClusters, "cluster", owner.id);
       if (cluster === null) {
-        const order = { what: "create_node", id, ...own, by: byOf(request), profile: profile.id } as const;
-        return orderWish(wanted, nodeSubject({ id, name: own.name, cluster }), order);
+        const order = {
+          what: "create_node",
+          id,
+          ...own,
+          by: userNameOf(request),
+          profile: profile.id,
+        } as const;
+        return orderJobSpec(requested, nodeSubject({ id, name: own.name, cluster }), order);
       }
       if (queries.registry.profiles.get(cluster.profile)?.type !== profile.type)
-        throw refusal("BadRequest", "Node and cluster have different profile type, operation aborted.");
-      if (!takesNodes(queries.registry, cluster)) demandFree(queries.registry, cluster, "NODE_CREATE");
+        throw senlinError("BadRequest", "Node and cluster have different profile type, operation aborted.");
+      if (!canAddNodeConcurrently(queries.registry, cluster))
+        requireClusterUnlocked(queries.registry, cluster, "NODE_CREATE");
       const desired = sizeWithOneMore(queries, cluster);
-      const fault = faultIn(cluster, { desired, minSize: null, maxSize: null, strict: true });
-      if (fault !== null) throw refusal("BadRequest", fault);
-      id = newNodeOf(queries.registry, cluster, drawn);
+      const fault = checkSizeLimits(cluster, { desired, minSize: null, maxSize: null, strict: true });
+      if (fault !== null) throw senlinError("BadRequest", fault);
+      id = newNodeIdOf(queries.registry, cluster, randomId);
       const { role, metadata } = own;
       const order = { what: "create_member", id, role, metadata, profile: profile.id } as const;
       const name = nodeName(cluster, cluster.nextIndex, id);
-      return orderWish(wanted, nodeSubject({ id, name, cluster: cluster.id }), order);
+      return orderJobSpec(requested, nodeSubject({ id, name, cluster: cluster.id }), order);
     });
-    const isTold = knows(request, TAINTED);
-    const made = soon(deps, wish, (state) =>
-      toNode(state, demanded(state.elasticNodes, "node", id), { isTold }),
+    const includesTainted = hasMicroversion(request, TAINTED_SINCE);
+    const created = previewResult(deps, spec, (state) =>
+      toNode(state, requireResource(state.elasticNodes, "node", id), { includesTainted }),
     );
-    const node = { ...made, ...UNTOUCHED };
-    return accepted(request, reply, queries.agent, action).send({ node: { ...node, physical_id: null } });
+    const node = { ...created, ...INITIAL_STATE };
+    return replyAccepted(request, reply, queries.agent, action).send({
+      node: { ...node, physical_id: null },
+    });
   });
 
   app.patch<Path>("/nodes/:id", { config: WRITE }, async (request, reply) => {
-    const { tainted: _tainted, ...older } = FORMS.nodeChange;
-    const form = knows(request, TAINTED) ? FORMS.nodeChange : older;
-    const given = formed(partOf(request.body, "node", true), form);
-    const wished = {
-      name: nameIn(given),
-      role: textIn(given, "role"),
-      metadata: mapIn(given, "metadata"),
-      tainted: flagIn(given, "tainted"),
+    const { tainted: _tainted, ...older } = BODY_SCHEMAS.nodeChange;
+    const form = hasMicroversion(request, TAINTED_SINCE) ? BODY_SCHEMAS.nodeChange : older;
+    const given = validateFields(unwrapBody(request.body, "node", true), form);
+    const requested = {
+      name: nameField(given),
+      role: stringField(given, "role"),
+      metadata: mapField(given, "metadata"),
+      tainted: booleanField(given, "tainted"),
     };
-    const node = known(request.params.id);
-    const wanted = textIn(given, "profile_id");
+    const node = requireNode(request.params.id);
+    const desired = stringField(given, "profile_id");
     const profile =
-      wanted === undefined ? undefined : specified(queries.registry.profiles, "profile", wanted);
+      desired === undefined ? undefined : requireReferenced(queries.registry.profiles, "profile", desired);
     if (profile !== undefined && profile.type !== queries.registry.profiles.get(node.profile)?.type) {
       const why = "Cannot update a node to a different profile type, operation aborted.";
-      throw refusal("BadRequest", why);
+      throw senlinError("BadRequest", why);
     }
-    const { profile: another, ...changes } = changed(node, { ...wished, profile: profile?.id });
-    const before = toNode(queries.registry, node, { isTold: knows(request, TAINTED) });
-    const { action } = await begin(deps, writeContext(request), { inputs: given }, (wanted) => {
-      const now = known(node.id);
-      demandIdle(now, "NODE_UPDATE");
-      const order = { what: "update_node", node: now.id, changes, profile: another ?? null } as const;
-      return orderWish(wanted, nodeSubject(now), order);
+    const { profile: another, ...changes } = requireChanges(node, { ...requested, profile: profile?.id });
+    const before = toNode(queries.registry, node, {
+      includesTainted: hasMicroversion(request, TAINTED_SINCE),
     });
-    return accepted(request, reply, queries.agent, action).send({ node: before });
+    const { action } = await submitAction(deps, writeContext(request), { inputs: given }, (desired) => {
+      const now = requireNode(node.id);
+      requireNodeUnlocked(now, "NODE_UPDATE");
+      const order = { what: "update_node", node: now.id, changes, profile: another ?? null } as const;
+      return orderJobSpec(desired, nodeSubject(now), order);
+    });
+    return replyAccepted(request, reply, queries.agent, action).send({ node: before });
   });
 
   app.delete<Path>("/nodes/:id", { config: WRITE }, async (request, reply) => {
-    const isForced = forceIn(request);
-    const { id } = known(request.params.id);
-    const { action } = await begin(deps, writeContext(request), { inputs: {} }, (wanted) => {
-      const node = known(id);
+    const isForced = parseForce(request);
+    const { id } = requireNode(request.params.id);
+    const { action } = await submitAction(deps, writeContext(request), { inputs: {} }, (desired) => {
+      const node = requireNode(id);
       const cluster = clusterOf(node);
       if (!isForced && node.work !== null) {
         const why = `The node '${request.params.id}' is in status ${node.status.toUpperCase()}.`;
-        throw refusal("ActionInProgress", why, 1);
+        throw senlinError("ActionInProgress", why, 1);
       }
-      if (!isForced) demandUnused(queries.registry, "node", id);
+      if (!isForced) requireUnused(queries.registry, "node", id);
       const order = { what: "delete_node", node: id, isForced } as const;
       const subject = nodeSubject(node);
-      if (cluster === null) return orderWish(wanted, subject, order);
+      if (cluster === null) return orderJobSpec(desired, subject, order);
       if (isBusy(queries.registry, cluster)) {
-        const wait = { order, subject, most: DELETIONS_MAX, what: "deletions" };
-        return inLine(queries.registry, wanted, cluster, wait);
+        const wait = { order, subject, maxQueued: DELETIONS_MAX, what: "deletions" };
+        return queuedJobSpec(queries.registry, desired, cluster, wait);
       }
-      demandFree(queries.registry, cluster, "NODE_DELETE");
-      return orderWish(wanted, subject, order);
+      requireClusterUnlocked(queries.registry, cluster, "NODE_DELETE");
+      return orderJobSpec(desired, subject, order);
     });
-    return accepted(request, reply, queries.agent, action).type("application/json").send("null");
+    return replyAccepted(request, reply, queries.agent, action).type("application/json").send("null");
   });
 
   const act = async (
-    request: Parameters<typeof accepted>[0],
-    reply: Parameters<typeof accepted>[1],
+    request: Parameters<typeof replyAccepted>[0],
+    reply: Parameters<typeof replyAccepted>[1],
     { name, inputs, order }: { name: string; inputs: Values; order: (node: ElasticNode) => ElasticOrder },
   ) => {
-    const { id } = known((request.params as Path["Params"]).id);
-    const { action } = await begin(deps, writeContext(request), { inputs }, (wanted) => {
-      const node = known(id);
-      demandIdle(node, name);
-      return orderWish(wanted, nodeSubject(node), allowedForNode(request, node, order(node)));
+    const { id } = requireNode((request.params as Path["Params"]).id);
+    const { action } = await submitAction(deps, writeContext(request), { inputs }, (desired) => {
+      const node = requireNode(id);
+      requireNodeUnlocked(node, name);
+      return orderJobSpec(desired, nodeSubject(node), authorizeNodeOrder(request, node, order(node)));
     });
-    return accepted(request, reply, queries.agent, action).send({ action });
+    return replyAccepted(request, reply, queries.agent, action).send({ action });
   };
 
   app.post<Path>("/nodes/:id/actions", { config: WRITE }, async (request, reply) => {
-    const [key, given] = onlyOne(request.body, "action", ".");
+    const [key, given] = singleEntry(request.body, "action", ".");
     if (key !== "check" && key !== "recover") throw malformed(`Unrecognized action '${key}' specified`);
     if (!isMap(given)) throw malformed("The params provided is not a map.");
     if (key === "check") {
@@ -210,13 +246,13 @@ export const nodeRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) => {
     }
     const fields = ["operation", "operation_params", "check", "delete_timeout", "force_recreate"];
     const order = (node: ElasticNode) =>
-      ({ what: "recover_node", node: node.id, ...recoveryIn(given, fields) }) as const;
+      ({ what: "recover_node", node: node.id, ...parseRecovery(given, fields) }) as const;
     return act(request, reply, { name: "NODE_RECOVER", inputs: given, order });
   });
 
   app.post<Path>("/nodes/:id/ops", { config: WRITE }, async (request, reply) => {
-    demandVersion(request, 4);
-    const only = onlyOne(request.body, "operation", ".");
+    requireVersion(request, 4);
+    const only = singleEntry(request.body, "operation", ".");
     const order = (node: ElasticNode) => {
       const { operation } = operationOf(only, queries.registry.profiles.get(node.profile)?.type ?? "");
       return { what: "operate_node", node: node.id, operation } as const;
@@ -224,34 +260,35 @@ export const nodeRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) => {
     return act(request, reply, { name: "NODE_OPERATION", inputs: Object.fromEntries([only]), order });
   });
 
-  const adoptedIn = (body: unknown) => {
-    const given = formed(isMap(body) ? body : {}, FORMS.adoption);
-    const type = textIn(given, "type") ?? "";
-    if (profileType(type) === undefined) throw missing("profile_type", type);
-    const identity = textIn(given, "identity") ?? "";
-    const instance = instanceCalled(queries.registry, identity);
-    if (instance === undefined) throw refusal("BadRequest", `The instance '${identity}' could not be found.`);
-    return { given, type, instance, spec: specOf(instance, type, mapIn(given, "overrides") ?? {}) };
+  const parseAdoption = (body: unknown) => {
+    const given = validateFields(isMap(body) ? body : {}, BODY_SCHEMAS.adoption);
+    const type = stringField(given, "type") ?? "";
+    if (profileType(type) === undefined) throw resourceNotFound("profile_type", type);
+    const identity = stringField(given, "identity") ?? "";
+    const instance = resolveInstance(queries.registry, identity);
+    if (instance === undefined)
+      throw senlinError("BadRequest", `The instance '${identity}' could not be found.`);
+    return { given, type, instance, spec: specOf(instance, type, mapField(given, "overrides") ?? {}) };
   };
 
   app.post("/nodes/adopt-preview", { config: WRITE }, async (request) => {
-    demandVersion(request, 7);
-    return { node_profile: { node_preview: adoptedIn(request.body).spec } };
+    requireVersion(request, 7);
+    return { node_profile: { node_preview: parseAdoption(request.body).spec } };
   });
 
   app.post("/nodes/adopt", { config: WRITE }, async (request) => {
-    demandVersion(request, 7);
-    const { given, type, instance, spec } = adoptedIn(request.body);
+    requireVersion(request, 7);
+    const { given, type, instance, spec } = parseAdoption(request.body);
     const own = {
       id: crypto.randomUUID(),
-      name: nameIn(given) ?? instance.name,
-      role: textIn(given, "role") ?? "",
-      metadata: mapIn(given, "metadata") ?? {},
-      by: byOf(request),
+      name: nameField(given) ?? instance.name,
+      role: stringField(given, "role") ?? "",
+      metadata: mapField(given, "metadata") ?? {},
+      by: userNameOf(request),
     };
     const profile = crypto.randomUUID();
-    await begin(deps, writeContext(request), { inputs: given }, (wanted) => {
-      const made: Command = {
+    await submitAction(deps, writeContext(request), { inputs: given }, (desired) => {
+      const created: Command = {
         type: "profile.create",
         id: profile,
         name: `prof-${own.name}`.slice(0, 255),
@@ -265,21 +302,23 @@ export const nodeRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) => {
         ...own,
         profile,
         instance: instance.uuid,
-        action: wanted.action,
+        action: desired.action,
       };
       const subject = nodeSubject({ ...own, cluster: null });
-      return actionWish(wanted, "NODE_ADOPT", subject, [commands(made, adopt)]);
+      return actionJobSpec(desired, "NODE_ADOPT", subject, [commands(created, adopt)]);
     });
-    const node = found(queries.registry.elasticNodes, own.id);
-    if (node === null) throw refusal("BadRequest", `The instance '${instance.name}' is a node already.`);
-    return { node: toNode(queries.registry, node, { isTold: knows(request, TAINTED) }) };
+    const node = findResource(queries.registry.elasticNodes, own.id);
+    if (node === null) throw senlinError("BadRequest", `The instance '${instance.name}' is a node already.`);
+    return {
+      node: toNode(queries.registry, node, { includesTainted: hasMicroversion(request, TAINTED_SINCE) }),
+    };
   });
 };
 
 /** Derives a profile spec that would reproduce this instance. */
 function specOf({ name, system, memory, vcpus, params, disks }: Instance, full: string, overrides: Values) {
   const [, type = "", version = ""] = /^(.*)-([^-]*)$/.exec(full) ?? [];
-  if (type === "os.heat.stack") throw refusal("BadRequest", `The instance '${name}' is no stack.`);
+  if (type === "os.heat.stack") throw senlinError("BadRequest", `The instance '${name}' is no stack.`);
   const { command } = params;
   const own =
     type === "os.nova.server"
@@ -288,5 +327,5 @@ function specOf({ name, system, memory, vcpus, params, disks }: Instance, full: 
         ? { name, image: system, ...(command === undefined ? {} : { command }) }
         : { system, memory: memory.max, vcpus, params, disks: disks.map(({ size }) => size) };
   const spec = { type, version, properties: { ...own, ...overrides } };
-  return namedType(spec) === full ? spec : { ...spec, version };
+  return specTypeNameOf(spec) === full ? spec : { ...spec, version };
 }

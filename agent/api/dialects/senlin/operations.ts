@@ -1,9 +1,9 @@
-import { SpecFault, valuesOf } from "#shared/elastic/fields.ts";
+import { SpecValidationError, resolveSpecValues } from "#shared/elastic/fields.ts";
 import { profileType } from "#shared/elastic/specs.ts";
 import type { CommandOf } from "#shared/registry/commands.ts";
 
-import { refusal } from "./errors.ts";
-import { isMap, type onlyOne, type Values } from "./values.ts";
+import { senlinError } from "./errors.ts";
+import { isMap, type singleEntry, type Values } from "./values.ts";
 
 interface Operation {
   readonly operation: CommandOf<"elasticnode.operate">["operation"];
@@ -11,19 +11,19 @@ interface Operation {
 }
 
 /** Validates an operation for a profile type. Parameters are in `params` or, from CLI clients, at the top level. */
-export function operationOf([name, said]: ReturnType<typeof onlyOne>, type: string): Operation {
+export function operationOf([name, input]: ReturnType<typeof singleEntry>, type: string): Operation {
   const operations = profileType(type)?.operations ?? {};
   const operation = Object.hasOwn(operations, name) ? operations[name] : undefined;
   if (operation === undefined) {
     const why = `is not supported by the profile type '${type}'.`;
-    throw refusal("BadRequest", `The requested operation '${name}' ${why}`);
+    throw senlinError("BadRequest", `The requested operation '${name}' ${why}`);
   }
-  const params = isMap(said) ? said : {};
+  const params = isMap(input) ? input : {};
   const { filters: _filters, params: nested, ...flat } = params;
   try {
-    valuesOf(operation.parameters, { ...flat, ...(isMap(nested) ? nested : {}) });
+    resolveSpecValues(operation.parameters, { ...flat, ...(isMap(nested) ? nested : {}) });
   } catch (error) {
-    throw error instanceof SpecFault ? refusal("BadRequest", `${error.message}.`) : error;
+    throw error instanceof SpecValidationError ? senlinError("BadRequest", `${error.message}.`) : error;
   }
   return { operation: operation.does, params };
 }

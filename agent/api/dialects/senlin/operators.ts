@@ -9,21 +9,25 @@ import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 // may delete and recreate cluster nodes, but not standalone nodes, which may hold the only copy of their data.
 
 /** Returns `order` unchanged, or throws `forbidden` if it needs the administrator role. */
-export function allowedForCluster(request: FastifyRequest, cluster: ElasticCluster, order: ElasticOrder) {
-  return demand(request, runsCluster(cluster, order), order);
+export function authorizeClusterOrder(request: FastifyRequest, cluster: ElasticCluster, order: ElasticOrder) {
+  return authorize(request, isOperational(cluster, order), order);
 }
 
 /** Returns `order` unchanged, or throws `forbidden` if it needs the administrator role. */
-export function allowedForNode(request: FastifyRequest, node: ElasticNode, order: ElasticOrder) {
-  return demand(request, node.cluster !== null || keepsDisks(order), order);
+export function authorizeNodeOrder(request: FastifyRequest, node: ElasticNode, order: ElasticOrder) {
+  return authorize(request, node.cluster !== null || keepsDisks(order), order);
 }
 
-function demand({ principal }: FastifyRequest, isForOperators: boolean, order: ElasticOrder): ElasticOrder {
+function authorize(
+  { principal }: FastifyRequest,
+  isForOperators: boolean,
+  order: ElasticOrder,
+): ElasticOrder {
   if (isForOperators || principal?.role === "admin") return order;
   throw new AppError("forbidden", { needs: "write" });
 }
 
-function runsCluster({ minSize, maxSize }: ElasticCluster, order: ElasticOrder): boolean {
+function isOperational({ minSize, maxSize }: ElasticCluster, order: ElasticOrder): boolean {
   if (order.what !== "resize") return ["scale", "del_nodes", "check", "recover"].includes(order.what);
   return (order.wish.minSize ?? minSize) === minSize && (order.wish.maxSize ?? maxSize) === maxSize;
 }

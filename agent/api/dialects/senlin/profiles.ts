@@ -1,14 +1,20 @@
 import type { FastifyPluginAsync, FastifyRequest } from "fastify";
 
 import { repr } from "#agent/api/openstack/python.ts";
-import { seesSecrets, writeContext } from "#agent/api/wire.ts";
+import { canSeeSecrets, writeContext } from "#agent/api/wire.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { nodesBeside, profilesBeside } from "#shared/elastic/beside.ts";
-import { SpecFault } from "#shared/elastic/fields.ts";
-import { missingPlaces } from "#shared/elastic/regions.ts";
+import { colocationNodes, profilesColocatedWith } from "#shared/elastic/beside.ts";
+import { SpecValidationError } from "#shared/elastic/fields.ts";
+import { findUnknownLocations } from "#shared/elastic/regions.ts";
 import { laterPropertyIn } from "#shared/elastic/types/loadbalance.ts";
-import { namedType, policyFault, policyType, profileType, propertiesOf } from "#shared/elastic/specs.ts";
-import { flavorFault, profileFault } from "#shared/elastic/template.ts";
+import {
+  specTypeNameOf,
+  validatePolicy,
+  policyType,
+  profileType,
+  propertiesOf,
+} from "#shared/elastic/specs.ts";
+import { validateFlavor, validateProfile } from "#shared/elastic/template.ts";
 import { MASK, withoutSecrets } from "#shared/lib/secrets.ts";
 import { levelOfVersion } from "#shared/registry/level.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
@@ -16,12 +22,12 @@ import type { Policy, Profile } from "#shared/registry/records/profile.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 import type { SenlinDeps } from "./deps.ts";
-import { refusal } from "./errors.ts";
-import { demanded, missing } from "./find.ts";
-import { FORMS } from "./forms.ts";
-import { demandVersion, shows, WRITE } from "./gates.ts";
-import { listed, type Listing } from "./lists.ts";
-import { formed, isMap, mapIn, nameIn, partOf, type Values } from "./values.ts";
+import { senlinError } from "./errors.ts";
+import { requireResource, resourceNotFound } from "./find.ts";
+import { BODY_SCHEMAS } from "./forms.ts";
+import { requireVersion, readsTopics, WRITE } from "./gates.ts";
+import { applyListQuery, type Listing } from "./lists.ts";
+import { validateFields, isMap, mapField, nameField, unwrapBody, type Values } from "./values.ts";
 import { toPolicy, toProfile } from "./views.ts";
 
 interface Path {
@@ -41,60 +47,62 @@ export const SPEC_LISTING: Listing<Policy> = {
 
 /** Routes for profiles (node templates) and policies (cluster behaviour). */
 export const profileRoutes: FastifyPluginAsync<SenlinDeps> = async (app, { queries, commands, clock }) => {
-  app.get("/profiles", { config: shows("profiles") }, async (request) => ({
-    profiles: listed<Profile>(request, queries.registry.profiles.values(), SPEC_LISTING).map((one) =>
-      toProfile(queries.registry, seenBy(request, one)),
+  app.get("/profiles", { config: readsTopics("profiles") }, async (request) => ({
+    profiles: applyListQuery<Profile>(request, queries.registry.profiles.values(), SPEC_LISTING).map((one) =>
+      toProfile(queries.registry, redactProfile(request, one)),
     ),
   }));
-  app.get<Path>("/profiles/:id", { config: shows("profiles") }, async (request) => {
-    const known = demanded(queries.registry.profiles, "profile", request.params.id);
-    return { profile: toProfile(queries.registry, seenBy(request, known)) };
+  app.get<Path>("/profiles/:id", { config: readsTopics("profiles") }, async (request) => {
+    const known = requireResource(queries.registry.profiles, "profile", request.params.id);
+    return { profile: toProfile(queries.registry, redactProfile(request, known)) };
   });
 
   app.post("/profiles", { config: WRITE }, async (request, reply) => {
-    const part = partOf(request.body, "profile");
-    const given = formed(part, FORMS.newProfile);
-    const own = { id: crypto.randomUUID(), name: nameIn(given) ?? "", by: byOf(request) };
-    const made = profileIn(queries.registry, given, `Failed in creating profile ${own.name}: `);
-    const metadata = mapIn(given, "metadata") ?? {};
+    const part = unwrapBody(request.body, "profile");
+    const given = validateFields(part, BODY_SCHEMAS.newProfile);
+    const own = { id: crypto.randomUUID(), name: nameField(given) ?? "", by: userNameOf(request) };
+    const parsed = parseProfile(queries.registry, given, `Failed in creating profile ${own.name}: `);
+    const metadata = mapField(given, "metadata") ?? {};
     await commands.submit(
-      { type: "profile.create", ...own, ...named(made), metadata },
+      { type: "profile.create", ...own, ...toCommandFields(parsed), metadata },
       writeContext(request),
     );
-    return reply
-      .code(201)
-      .send({ profile: toProfile(queries.registry, demanded(queries.registry.profiles, "profile", own.id)) });
+    return reply.code(201).send({
+      profile: toProfile(queries.registry, requireResource(queries.registry.profiles, "profile", own.id)),
+    });
   });
 
   app.post("/profiles/validate", { config: WRITE }, async (request) => {
-    demandVersion(request, 2);
-    const given = formed(partOf(request.body, "profile"), FORMS.trial);
+    requireVersion(request, 2);
+    const given = validateFields(unwrapBody(request.body, "profile"), BODY_SCHEMAS.trial);
     const fake = {
       id: "",
       name: "validated_profile",
-      by: byOf(request),
+      by: userNameOf(request),
       createdAt: clock.now(),
       updatedAt: null,
     };
-    const shown = toProfile(queries.registry, {
+    const view = toProfile(queries.registry, {
       ...fake,
-      ...profileIn(queries.registry, given, null),
+      ...parseProfile(queries.registry, given, null),
       metadata: {},
     });
-    return { profile: { ...shown, created_at: null, id: null, metadata: null } };
+    return { profile: { ...view, created_at: null, id: null, metadata: null } };
   });
 
   app.patch<Path>("/profiles/:id", { config: WRITE }, async (request) => {
-    const given = formed(partOf(request.body, "profile", true), FORMS.profileChange);
-    const wished = { name: nameIn(given), metadata: mapIn(given, "metadata") };
-    const known = demanded(queries.registry.profiles, "profile", request.params.id);
-    const changes = changed(known, wished);
+    const given = validateFields(unwrapBody(request.body, "profile", true), BODY_SCHEMAS.profileChange);
+    const requested = { name: nameField(given), metadata: mapField(given, "metadata") };
+    const known = requireResource(queries.registry.profiles, "profile", request.params.id);
+    const changes = requireChanges(known, requested);
     await commands.submit({ type: "profile.update", id: known.id, ...changes }, writeContext(request));
-    return { profile: toProfile(queries.registry, demanded(queries.registry.profiles, "profile", known.id)) };
+    return {
+      profile: toProfile(queries.registry, requireResource(queries.registry.profiles, "profile", known.id)),
+    };
   });
 
   app.delete<Path>("/profiles/:id", { config: WRITE }, async (request, reply) => {
-    const { id } = demanded(queries.registry.profiles, "profile", request.params.id);
+    const { id } = requireResource(queries.registry.profiles, "profile", request.params.id);
     const users = [...queries.registry.elasticClusters.values(), ...queries.registry.elasticNodes.values()];
     if (users.some(({ profile }) => profile === id))
       throw inUse("profile", id, "still referenced by some clusters and/or nodes.");
@@ -102,42 +110,42 @@ export const profileRoutes: FastifyPluginAsync<SenlinDeps> = async (app, { queri
     return reply.code(204).send();
   });
 
-  app.get("/policies", { config: shows("policies") }, async (request) => ({
-    policies: listed(request, queries.registry.policies.values(), SPEC_LISTING).map((one) =>
-      toPolicy(queries.registry, policySeenBy(request, one)),
+  app.get("/policies", { config: readsTopics("policies") }, async (request) => ({
+    policies: applyListQuery(request, queries.registry.policies.values(), SPEC_LISTING).map((one) =>
+      toPolicy(queries.registry, redactPolicy(request, one)),
     ),
   }));
-  app.get<Path>("/policies/:id", { config: shows("policies") }, async (request) => {
-    const known = demanded(queries.registry.policies, "policy", request.params.id);
-    return { policy: toPolicy(queries.registry, policySeenBy(request, known)) };
+  app.get<Path>("/policies/:id", { config: readsTopics("policies") }, async (request) => {
+    const known = requireResource(queries.registry.policies, "policy", request.params.id);
+    return { policy: toPolicy(queries.registry, redactPolicy(request, known)) };
   });
 
   app.post("/policies", { config: WRITE }, async (request, reply) => {
-    const part = partOf(request.body, "policy");
-    const given = formed(part, FORMS.newPolicy);
-    const own = { id: crypto.randomUUID(), name: nameIn(given) ?? "", by: byOf(request) };
+    const part = unwrapBody(request.body, "policy");
+    const given = validateFields(part, BODY_SCHEMAS.newPolicy);
+    const own = { id: crypto.randomUUID(), name: nameField(given) ?? "", by: userNameOf(request) };
     await commands.submit(
-      { type: "policy.create", ...own, ...named(policyIn(given, queries.registry)) },
+      { type: "policy.create", ...own, ...toCommandFields(parsePolicy(given, queries.registry)) },
       writeContext(request),
     );
-    return reply
-      .code(201)
-      .send({ policy: toPolicy(queries.registry, demanded(queries.registry.policies, "policy", own.id)) });
+    return reply.code(201).send({
+      policy: toPolicy(queries.registry, requireResource(queries.registry.policies, "policy", own.id)),
+    });
   });
 
   app.post("/policies/validate", { config: WRITE }, async (request) => {
-    demandVersion(request, 2);
-    const given = formed(partOf(request.body, "policy"), FORMS.trial);
+    requireVersion(request, 2);
+    const given = validateFields(unwrapBody(request.body, "policy"), BODY_SCHEMAS.trial);
     const fake = {
       id: "",
       name: "validated_policy",
-      by: byOf(request),
+      by: userNameOf(request),
       createdAt: clock.now(),
       updatedAt: null,
     };
     return {
       policy: {
-        ...toPolicy(queries.registry, { ...fake, ...policyIn(given, queries.registry) }),
+        ...toPolicy(queries.registry, { ...fake, ...parsePolicy(given, queries.registry) }),
         created_at: null,
         id: null,
       },
@@ -145,16 +153,18 @@ export const profileRoutes: FastifyPluginAsync<SenlinDeps> = async (app, { queri
   });
 
   app.patch<Path>("/policies/:id", { config: WRITE }, async (request) => {
-    const given = formed(partOf(request.body, "policy", true), FORMS.policyChange);
-    const wished = { name: nameIn(given) };
-    const known = demanded(queries.registry.policies, "policy", request.params.id);
-    const { name = known.name } = changed(known, wished);
+    const given = validateFields(unwrapBody(request.body, "policy", true), BODY_SCHEMAS.policyChange);
+    const requested = { name: nameField(given) };
+    const known = requireResource(queries.registry.policies, "policy", request.params.id);
+    const { name = known.name } = requireChanges(known, requested);
     await commands.submit({ type: "policy.rename", id: known.id, name }, writeContext(request));
-    return { policy: toPolicy(queries.registry, demanded(queries.registry.policies, "policy", known.id)) };
+    return {
+      policy: toPolicy(queries.registry, requireResource(queries.registry.policies, "policy", known.id)),
+    };
   });
 
   app.delete<Path>("/policies/:id", { config: WRITE }, async (request, reply) => {
-    const { id } = demanded(queries.registry.policies, "policy", request.params.id);
+    const { id } = requireResource(queries.registry.policies, "policy", request.params.id);
     const isBound = [...queries.registry.elasticClusters.values()].some(({ policies }) =>
       policies.some(({ policy }) => policy === id),
     );
@@ -165,66 +175,66 @@ export const profileRoutes: FastifyPluginAsync<SenlinDeps> = async (app, { queri
 };
 
 export function inUse(what: string, id: string, why: string): Error {
-  return refusal("ResourceInUse", `The ${what} '${id}' cannot be deleted: ${why}`);
+  return senlinError("ResourceInUse", `The ${what} '${id}' cannot be deleted: ${why}`);
 }
 
 /** Throws if a profile names this node or cluster as the host of its containers. */
-export function demandUnused(
+export function requireUnused(
   registry: SenlinDeps["queries"]["registry"],
   what: "node" | "cluster",
   id: string,
 ): void {
-  const profiles = profilesBeside(registry, what, id);
+  const profiles = profilesColocatedWith(registry, what, id);
   if (profiles.length > 0) throw inUse(what, id, `still referenced by profile(s): ${profiles.join(", ")}`);
 }
 
-export function byOf({ principal }: FastifyRequest): string {
+export function userNameOf({ principal }: FastifyRequest): string {
   return principal?.name ?? "";
 }
 
 /** Registry commands call the `type` field `kind`. */
-function named({ type, spec }: Pick<Profile, "type" | "spec">) {
+function toCommandFields({ type, spec }: Pick<Profile, "type" | "spec">) {
   return { kind: type, spec };
 }
 
 type Given<T> = { readonly [K in keyof T]?: Exclude<T[K], undefined> };
 
 /** Returns only the changed fields. Throws if there are none. */
-export function changed<T extends Values>(known: Values, wished: T): Given<T> {
-  const news = Object.entries(wished).filter(
+export function requireChanges<T extends Values>(known: Values, requested: T): Given<T> {
+  const differing = Object.entries(requested).filter(
     ([name, value]) => value !== undefined && JSON.stringify(value) !== JSON.stringify(known[name]),
   );
-  if (news.length === 0) throw refusal("BadRequest", "No property needs an update.");
-  return Object.fromEntries(news) as Given<T>;
+  if (differing.length === 0) throw senlinError("BadRequest", "No property needs an update.");
+  return Object.fromEntries(differing) as Given<T>;
 }
 
-function seenBy(request: FastifyRequest, profile: Profile): Profile {
-  return seesSecrets(request) ? profile : { ...profile, spec: withoutSecrets(profile.spec) };
+function redactProfile(request: FastifyRequest, profile: Profile): Profile {
+  return canSeeSecrets(request) ? profile : { ...profile, spec: withoutSecrets(profile.spec) };
 }
 
 /** The URL of a webhook is usually its only credential. */
-function policySeenBy(request: FastifyRequest, policy: Policy): Policy {
-  return seesSecrets(request)
+function redactPolicy(request: FastifyRequest, policy: Policy): Policy {
+  return canSeeSecrets(request)
     ? policy
     : { ...policy, spec: withoutSecrets(policy.spec, (name) => name === "url") };
 }
 
 /** Validates a profile spec. A null `errorPrefix` marks a validate-only request, which also checks the flavor. */
-function profileIn(
+function parseProfile(
   registry: SenlinDeps["queries"]["registry"],
   given: Values,
-  before: string | null,
+  errorPrefix: string | null,
 ): Pick<Profile, "type" | "spec"> {
   const spec = given["spec"] as Values;
-  return read(before ?? "", () => {
-    const type = namedType(spec);
+  return withSpecErrors(errorPrefix ?? "", () => {
+    const type = specTypeNameOf(spec);
     const known = profileType(type);
-    if (known === undefined) throw missing("profile_type", type);
-    const beside = nodesBeside(registry, { type, spec });
-    const said = propertiesOf(known, spec);
-    const lasting = profileFault(known, said) ?? (typeof beside === "string" ? beside : null);
-    const fault = lasting ?? (before === null ? flavorFault(known, said) : null);
-    if (fault !== null) throw new SpecFault(fault);
+    if (known === undefined) throw resourceNotFound("profile_type", type);
+    const hostNodes = colocationNodes(registry, { type, spec });
+    const resolved = propertiesOf(known, spec);
+    const lasting = validateProfile(known, resolved) ?? (typeof hostNodes === "string" ? hostNodes : null);
+    const fault = lasting ?? (errorPrefix === null ? validateFlavor(known, resolved) : null);
+    if (fault !== null) throw new SpecValidationError(fault);
     const properties = spec["properties"] as Values;
     // Instances have no password, so `admin_pass` is not stored.
     const safe =
@@ -233,15 +243,15 @@ function profileIn(
   });
 }
 
-function policyIn(given: Values, registry: Readonly<RegistryState>): Pick<Policy, "type" | "spec"> {
+function parsePolicy(given: Values, registry: Readonly<RegistryState>): Pick<Policy, "type" | "spec"> {
   const spec = given["spec"] as Values;
-  return read("", () => {
-    const type = namedType(spec);
+  return withSpecErrors("", () => {
+    const type = specTypeNameOf(spec);
     const known = policyType(type);
-    if (known === undefined) throw missing("policy_type", type);
+    if (known === undefined) throw resourceNotFound("policy_type", type);
     const properties = propertiesOf(known, spec);
-    const fault = policyFault(known, properties);
-    if (fault !== null) throw new SpecFault(fault);
+    const fault = validatePolicy(known, properties);
+    if (fault !== null) throw new SpecValidationError(fault);
     const late = laterPropertyIn(spec);
     if (late !== null && registry.level < late.since) {
       const members = membersByUid(registry).filter(
@@ -249,17 +259,19 @@ function policyIn(given: Values, registry: Readonly<RegistryState>): Pick<Policy
       );
       throw new AppError("upgrade_required", { needs: late.name, members: members.map(({ name }) => name) });
     }
-    const lost = missingPlaces(registry, properties);
+    const lost = findUnknownLocations(registry, properties);
     if (lost !== null)
-      throw new SpecFault(`The specified ${lost.what} '${repr(lost.names)}' could not be found.`);
+      throw new SpecValidationError(`The specified ${lost.what} '${repr(lost.names)}' could not be found.`);
     return { type, spec: { ...spec } };
   });
 }
 
-function read<T>(before: string, reading: () => T): T {
+function withSpecErrors<T>(errorPrefix: string, reading: () => T): T {
   try {
     return reading();
   } catch (error) {
-    throw error instanceof SpecFault ? refusal("InvalidSpec", `${before}${error.message}`) : error;
+    throw error instanceof SpecValidationError
+      ? senlinError("InvalidSpec", `${errorPrefix}${error.message}`)
+      : error;
   }
 }

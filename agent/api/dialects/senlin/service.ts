@@ -1,6 +1,6 @@
 import type { FastifyRequest } from "fastify";
 
-import { type Microversion, reaches, type Service } from "#agent/api/openstack/microversions.ts";
+import { type Microversion, isAtLeast, type Service } from "#agent/api/openstack/microversions.ts";
 
 /** Name and supported microversions of the OpenStack clustering service (Senlin). */
 export const CLUSTERING: Service = {
@@ -14,6 +14,6 @@ export function versionOf({ microversion }: FastifyRequest): Microversion {
 }
 
 /** Whether the request's version is 1.`minor` or later. */
-export function knows(request: FastifyRequest, minor: number): boolean {
-  return reaches(versionOf(request), { major: 1, minor });
+export function hasMicroversion(request: FastifyRequest, minor: number): boolean {
+  return isAtLeast(versionOf(request), { major: 1, minor });
 }

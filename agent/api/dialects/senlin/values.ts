@@ -1,5 +1,5 @@
 import { repr, str } from "#agent/api/openstack/python.ts";
-import { PHRASES } from "#agent/api/openstack/phrases.ts";
+import { STATUS_MESSAGES } from "#agent/api/openstack/phrases.ts";
 
 import { malformed } from "./errors.ts";
 
@@ -12,7 +12,7 @@ type JsonType = "object" | "array" | "string" | "integer" | "number" | "boolean"
 type Mark = "!" | "text";
 
 /** The allowed JSON types of each field. */
-export type Form = Readonly<Record<string, readonly (JsonType | Mark)[]>>;
+export type BodySchema = Readonly<Record<string, readonly (JsonType | Mark)[]>>;
 
 function isType(value: unknown, type: string): boolean {
   if (type === "null") return value === null;
@@ -28,8 +28,8 @@ export function isMap(value: unknown): value is Values {
 }
 
 /** Returns the object under `key` in the body. Updates use a different message if it is missing. */
-export function partOf(body: unknown, key: string, isChange = false): Values {
-  if (!isMap(body)) throw malformed(PHRASES[400]);
+export function unwrapBody(body: unknown, key: string, isChange = false): Values {
+  if (!isMap(body)) throw malformed(STATUS_MESSAGES[400]);
   const part = body[key];
   if (part === undefined) {
     throw malformed(
@@ -46,7 +46,7 @@ export function partOf(body: unknown, key: string, isChange = false): Values {
  * Returns the body's only action or operation and its parameters. `end` is the full stop that Senlin appends to errors
  * on node routes.
  */
-export function onlyOne(
+export function singleEntry(
   body: unknown,
   what: "action" | "operation",
   end: "" | "." = "",
@@ -58,7 +58,7 @@ export function onlyOne(
 }
 
 /** Checks fields against the schema and drops null values. Throws for unknown fields. */
-export function formed(given: Values, form: Form): Values {
+export function validateFields(given: Values, form: BodySchema): Values {
   const missing = Object.keys(form).find((name) => form[name]?.includes("!") && given[name] === undefined);
   if (missing !== undefined) throw malformed(`${repr(missing)} is a required property`);
   for (const [name, value] of Object.entries(given)) {
@@ -75,7 +75,7 @@ export function formed(given: Values, form: Form): Values {
 const NAME = /^[\w.~\u4e00-\u9fa5-]*$/;
 const NAME_CHARS_MAX = 255;
 
-export function nameIn(given: Values): string | undefined {
+export function nameField(given: Values): string | undefined {
   const name = given["name"];
   if (name === undefined) return undefined;
   const text = str(name);
@@ -90,29 +90,29 @@ export function nameIn(given: Values): string | undefined {
 }
 
 /** Also accepts numeric strings, which CLI clients send. */
-function wholeIn(value: unknown, field: string): number {
+function parseInteger(value: unknown, field: string): number {
   const text = str(value).trim();
   if (!/^[+-]?\d{1,15}$/.test(text))
     throw malformed(`The value for ${field} must be an integer: ${repr(value)}.`);
   return Number(text);
 }
 
-export function countIn(given: Values, field: string): number | undefined {
+export function countField(given: Values, field: string): number | undefined {
   const value = given[field];
   if (value === undefined) return undefined;
-  const number = wholeIn(value, field);
+  const number = parseInteger(value, field);
   if (number < 0) throw malformed(`Value must be >= 0 for field '${field}'.`);
   return number;
 }
 
-export function sizeIn(
+export function sizeField(
   given: Values,
   field: string,
   { min, max }: { readonly min: number; readonly max: number },
 ): number | undefined {
   const value = given[field];
   if (value === undefined) return undefined;
-  const number = wholeIn(value, field);
+  const number = parseInteger(value, field);
   const rule = `The value for the ${field} field must be`;
   if (number < min) throw malformed(`${rule} greater than or equal to ${min}.`);
   if (number > max) throw malformed(`${rule} less than or equal to ${max}.`);
@@ -122,7 +122,7 @@ export function sizeIn(
 const TRUE = ["1", "on", "t", "true", "y", "yes"];
 const FALSE = ["0", "f", "false", "n", "no", "off"];
 
-export function flagIn(given: Values, field: string): boolean | undefined {
+export function booleanField(given: Values, field: string): boolean | undefined {
   const value = given[field];
   if (value === undefined || typeof value === "boolean") return value;
   const word = str(value).trim().toLowerCase();
@@ -133,7 +133,7 @@ export function flagIn(given: Values, field: string): boolean | undefined {
 }
 
 /** Reads an object, which may be JSON-encoded in a string. */
-export function mapIn(given: Values, field: string): Values | undefined {
+export function mapField(given: Values, field: string): Values | undefined {
   const value = given[field];
   if (value === undefined || isMap(value)) return value;
   try {
@@ -145,12 +145,12 @@ export function mapIn(given: Values, field: string): Values | undefined {
   throw malformed(`The value (${str(value)}) is not a valid JSON.`);
 }
 
-export function textIn(given: Values, field: string): string | undefined {
+export function stringField(given: Values, field: string): string | undefined {
   const value = given[field];
   return value === undefined ? undefined : str(value);
 }
 
-export function choiceIn<T extends string>(
+export function enumField<T extends string>(
   given: Values,
   field: string,
   choices: readonly T[],

@@ -2,9 +2,9 @@ import type { FastifyPluginAsync, FastifyRequest } from "fastify";
 
 import { versionText } from "#agent/api/openstack/microversions.ts";
 
-import { ownBase } from "./begin.ts";
+import { senlinBaseUrl } from "./begin.ts";
 import type { SenlinDeps } from "./deps.ts";
-import { LOOK } from "./gates.ts";
+import { DISCOVERY } from "./gates.ts";
 import { CLUSTERING } from "./service.ts";
 
 const MULTIPLE_CHOICES = 300;
@@ -14,7 +14,7 @@ export const versionRoutes: FastifyPluginAsync<Pick<SenlinDeps, "queries">> = as
   const document = (request: FastifyRequest) => ({
     id: versionText(CLUSTERING.min),
     links: [
-      { href: ownBase(request, queries.agent), rel: "self" },
+      { href: senlinBaseUrl(request, queries.agent), rel: "self" },
       { href: "https://docs.openstack.org/api-ref/clustering", rel: "help" },
     ],
     max_version: versionText(CLUSTERING.max),
@@ -24,9 +24,9 @@ export const versionRoutes: FastifyPluginAsync<Pick<SenlinDeps, "queries">> = as
     updated: "2016-01-18T00:00:00Z",
   });
   for (const path of ["/clustering", "/clustering/versions", "/versions"]) {
-    app.get(path, { config: LOOK }, async (request, reply) =>
+    app.get(path, { config: DISCOVERY }, async (request, reply) =>
       reply.code(MULTIPLE_CHOICES).send({ versions: [document(request)] }),
     );
   }
-  app.get("/clustering/v1", { config: LOOK }, async (request) => ({ version: document(request) }));
+  app.get("/clustering/v1", { config: DISCOVERY }, async (request) => ({ version: document(request) }));
 };

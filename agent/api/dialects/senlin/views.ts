@@ -1,7 +1,7 @@
 import { str } from "#agent/api/openstack/python.ts";
 import { type EpochMs, isoSeconds } from "#shared/lib/time.ts";
 import { priorityOf } from "#shared/elastic/acting.ts";
-import { takesRequests } from "#shared/elastic/backends.ts";
+import { acceptsRequests } from "#shared/elastic/backends.ts";
 import { nodesOfCluster } from "#shared/registry/queries/elastic.ts";
 import type { Binding, ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
@@ -102,7 +102,7 @@ function toNodeData({ elasticClusters }: State, node: ElasticNode): object {
   const cluster = node.cluster === null ? undefined : elasticClusters.get(node.cluster);
   const isBalanced = cluster?.policies.some(({ enabled, address }) => enabled && address !== undefined);
   return {
-    ...(cluster !== undefined && isBalanced && takesRequests(cluster, node)
+    ...(cluster !== undefined && isBalanced && acceptsRequests(cluster, node)
       ? { lb_member: node.instance }
       : {}),
     ...(node.region === null && node.zone === null ? {} : { placement: placementOf(node) }),
@@ -114,8 +114,12 @@ function placementOf({ region, zone }: ElasticNode): object {
 }
 
 /** `includesTainted`: whether the requested microversion has the `tainted` field. */
-export function toNode(state: State, node: ElasticNode, { isTold }: { readonly isTold: boolean }) {
-  const isThere = state.instances.has(node.instance);
+export function toNode(
+  state: State,
+  node: ElasticNode,
+  { includesTainted }: { readonly includesTainted: boolean },
+) {
+  const hasInstance = state.instances.has(node.instance);
   return {
     cluster_id: node.cluster ?? "",
     created_at: timeOf(node.createdAt),
@@ -127,21 +131,21 @@ export function toNode(state: State, node: ElasticNode, { isTold }: { readonly i
     init_at: timeOf(node.initAt),
     metadata: node.metadata,
     name: node.name,
-    physical_id: isThere && node.createdAt !== null ? node.instance : null,
+    physical_id: hasInstance && node.createdAt !== null ? node.instance : null,
     profile_id: node.profile,
     profile_name: state.profiles.get(node.profile)?.name ?? null,
     project: projectOf(state),
     role: node.role,
     status: node.status.toUpperCase(),
     status_reason: node.reason,
-    ...(isTold ? { tainted: node.tainted } : {}),
+    ...(includesTainted ? { tainted: node.tainted } : {}),
     updated_at: timeOf(node.updatedAt),
     user: node.by,
   };
 }
 
 /** Field overrides that make a create response show the resource as still initializing. */
-export const UNTOUCHED = {
+export const INITIAL_STATE = {
   created_at: null,
   status: "INIT",
   status_reason: "Initializing",

@@ -4,21 +4,21 @@ import {
   AnyObject,
   each,
   Flag,
-  gives,
+  returns,
   object,
   orNull,
   Text,
   Texts,
-  told,
-  Whole,
-  type Description,
+  described,
+  Integer,
+  type ApiDescription,
 } from "#agent/api/openapi/description.ts";
 
 const State = Type.Enum(["up", "down"]);
 const Status = Type.Enum(["enabled", "disabled"]);
-const Time = told(Text, "UTC without a zone; empty for never.");
+const Time = described(Text, "UTC without a zone; empty for never.");
 const SUMMARY = { ...each("name binary", Text), state: State, status: Status };
-const REPLICATION = { replication_status: told(orNull(Text), "Since 3.26.") };
+const REPLICATION = { replication_status: described(orNull(Text), "Since 3.26.") };
 const BACKEND = { ...REPLICATION, frozen: Flag, active_backend_id: orNull(Text) };
 
 const ClusterSummary = object(SUMMARY, REPLICATION);
@@ -26,7 +26,7 @@ const ChangedCluster = object({ ...SUMMARY, disabled_reason: orNull(Text) }, REP
 const Cluster = object(
   {
     ...SUMMARY,
-    ...each("num_hosts num_down_hosts", Whole),
+    ...each("num_hosts num_down_hosts", Integer),
     ...each("last_heartbeat created_at updated_at", Time),
     disabled_reason: orNull(Text),
   },
@@ -65,10 +65,10 @@ const Token = object(
   { catalog: Catalog },
 );
 const Project = object({ ...each("id name domain_id", Text), enabled: Flag });
-const PROJECTS = gives(object({ projects: Type.Array(Project), links: AnyObject }));
+const PROJECTS = returns(object({ projects: Type.Array(Project), links: AnyObject }));
 const TOKEN = { body: object({ token: Token }), headers: { "X-Subject-Token": "The token." } };
 const SUBJECT = {
-  headers: { "X-Subject-Token": told(Text, "The token that is meant.") },
+  headers: { "X-Subject-Token": described(Text, "The token that is meant.") },
   needs: ["X-Subject-Token"],
 };
 
@@ -76,29 +76,29 @@ const FILTERS = {
   query: {
     ...each("name binary", Text),
     ...each("is_up disabled", Flag),
-    ...each("num_hosts num_down_hosts", Whole),
-    ...each("replication_status active_backend_id", told(Text, "Since 3.26.")),
-    frozen: told(Flag, "Since 3.26."),
+    ...each("num_hosts num_down_hosts", Integer),
+    ...each("replication_status active_backend_id", described(Text, "Since 3.26.")),
+    frozen: described(Flag, "Since 3.26."),
   },
 };
-const CHANGED = gives(object({ cluster: ChangedCluster }));
+const CHANGED = returns(object({ cluster: ChangedCluster }));
 
 /** Routes that only return an explanatory error. */
-const REFUSES = /\/(?:clusters\/:name|os-services\/:action)$/;
+const STUB_ROUTES = /\/(?:clusters\/:name|os-services\/:action)$/;
 
-export const CINDER: Description = {
+export const CINDER: ApiDescription = {
   title: "muster's Cinder clusters API",
   about: `Clusters of services, as clients of OpenStack's volume service expect. A service is a program that a host watches.
 
 Send \`OpenStack-API-Version: volume 3.7\` or later, up to 3.70: earlier versions have no clusters and answer 404. The paths are also served below \`/volume\`, and without a project.`,
   base: "",
   pathOf: (method, url) => {
-    if (method === "PUT" && REFUSES.test(url)) return null;
+    if (method === "PUT" && STUB_ROUTES.test(url)) return null;
     return url.replace(/^\/volume\/v3/, "/v3").replace(/^\/v3\/(clusters|os-services)/, "/v3/:project/$1");
   },
   headers: { "OpenStack-API-Version": Type.String({ description: "Such as `volume 3.70`. Default: 3.0." }) },
-  error: told(
-    Type.Record(Text, object({ code: Whole, message: Text })),
+  error: described(
+    Type.Record(Text, object({ code: Integer, message: Text })),
     "Has one key, such as `badRequest` or `itemNotFound`; `error` in the Identity API.",
   ),
   named: { ClusterSummary, ChangedCluster, Cluster, Service, Version, Token, Project },
@@ -114,28 +114,36 @@ Send \`OpenStack-API-Version: volume 3.7\` or later, up to 3.70: earlier version
         "GET /v3/:project/clusters": [
           "listClusters",
           "List clusters",
-          gives(object({ clusters: Type.Array(ClusterSummary) }), FILTERS),
+          returns(object({ clusters: Type.Array(ClusterSummary) }), FILTERS),
         ],
         "GET /v3/:project/clusters/detail": [
           "listClusterDetails",
           "List clusters in full",
-          gives(object({ clusters: Type.Array(Cluster) }), FILTERS),
+          returns(object({ clusters: Type.Array(Cluster) }), FILTERS),
         ],
-        "GET /v3/:project/clusters/:name": ["getCluster", "One cluster", gives(object({ cluster: Cluster }))],
+        "GET /v3/:project/clusters/:name": [
+          "getCluster",
+          "One cluster",
+          returns(object({ cluster: Cluster })),
+        ],
         "PUT /v3/:project/clusters/disable": ["disableCluster", "Take a cluster out of use", CHANGED],
         "PUT /v3/:project/clusters/enable": ["enableCluster", "Put it back into use", CHANGED],
         "GET /v3/:project/os-services": [
           "listServices",
           "List services",
-          gives(object({ services: Type.Array(Service) }), { query: each("host binary", Text) }),
+          returns(object({ services: Type.Array(Service) }), { query: each("host binary", Text) }),
         ],
       },
     },
     Versions: {
       about: "What clients look for before they log in.",
       operations: {
-        "GET /volume": ["listVersions", "The versions of this API", { answers: { 300: { body: Versions } } }],
-        "GET /v3": ["getVersion", "The range of microversions", gives(Versions)],
+        "GET /volume": [
+          "listVersions",
+          "The versions of this API",
+          { responses: { 300: { body: Versions } } },
+        ],
+        "GET /v3": ["getVersion", "The range of microversions", returns(Versions)],
       },
     },
     Identity: {
@@ -145,18 +153,18 @@ Send \`OpenStack-API-Version: volume 3.7\` or later, up to 3.70: earlier version
         "POST /v3/auth/tokens": [
           "createToken",
           "Log in with a password or a token",
-          { answers: { 201: TOKEN } },
+          { responses: { 201: TOKEN } },
         ],
-        "GET /v3/auth/tokens": ["getToken", "Look at a token", { ...SUBJECT, answers: { 200: TOKEN } }],
-        "DELETE /v3/auth/tokens": ["revokeToken", "Revoke a token", { ...SUBJECT, answers: { 204: {} } }],
+        "GET /v3/auth/tokens": ["getToken", "Look at a token", { ...SUBJECT, responses: { 200: TOKEN } }],
+        "DELETE /v3/auth/tokens": ["revokeToken", "Revoke a token", { ...SUBJECT, responses: { 204: {} } }],
         "GET /v3/auth/catalog": [
           "getCatalog",
           "Where the services are",
-          gives(object({ catalog: Catalog, links: AnyObject })),
+          returns(object({ catalog: Catalog, links: AnyObject })),
         ],
         "GET /v3/auth/projects": ["listOwnProjects", "The caller's projects", PROJECTS],
         "GET /v3/projects": ["listProjects", "List projects, of which there is one", PROJECTS],
-        "GET /v3/projects/default": ["getProject", "The one project", gives(object({ project: Project }))],
+        "GET /v3/projects/default": ["getProject", "The one project", returns(object({ project: Project }))],
         "GET /v3/users/:user/projects": ["listUserProjects", "A user's projects", PROJECTS],
       },
     },

@@ -1,7 +1,7 @@
 import { Type, type TSchema } from "typebox";
 
 import type { Opcode } from "#agent/api/dialects/ganeti/opcode.ts";
-import { CLUSTER_ONLY_THERE, OPCODES, type OpcodeName } from "#agent/api/dialects/ganeti/opcodes.ts";
+import { GANETI_ONLY_CLUSTER_PARAMS, OPCODES, type OpcodeName } from "#agent/api/dialects/ganeti/opcodes.ts";
 import {
   AnyObject,
   each,
@@ -10,45 +10,45 @@ import {
   orNull,
   Text,
   Texts,
-  told,
-  Whole,
+  described,
+  Integer,
   type Fields,
 } from "#agent/api/openapi/description.ts";
 
 /** Parameters that every opcode accepts. */
-const OF_EVERY_JOB = {
-  depends: told(
-    Type.Array(Type.Tuple([Whole, Texts])),
+const COMMON_PARAMS = {
+  depends: described(
+    Type.Array(Type.Tuple([Integer, Texts])),
     "Jobs to wait for, each with the statuses that it must end in.",
   ),
-  priority: told(Type.Integer({ minimum: -20, maximum: 19 }), "The lower, the earlier."),
+  priority: described(Type.Integer({ minimum: -20, maximum: 19 }), "The lower, the earlier."),
   comment: Type.String({ maxLength: 1024 }),
   debug_level: Type.Integer({ minimum: 0 }),
 };
 
-const Size = told(Type.Union([Whole, Text]), "MiB, or a text such as `2G`.");
+const Size = described(Type.Union([Integer, Text]), "MiB, or a text such as `2G`.");
 
 /** Detailed schemas for parameters that opcodes accept as any object and validate later. */
-const INNER: Fields = {
+const NESTED_SCHEMAS: Fields = {
   beparams: object(
     {},
-    { ...each("memory minmem maxmem", Size), ...each("vcpus spindle_use", Whole), auto_balance: Flag },
+    { ...each("memory minmem maxmem", Size), ...each("vcpus spindle_use", Integer), auto_balance: Flag },
   ),
 };
-const OF_NEW_INSTANCES: Fields = {
+const CREATE_SCHEMAS: Fields = {
   disks: Type.Array(object({}, { size: Size, name: Text })),
   nics: Type.Array(
     object(
       {},
       {
         ...each("network name mac mode link vlan", Text),
-        ip: told(Text, "An address, or `pool` for a free one of `network`."),
+        ip: described(Text, "An address, or `pool` for a free one of `network`."),
       },
     ),
   ),
 };
 
-const MEANINGS: Readonly<Record<string, string>> = {
+const FIELD_DESCRIPTIONS: Readonly<Record<string, string>> = {
   os_type: "One of `GET /2/os`.",
   hypervisor: "`chroot` for a program, `kvm` for a virtual machine, `lxc` for a container.",
   disk_template: "Here `diskless`, `file`, `sharedfile` or `drbd`.",
@@ -69,21 +69,21 @@ const MEANINGS: Readonly<Record<string, string>> = {
 /** Derives an opcode's body schema from its validation table, omitting the `fixed` URL parameters. */
 export function parametersOf(name: OpcodeName, fixed: readonly string[] = [], more: Fields = {}): TSchema {
   const { takes, needs = [], renamed = {} }: Opcode = OPCODES[name];
-  const inner = { ...INNER, ...(name === "OP_INSTANCE_CREATE" && OF_NEW_INSTANCES), ...more };
+  const inner = { ...NESTED_SCHEMAS, ...(name === "OP_INSTANCE_CREATE" && CREATE_SCHEMAS), ...more };
   const isForeign = (key: string): boolean =>
-    name === "OP_CLUSTER_SET_PARAMS" && CLUSTER_ONLY_THERE.includes(key);
+    name === "OP_CLUSTER_SET_PARAMS" && GANETI_ONLY_CLUSTER_PARAMS.includes(key);
   const fields: Record<string, TSchema> = {};
   for (const [key, checked] of Object.entries(takes)) {
     if (fixed.includes(key) || isForeign(key)) continue;
     const schema = inner[key] ?? checked;
-    fields[key] = key in MEANINGS ? told(schema, MEANINGS[key] ?? "") : schema;
+    fields[key] = key in FIELD_DESCRIPTIONS ? described(schema, FIELD_DESCRIPTIONS[key] ?? "") : schema;
   }
   for (const [other, key] of Object.entries(renamed)) {
     const instead = needs.includes(key) ? " One of the two is required." : "";
-    fields[other] = told(fields[key] ?? AnyObject, `Another name of \`${key}\`.${instead}`);
+    fields[other] = described(fields[key] ?? AnyObject, `Another name of \`${key}\`.${instead}`);
   }
   const required = needs.filter((key) => !fixed.includes(key) && !Object.values(renamed).includes(key));
-  return { ...object({}, { ...fields, ...more, ...OF_EVERY_JOB }), required };
+  return { ...object({}, { ...fields, ...more, ...COMMON_PARAMS }), required };
 }
 
 /** Returns an opcode's body schema; the body is optional unless it has a required parameter. */

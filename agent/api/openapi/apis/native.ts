@@ -1,6 +1,6 @@
 import { Type } from "typebox";
 
-import { AnyObject, object, Text, told, type Description } from "#agent/api/openapi/description.ts";
+import { AnyObject, object, Text, described, type ApiDescription } from "#agent/api/openapi/description.ts";
 import * as audit from "#shared/contract/audit.ts";
 import * as authority from "#shared/contract/authority.ts";
 import * as dashboard from "#shared/contract/dashboard.ts";
@@ -19,10 +19,10 @@ const JOB = "The answer names a job: read `GET /muster/v1/jobs/{id}` until it ha
 const GROUP = { steps: { name: "Name or uuid of a node group." } };
 const USER = { steps: { name: "Name of a user." } };
 const SERVICE = { steps: { name: "Name of a service of this host." } };
-const DONE = { answers: { 204: {} } };
-const force = (what: string) => ({ query: { force: told(Type.Boolean(), what) } });
+const DONE = { responses: { 204: {} } };
+const force = (what: string) => ({ query: { force: described(Type.Boolean(), what) } });
 
-export const NATIVE: Description = {
+export const NATIVE: ApiDescription = {
   title: "muster's native API",
   about: `muster's own API: hosts, databases, services, jobs and backups. Instances are made through the Ganeti API, users through the Redis Enterprise API.
 
@@ -62,10 +62,10 @@ In a refusal, \`error.code\` is a stable name such as \`member_not_found\` or \`
           "Whether to send requests to this agent",
           {
             query: {
-              writes: told(Type.Boolean(), "Ready only while writes can succeed."),
-              max_age: told(Text, "Ready only while its copy is no older than this, such as `10s`."),
+              writes: described(Type.Boolean(), "Ready only while writes can succeed."),
+              max_age: described(Text, "Ready only while its copy is no older than this, such as `10s`."),
             },
-            answers: { 503: { means: "Not ready; `reason` says why.", body: native.Health } },
+            responses: { 503: { means: "Not ready; `reason` says why.", body: native.Health } },
           },
         ],
         "GET /status": [
@@ -80,7 +80,7 @@ In a refusal, \`error.code\` is a stable name such as \`member_not_found\` or \`
         "GET /metrics": [
           "getMetrics",
           "Metrics for Prometheus",
-          { answers: { 200: { media: "text/plain", body: Text } } },
+          { responses: { 200: { media: "text/plain", body: Text } } },
         ],
         "GET /events": [
           "streamEvents",
@@ -91,8 +91,8 @@ In a refusal, \`error.code\` is a stable name such as \`member_not_found\` or \`
 - \`start\` \`{index}\`: changes after this index follow.
 - \`changes\` \`{index, at_ms, changes: [{topic, op, id}]}\`: what one entry of the log changed; \`op\` is \`set\` or \`delete\`.
 - \`reset\` \`{index}\`: earlier changes cannot be told. Read everything anew with this \`min_index\`.`,
-            query: { from: told(Text, "An index or the id of an event. Default: now.") },
-            answers: { 200: { media: "text/event-stream", body: Text } },
+            query: { from: described(Text, "An index or the id of an event. Default: now.") },
+            responses: { 200: { media: "text/event-stream", body: Text } },
           },
         ],
         "GET /backup": [
@@ -100,7 +100,7 @@ In a refusal, \`error.code\` is a stable name such as \`member_not_found\` or \`
           "Download a backup of the registry",
           {
             about: "It holds password verifiers: keep it secret.",
-            answers: {
+            responses: {
               200: {
                 media: "application/octet-stream",
                 body: Type.String({ format: "binary" }),
@@ -115,7 +115,7 @@ In a refusal, \`error.code\` is a stable name such as \`member_not_found\` or \`
         "GET /openapi": [
           "getApiPage",
           "This API's page for people",
-          { answers: { 200: { media: "text/html", body: Text } } },
+          { responses: { 200: { media: "text/html", body: Text } } },
         ],
         "GET /openapi/:api": [
           "getApiDocument",
@@ -124,7 +124,7 @@ In a refusal, \`error.code\` is a stable name such as \`member_not_found\` or \`
             steps: {
               api: "`native.json`, `redis.json`, `orchestrator.json`, `ganeti.json`, `senlin.json` or `cinder.json`. Without `.json` the answer is a page of HTML.",
             },
-            answers: { 200: { body: AnyObject } },
+            responses: { 200: { body: AnyObject } },
           },
         ],
       },
@@ -288,7 +288,7 @@ In a refusal, \`error.code\` is a stable name such as \`member_not_found\` or \`
           "Delete a database",
           {
             about: JOB,
-            query: { backup: told(Type.Boolean(), "Whether to back it up first. Default: true.") },
+            query: { backup: described(Type.Boolean(), "Whether to back it up first. Default: true.") },
           },
         ],
         "POST /databases/sets/:set/scale": ["scaleDatabase", "Change the number of copies", { about: JOB }],
@@ -337,10 +337,13 @@ In a refusal, \`error.code\` is a stable name such as \`member_not_found\` or \`
             body: object(
               {},
               {
-                binary: told(Text, "What the service is."),
-                cluster: told(Text, "The cluster that it belongs to."),
+                binary: described(Text, "What the service is."),
+                cluster: described(Text, "The cluster that it belongs to."),
                 backend: Text,
-                check: told(AnyObject, 'How it is looked at, such as `{"http": "http://127.0.0.1/health"}`.'),
+                check: described(
+                  AnyObject,
+                  'How it is looked at, such as `{"http": "http://127.0.0.1/health"}`.',
+                ),
                 interval_s: Type.Number(),
               },
             ),
@@ -360,12 +363,12 @@ In a refusal, \`error.code\` is a stable name such as \`member_not_found\` or \`
         "GET /dashboard": [
           "getDashboard",
           "The dashboard's page, which browsers also get for `/`",
-          { answers: { 200: { media: "text/html", body: Text } } },
+          { responses: { 200: { media: "text/html", body: Text } } },
         ],
         "GET /dashboard/:file": [
           "getDashboardFile",
           "A script, style sheet or icon of that page",
-          { steps: { file: "As the page names it." }, answers: { 200: { media: "*/*", body: Text } } },
+          { steps: { file: "As the page names it." }, responses: { 200: { media: "*/*", body: Text } } },
         ],
         "POST /session": [
           "logIn",
@@ -392,7 +395,7 @@ In a refusal, \`error.code\` is a stable name such as \`member_not_found\` or \`
 - \`beat\` \`{}\`: every five seconds.
 
 A patch is \`{is}\`, the new value; \`{at}\`, pairs of an object's key and its patch; or \`{from, to, at, add}\`: that slice of a list or text, with \`at\` by index, and \`add\` after it. The stream ends with its login, and when the user's role changes.`,
-            answers: { 200: { media: "text/event-stream", body: Text } },
+            responses: { 200: { media: "text/event-stream", body: Text } },
           },
         ],
         "PUT /live/:id": [

@@ -4,51 +4,54 @@ import {
   AnyObject,
   each,
   Flag,
-  gives,
+  returns,
   object,
   orNull,
   Text,
   Texts,
-  told,
-  Whole,
-  type Description,
-  type Details,
+  described,
+  Integer,
+  type ApiDescription,
+  type OperationDetails,
 } from "#agent/api/openapi/description.ts";
 import {
   DetectedNodes,
   NewReplicaSet,
   NewZone,
   SetBackup,
-  SetPromise,
-  RolledBack,
-  Spared,
+  DurabilityStatus,
+  RollbackResponse,
+  UnchangedDatabases,
   VersionDiff,
   VersionNumber,
-  Warned,
+  WarningsResponse,
   ZoneList,
   ZoneWeights,
 } from "#shared/contract/orchestrator.ts";
 
 const byUuid = (schema: TSchema): TSchema => Type.Record(Text, schema);
 
-const NODE = { ...each("hostname name uri", Text), ...each("zone_id zone", Whole) };
-const LOGINS = each("user repl_user", told(Text, "`login:password`; only administrators see the password."));
-const CONDITION = {
-  status: told(orNull(Type.Literal("online")), "Null: it cannot be reached."),
+const NODE = { ...each("hostname name uri", Text), ...each("zone_id zone", Integer) };
+const LOGINS = each(
+  "user repl_user",
+  described(Text, "`login:password`; only administrators see the password."),
+);
+const HEALTH = {
+  status: described(orNull(Type.Literal("online")), "Null: it cannot be reached."),
   total_rps: orNull(Type.Number()),
 };
-const FOLLOWED = {
-  applied_version: told(orNull(Whole), "The version of the configuration that it follows."),
-  error: told(orNull(Text), "Why it does not follow the newest one."),
+const CONFIG_PROGRESS = {
+  applied_version: described(orNull(Integer), "The version of the configuration that it follows."),
+  error: described(orNull(Text), "Why it does not follow the newest one."),
   warning: Text,
-  copies: told(
+  copies: described(
     Type.Array(object({ ...each("path reason", Text), ...each("at_ms bytes", Type.Number()) })),
     "Data that it had before it was made anew.",
   ),
 };
-const STATUS = { uuid: Text, ...NODE, ...CONDITION };
+const STATUS = { uuid: Text, ...NODE, ...HEALTH };
 
-const Node = object({ ...NODE, cfg: AnyObject }, { ...LOGINS, ...FOLLOWED });
+const Node = object({ ...NODE, cfg: AnyObject }, { ...LOGINS, ...CONFIG_PROGRESS });
 const Replica = object({ ...NODE, ...each("master off", Flag) }, LOGINS);
 const Replication = object({
   status: Text,
@@ -60,23 +63,23 @@ const Storage = object(
     ...STATUS,
     replicaset_uuid: Text,
     replicas: Type.Array(
-      object({ ...STATUS, replication_info: orNull(Replication) }, { ...LOGINS, ...FOLLOWED }),
+      object({ ...STATUS, replication_info: orNull(Replication) }, { ...LOGINS, ...CONFIG_PROGRESS }),
     ),
   },
-  { ...LOGINS, ...FOLLOWED, replicaset_name: Text, promise: SetPromise, backup: SetBackup },
+  { ...LOGINS, ...CONFIG_PROGRESS, replicaset_name: Text, promise: DurabilityStatus, backup: SetBackup },
 );
-const Router = object(STATUS, { ...LOGINS, ...FOLLOWED });
+const Router = object(STATUS, { ...LOGINS, ...CONFIG_PROGRESS });
 const Configuration = object(
   {
-    ...each("version created_at_ms", Whole),
+    ...each("version created_at_ms", Integer),
     zones: ZoneList,
     weights: ZoneWeights,
     nodes: byUuid(Node),
     replicasets: byUuid(byUuid(Replica)),
     routers: Texts,
-    bucket_count: orNull(Whole),
+    bucket_count: orNull(Integer),
   },
-  { restores: told(Whole, "The version that it brought back.") },
+  { restores: described(Integer, "The version that it brought back.") },
 );
 const Shard = object({
   weight: Type.Number(),
@@ -84,7 +87,7 @@ const Shard = object({
 });
 const Sharding = object(
   {},
-  { bucket_count: Whole, weights: ZoneWeights, zone: Text, sharding: byUuid(Shard) },
+  { bucket_count: Integer, weights: ZoneWeights, zone: Text, sharding: byUuid(Shard) },
 );
 
 const SPARING = {
@@ -92,8 +95,8 @@ const SPARING = {
 };
 
 /** Wraps a response schema in the success envelope. */
-const data = (schema: TSchema, more: Details = {}): Details =>
-  gives(
+const data = (schema: TSchema, more: OperationDetails = {}): OperationDetails =>
+  returns(
     object({
       error: object({ code: Type.Literal(0), message: Type.Literal("ok") }),
       data: schema,
@@ -101,15 +104,15 @@ const data = (schema: TSchema, more: Details = {}): Details =>
     }),
     more,
   );
-const withLogins = (schema: TSchema, more: Details = {}): Details =>
+const withLogins = (schema: TSchema, more: OperationDetails = {}): OperationDetails =>
   data(schema, {
     ...more,
-    query: { logins: told(Type.Literal("masked"), "Hides passwords from administrators, too.") },
+    query: { logins: described(Type.Literal("masked"), "Hides passwords from administrators, too.") },
   });
 const DONE = data(object({}));
 const NODE_NAMED = "The node is named by `instance_uuid`, or by `hostname_name` as `HOSTNAME:INSTANCE_NAME`.";
 
-export const ORCHESTRATOR: Description = {
+export const ORCHESTRATOR: ApiDescription = {
   title: "muster's orchestrator API",
   about: `Zones, nodes, routers and replica sets, as clients of the Tarantool orchestrator expect. A node is one database on a host.
 
@@ -117,9 +120,9 @@ Changes are staged: databases follow them once \`POST /api/v1/version\` has appl
   base: "/api/v1",
   error: object({
     error: object({
-      code: told(Whole, "A stable number."),
-      message: told(Text, "A stable name, such as `zone_not_found`."),
-      details: told(Text, "For people."),
+      code: described(Integer, "A stable number."),
+      message: described(Text, "A stable name, such as `zone_not_found`."),
+      details: described(Text, "For people."),
     }),
     data: object({}),
     status: Type.Literal(false),
@@ -144,7 +147,7 @@ Changes are staged: databases follow them once \`POST /api/v1/version\` has appl
         "POST /zones/weights": [
           "setWeights",
           "Replace all distances",
-          data(Warned, { body: object({ weights: ZoneWeights }) }),
+          data(WarningsResponse, { body: object({ weights: ZoneWeights }) }),
         ],
       },
     },
@@ -159,7 +162,7 @@ Changes are staged: databases follow them once \`POST /api/v1/version\` has appl
         "GET /registry/nodes/status": [
           "listNodeStatuses",
           "How all nodes are, by uuid",
-          data(byUuid(object(CONDITION, FOLLOWED))),
+          data(byUuid(object(HEALTH, CONFIG_PROGRESS))),
         ],
         "GET /registry/node": ["listNodes", "Registered nodes, by uuid", withLogins(byUuid(Node))],
         "POST /registry/node": ["registerNode", "Register a detected node", DONE],
@@ -217,7 +220,7 @@ Changes are staged: databases follow them once \`POST /api/v1/version\` has appl
         "POST /version/:version/rollback": [
           "rollBack",
           "Apply an earlier version as a new one",
-          data(RolledBack, SPARING),
+          data(RollbackResponse, SPARING),
         ],
         "GET /sharding/cfg": [
           "getSharding",
@@ -238,9 +241,13 @@ Changes are staged: databases follow them once \`POST /api/v1/version\` has appl
         "POST /clean/cfg": [
           "cleanConfiguration",
           "Forget replica sets, routers and sharding",
-          data(Spared, SPARING),
+          data(UnchangedDatabases, SPARING),
         ],
-        "POST /clean/all": ["cleanAll", "Forget the registered nodes, too", data(Spared, SPARING)],
+        "POST /clean/all": [
+          "cleanAll",
+          "Forget the registered nodes, too",
+          data(UnchangedDatabases, SPARING),
+        ],
       },
     },
   },

@@ -12,35 +12,41 @@ import { BootstrapBody } from "#agent/api/dialects/redis/schemas.ts";
 import { UserView } from "#agent/api/dialects/redis/users.ts";
 import {
   AnyObject,
-  gives,
+  returns,
   object,
   Text,
-  told,
-  type Description,
-  type Details,
+  described,
+  type ApiDescription,
+  type OperationDetails,
 } from "#agent/api/openapi/description.ts";
 import { RecoveryOutline } from "#shared/contract/bootstrap.ts";
 
-const Refusal = object(
+const ErrorBody = object(
   {
-    error_code: told(Text, "A stable name, such as `config_error`, `node_not_found` or `quorum_lost`."),
-    description: told(Text, "For people."),
+    error_code: described(Text, "A stable name, such as `config_error`, `node_not_found` or `quorum_lost`."),
+    description: described(Text, "For people."),
   },
-  { error_details: told(AnyObject, "`message`, and `field` and `rule` where a field is at fault.") },
+  { error_details: described(AnyObject, "`message`, and `field` and `rule` where a field is at fault.") },
 );
 
-const EMPTY: Details = { answers: { 200: {} } };
-const started = (needs: string): Details => ({
+const EMPTY: OperationDetails = { responses: { 200: {} } };
+const started = (needs: string): OperationDetails => ({
   about: `${needs} The work continues in the background: read \`GET /v1/bootstrap\` until the state is \`completed\` or \`error\`.`,
-  answers: { 200: { means: "Started; no body." } },
+  responses: { 200: { means: "Started; no body." } },
 });
-const WOULD_FAIL = { 406: { means: "It would fail.", body: Refusal } };
-const REHEARSED: Details = { answers: { 200: { means: "It would work; no body." }, ...WOULD_FAIL } };
-const FIELDS: Details = { query: { fields: told(Text, "Only these fields, with commas between them.") } };
-const METRICS: Details = { query: { metrics: told(Text, "Only these figures, with commas between them.") } };
+const WOULD_FAIL = { 406: { means: "It would fail.", body: ErrorBody } };
+const VALIDATED: OperationDetails = {
+  responses: { 200: { means: "It would work; no body." }, ...WOULD_FAIL },
+};
+const FIELDS: OperationDetails = {
+  query: { fields: described(Text, "Only these fields, with commas between them.") },
+};
+const METRICS: OperationDetails = {
+  query: { metrics: described(Text, "Only these figures, with commas between them.") },
+};
 const DRY = "With `dry_run` it is only checked.";
 
-export const REDIS: Description = {
+export const REDIS: ApiDescription = {
   title: "muster's Redis Enterprise API",
   about: `Creates, joins and recovers a cluster, and manages its nodes, users and Redis databases, as clients of Redis Enterprise expect. A node is a host.
 
@@ -50,7 +56,7 @@ A request that is well-formed and cannot be done is refused with 406. In a body,
     url === "/v1/users/password" && method !== "PUT"
       ? null
       : url.replace(/^(\/v1)?\/boot?strap/, "/v1/bootstrap"),
-  error: Refusal,
+  error: ErrorBody,
   named: {
     Action: ActionView,
     Database: BdbView,
@@ -101,13 +107,13 @@ A request that is well-formed and cannot be done is refused with 406. In a body,
         "POST /bootstrap/validate/create_cluster": [
           "validateCreate",
           "Rehearse creating a cluster",
-          REHEARSED,
+          VALIDATED,
         ],
-        "POST /bootstrap/validate/join_cluster": ["validateJoin", "Rehearse a join", REHEARSED],
+        "POST /bootstrap/validate/join_cluster": ["validateJoin", "Rehearse a join", VALIDATED],
         "POST /bootstrap/validate/recover_cluster": [
           "validateRecover",
           "Rehearse a recovery, and see what it would lose",
-          gives(RecoveryOutline, { answers: WOULD_FAIL }),
+          returns(RecoveryOutline, { responses: WOULD_FAIL }),
         ],
       },
     },
@@ -148,7 +154,7 @@ A request that is well-formed and cannot be done is refused with 406. In a body,
           "setLicense",
           "Keep a license text",
           {
-            answers: {
+            responses: {
               200: {
                 means: "The license; no body after an empty text, which removes it.",
                 body: LicenseView,
@@ -159,7 +165,7 @@ A request that is well-formed and cannot be done is refused with 406. In a body,
         "GET /jsonschema": [
           "getJsonSchema",
           "The JSON Schema of one object, or of all by name",
-          gives(AnyObject),
+          returns(AnyObject),
         ],
       },
     },

@@ -2,63 +2,69 @@ import { Type, type TSchema } from "typebox";
 
 import { ACTIONS, EVENTS } from "#agent/api/dialects/senlin/actions.ts";
 import { BINDINGS, CLUSTER_LISTING } from "#agent/api/dialects/senlin/clusters.ts";
-import { FORMS } from "#agent/api/dialects/senlin/forms.ts";
+import { BODY_SCHEMAS } from "#agent/api/dialects/senlin/forms.ts";
 import { NODE_LISTING } from "#agent/api/dialects/senlin/nodes.ts";
 import { SPEC_LISTING } from "#agent/api/dialects/senlin/profiles.ts";
 import { RECEIVER_LISTING } from "#agent/api/dialects/senlin/receivers.ts";
-import type { Form } from "#agent/api/dialects/senlin/values.ts";
+import type { BodySchema } from "#agent/api/dialects/senlin/values.ts";
 import {
   AnyObject,
   each,
   Flag,
-  gives,
+  returns,
   object,
   orNull,
   Text,
-  told,
-  Whole,
-  type Description,
-  type Details,
+  described,
+  Integer,
+  type ApiDescription,
+  type OperationDetails,
   type Fields,
 } from "#agent/api/openapi/description.ts";
 
 import {
   ClusterAction,
-  Figure,
+  NumberOrString,
   NodeAction,
   NodeOperation,
   queryOf,
   schemaOf,
-  SHOWN,
+  RESPONSE_SCHEMAS,
 } from "./senlin-schemas.ts";
 
 const { Profile, Policy, Cluster, Node, Binding, Receiver, Action, Event, TypeName, SpecType, Version } =
-  SHOWN;
+  RESPONSE_SCHEMAS;
 const BASE = "/clustering/v1";
 
 const under = (key: string, schema: TSchema): TSchema => object({ [key]: schema });
-const one = (key: string, schema: TSchema, more?: Details): Details => gives(under(key, schema), more);
-const list = (key: string, schema: TSchema, query: Fields = {}): Details =>
+const one = (key: string, schema: TSchema, more?: OperationDetails): OperationDetails =>
+  returns(under(key, schema), more);
+const list = (key: string, schema: TSchema, query: Fields = {}): OperationDetails =>
   one(key, Type.Array(schema), { query });
 /** Describes an operation whose request and response bodies are both wrapped in `key`. */
-const change = (key: string, form: Form, status: 200 | 201 | 202, shown: TSchema): Details => ({
+const change = (
+  key: string,
+  form: BodySchema,
+  status: 200 | 201 | 202,
+  result: TSchema,
+): OperationDetails => ({
   body: under(key, schemaOf(form)),
-  answers: status === 202 ? accepted(under(key, shown)) : { [status]: { body: under(key, shown) } },
+  responses: status === 202 ? accepted(under(key, result)) : { [status]: { body: under(key, result) } },
 });
 const accepted = (body: TSchema) => ({
   202: { body, headers: { Location: "The URL of the action that carries it out." } },
 });
-const acts = (body: TSchema): Details => ({
+const acts = (body: TSchema): OperationDetails => ({
   body,
-  answers: accepted(object({ action: told(Text, "Its id.") })),
+  responses: accepted(object({ action: described(Text, "Its id.") })),
 });
-const deletes = (force: string): Details => ({
-  query: { force: told(Flag, force) },
-  answers: accepted(Type.Null()),
+const deletes = (force: string): OperationDetails => ({
+  query: { force: described(Flag, force) },
+  responses: accepted(Type.Null()),
 });
-const GONE: Details = { answers: { 204: {} } };
+const NO_CONTENT: OperationDetails = { responses: { 204: {} } };
 
-export const SENLIN: Description = {
+export const SENLIN: ApiDescription = {
   title: "muster's Senlin clusters API",
   about: `Elastic clusters, as clients of OpenStack's clustering service expect. A node is an instance that is made from a profile; a cluster keeps as many as are wanted.
 
@@ -70,18 +76,18 @@ Send \`OpenStack-API-Version: clustering 1.14\` for all that is described here. 
     if (method === "POST" && url === `${BASE}/actions`) return null;
     return url.endsWith("/versions") ? "/clustering" : url.replace(/^\/v1/, BASE);
   },
-  headers: { "OpenStack-API-Version": told(Text, "Such as `clustering 1.14`. Default: 1.0.") },
+  headers: { "OpenStack-API-Version": described(Text, "Such as `clustering 1.14`. Default: 1.0.") },
   error: object({
-    code: Whole,
+    code: Integer,
     title: Text,
     explanation: Text,
     error: object({
-      code: Whole,
+      code: Integer,
       message: Text,
-      type: told(Text, "Such as `ResourceNotFound` or `ResourceIsLocked`."),
+      type: described(Text, "Such as `ResourceNotFound` or `ResourceIsLocked`."),
     }),
   }),
-  named: { ...SHOWN, ClusterAction, NodeAction, NodeOperation },
+  named: { ...RESPONSE_SCHEMAS, ClusterAction, NodeAction, NodeOperation },
   steps: {
     id: "Its uuid, the beginning of that, or its name.",
     policy: "Uuid or name of a policy.",
@@ -100,13 +106,13 @@ Send \`OpenStack-API-Version: clustering 1.14\` for all that is described here. 
         "POST /v1/clusters": [
           "createCluster",
           "Create a cluster",
-          change("cluster", FORMS.newCluster, 202, Cluster),
+          change("cluster", BODY_SCHEMAS.newCluster, 202, Cluster),
         ],
         "GET /v1/clusters/:id": ["getCluster", "One cluster", one("cluster", Cluster)],
         "PATCH /v1/clusters/:id": [
           "changeCluster",
           "Change a cluster; another profile replaces its nodes",
-          change("cluster", FORMS.clusterChange, 202, Cluster),
+          change("cluster", BODY_SCHEMAS.clusterChange, 202, Cluster),
         ],
         "DELETE /v1/clusters/:id": [
           "deleteCluster",
@@ -148,9 +154,13 @@ Send \`OpenStack-API-Version: clustering 1.14\` for all that is described here. 
           "List nodes",
           list("nodes", Node, { ...queryOf(NODE_LISTING), cluster_id: Text }),
         ],
-        "POST /v1/nodes": ["createNode", "Create a node", change("node", FORMS.newNode, 202, Node)],
+        "POST /v1/nodes": ["createNode", "Create a node", change("node", BODY_SCHEMAS.newNode, 202, Node)],
         "GET /v1/nodes/:id": ["getNode", "One node", one("node", Node, { query: { show_details: Flag } })],
-        "PATCH /v1/nodes/:id": ["changeNode", "Change a node", change("node", FORMS.nodeChange, 202, Node)],
+        "PATCH /v1/nodes/:id": [
+          "changeNode",
+          "Change a node",
+          change("node", BODY_SCHEMAS.nodeChange, 202, Node),
+        ],
         "DELETE /v1/nodes/:id": ["deleteNode", "Delete a node", deletes("Also while it is busy.")],
         "POST /v1/nodes/:id/actions": ["actOnNode", "Check or recover a node", acts(NodeAction)],
         "POST /v1/nodes/:id/ops": [
@@ -161,12 +171,12 @@ Send \`OpenStack-API-Version: clustering 1.14\` for all that is described here. 
         "POST /v1/nodes/adopt": [
           "adoptNode",
           "Make a node of an instance (since 1.7)",
-          one("node", Node, { body: schemaOf(FORMS.adoption) }),
+          one("node", Node, { body: schemaOf(BODY_SCHEMAS.adoption) }),
         ],
         "POST /v1/nodes/adopt-preview": [
           "previewAdoption",
           "The spec that its profile would have (since 1.7)",
-          one("node_profile", under("node_preview", AnyObject), { body: schemaOf(FORMS.adoption) }),
+          one("node_profile", under("node_preview", AnyObject), { body: schemaOf(BODY_SCHEMAS.adoption) }),
         ],
       },
     },
@@ -182,20 +192,20 @@ Send \`OpenStack-API-Version: clustering 1.14\` for all that is described here. 
         "POST /v1/profiles": [
           "createProfile",
           "Create a profile",
-          change("profile", FORMS.newProfile, 201, Profile),
+          change("profile", BODY_SCHEMAS.newProfile, 201, Profile),
         ],
         "POST /v1/profiles/validate": [
           "validateProfile",
           "Check a spec (since 1.2)",
-          change("profile", FORMS.trial, 200, Profile),
+          change("profile", BODY_SCHEMAS.trial, 200, Profile),
         ],
         "GET /v1/profiles/:id": ["getProfile", "One profile", one("profile", Profile)],
         "PATCH /v1/profiles/:id": [
           "changeProfile",
           "Change its name or metadata",
-          change("profile", FORMS.profileChange, 200, Profile),
+          change("profile", BODY_SCHEMAS.profileChange, 200, Profile),
         ],
-        "DELETE /v1/profiles/:id": ["deleteProfile", "Delete a profile that is not in use", GONE],
+        "DELETE /v1/profiles/:id": ["deleteProfile", "Delete a profile that is not in use", NO_CONTENT],
         "GET /v1/profile-types": [
           "listProfileTypes",
           "List types of profiles",
@@ -224,20 +234,20 @@ Send \`OpenStack-API-Version: clustering 1.14\` for all that is described here. 
         "POST /v1/policies": [
           "createPolicy",
           "Create a policy",
-          change("policy", FORMS.newPolicy, 201, Policy),
+          change("policy", BODY_SCHEMAS.newPolicy, 201, Policy),
         ],
         "POST /v1/policies/validate": [
           "validatePolicy",
           "Check a spec (since 1.2)",
-          change("policy", FORMS.trial, 200, Policy),
+          change("policy", BODY_SCHEMAS.trial, 200, Policy),
         ],
         "GET /v1/policies/:id": ["getPolicy", "One policy", one("policy", Policy)],
         "PATCH /v1/policies/:id": [
           "renamePolicy",
           "Rename a policy",
-          change("policy", FORMS.policyChange, 200, Policy),
+          change("policy", BODY_SCHEMAS.policyChange, 200, Policy),
         ],
-        "DELETE /v1/policies/:id": ["deletePolicy", "Delete a policy that is not attached", GONE],
+        "DELETE /v1/policies/:id": ["deletePolicy", "Delete a policy that is not attached", NO_CONTENT],
         "GET /v1/policy-types": ["listPolicyTypes", "List types of policies", list("policy_types", TypeName)],
         "GET /v1/policy-types/:type": [
           "getPolicyType",
@@ -256,7 +266,7 @@ Send \`OpenStack-API-Version: clustering 1.14\` for all that is described here. 
           "Cancel an action (since 1.12)",
           {
             body: under("action", under("status", Type.Literal("CANCELLED"))),
-            answers: { 202: { body: object(each("code title message", Text)) } },
+            responses: { 202: { body: object(each("code title message", Text)) } },
           },
         ],
         "GET /v1/events": [
@@ -279,28 +289,28 @@ Send \`OpenStack-API-Version: clustering 1.14\` for all that is described here. 
         "POST /v1/receivers": [
           "createReceiver",
           "Create a receiver",
-          change("receiver", FORMS.newReceiver, 201, Receiver),
+          change("receiver", BODY_SCHEMAS.newReceiver, 201, Receiver),
         ],
         "GET /v1/receivers/:id": ["getReceiver", "One receiver", one("receiver", Receiver)],
         "PATCH /v1/receivers/:id": [
           "changeReceiver",
           "Change a receiver",
-          change("receiver", FORMS.receiverChange, 200, Receiver),
+          change("receiver", BODY_SCHEMAS.receiverChange, 200, Receiver),
         ],
-        "DELETE /v1/receivers/:id": ["deleteReceiver", "Delete a receiver", GONE],
+        "DELETE /v1/receivers/:id": ["deleteReceiver", "Delete a receiver", NO_CONTENT],
         "POST /v1/receivers/:id/notify": [
           "notifyReceiver",
           "Queue an action until the cluster is free",
-          { ...GONE, body: orNull(schemaOf(FORMS.message)) },
+          { ...NO_CONTENT, body: orNull(schemaOf(BODY_SCHEMAS.message)) },
         ],
         "POST /v1/webhooks/:id/trigger": [
           "triggerWebhook",
           "Call a webhook",
           {
-            ...acts(orNull(object({}, each("count number", Figure)))),
+            ...acts(orNull(object({}, each("count number", NumberOrString)))),
             about: "The body counts only where the receiver's `params` do not say how many nodes.",
             steps: { id: "The whole id of the receiver, which is its secret." },
-            query: { V: told(Text, "`2`; with `1` the body is below `params`.") },
+            query: { V: described(Text, "`2`; with `1` the body is below `params`.") },
             needs: ["V"],
           },
         ],
@@ -312,7 +322,7 @@ Send \`OpenStack-API-Version: clustering 1.14\` for all that is described here. 
         "GET ": [
           "listVersions",
           "The versions of this API",
-          { answers: { 300: { body: under("versions", Type.Array(Version)) } } },
+          { responses: { 300: { body: under("versions", Type.Array(Version)) } } },
         ],
         "GET /v1": ["getVersion", "The range of microversions", one("version", Version)],
         "GET /v1/build-info": [

@@ -2,11 +2,11 @@
 import { mkdir, readFile, rm } from "node:fs/promises";
 import { join } from "node:path";
 
-import { writeWhole } from "#agent/files/whole-file.ts";
+import { writeFileAtomic } from "#agent/files/whole-file.ts";
 import type { RedisFiles } from "#agent/ports/engines.ts";
 import { EngineUnreachable, type Login } from "#agent/databases/engines/engine.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
-import { contentOf, type RedisFile, type RedisFileContents } from "#shared/lib/redis-files.ts";
+import { parseRedisFile, type RedisFile, type RedisFileContents } from "#shared/lib/redis-files.ts";
 
 /** The login, TLS material and command names needed to connect to a Redis. */
 export interface Access {
@@ -18,7 +18,7 @@ export interface Access {
   readonly renamed: ReadonlyMap<string, string>;
 }
 
-export const OPEN: Access = { login: null, tls: null, renamed: new Map() };
+export const DEFAULT_ACCESS: Access = { login: null, tls: null, renamed: new Map() };
 
 /** Reads the operator's credential files. Rejects with an `EngineUnreachable` naming any unusable file. */
 async function readAccess(files: RedisFiles): Promise<Access> {
@@ -30,7 +30,7 @@ async function readAccess(files: RedisFiles): Promise<Access> {
     read(files, "renamed_commands_file"),
   ]);
   const own = cert === null || key === null ? {} : { cert: cert.pem, key: key.pem };
-  return { login, tls: ca && { ca: ca.pem, ...own }, renamed: renamed ?? OPEN.renamed };
+  return { login, tls: ca && { ca: ca.pem, ...own }, renamed: renamed ?? DEFAULT_ACCESS.renamed };
 }
 
 async function read<File extends RedisFile>(
@@ -40,11 +40,11 @@ async function read<File extends RedisFile>(
   const path = files[key];
   if (path === undefined) return null;
   const content = await readFile(path).then(
-    (bytes) => contentOf(key, bytes),
+    (bytes) => parseRedisFile(key, bytes),
     (error: unknown) => `cannot be read (${errorCode(error)})`,
   );
   if (typeof content === "string")
-    throw new EngineUnreachable(`\`${key}\`: ${path} ${content}`, { isLasting: true });
+    throw new EngineUnreachable(`\`${key}\`: ${path} ${content}`, { needsOperator: true });
   return content;
 }
 
@@ -59,16 +59,16 @@ async function read<File extends RedisFile>(
  * - `tls yes`: only with TLS. `ca.pem` then exists, and `cert.pem` and `key.pem` if clients need them.
  * - `command:CONFIG other`: one line per renamed command.
  */
-async function tellAccess(
-  folder: string,
+async function writeWatchdogAccess(
+  directory: string,
   { host, port }: { readonly host: string; readonly port: number },
   { login, tls, renamed }: Access,
 ): Promise<void> {
-  await mkdir(folder, { recursive: true, mode: 0o700 });
+  await mkdir(directory, { recursive: true, mode: 0o700 });
   const { ca, cert, key } = tls ?? {};
   for (const [name, pem] of Object.entries({ "ca.pem": ca, "cert.pem": cert, "key.pem": key })) {
-    if (pem === undefined) await rm(join(folder, name), { force: true });
-    else await writeNew(join(folder, name), pem);
+    if (pem === undefined) await rm(join(directory, name), { force: true });
+    else await writeIfChanged(join(directory, name), pem);
   }
   const lines = [
     `host ${host}`,
@@ -77,30 +77,30 @@ async function tellAccess(
     ...(tls === null ? [] : ["tls yes"]),
     ...[...renamed].map(([command, other]) => `command:${command} ${other}`),
   ];
-  await writeNew(join(folder, "access"), lines.map((line) => `${line}\n`).join(""));
+  await writeIfChanged(join(directory, "access"), lines.map((line) => `${line}\n`).join(""));
 }
 
-async function writeNew(path: string, text: string): Promise<void> {
+async function writeIfChanged(path: string, text: string): Promise<void> {
   const before = await readFile(path, "utf8").catch(() => null);
-  if (before !== text) await writeWhole(path, text, 0o600);
+  if (before !== text) await writeFileAtomic(path, text, 0o600);
 }
 
 /** Returns a function that rereads the credentials for each connection and updates the watchdog's copy. */
-export function accessBy(
+export function accessLoader(
   files: RedisFiles,
-  guardFolder: string,
-  place: { readonly host: string; readonly port: number },
+  watchdogDirectory: string,
+  endpoint: { readonly host: string; readonly port: number },
 ): () => Promise<Access> {
-  let underWay: Promise<Access> | null = null;
-  const look = async (): Promise<Access> => {
+  let pending: Promise<Access> | null = null;
+  const load = async (): Promise<Access> => {
     const access = await readAccess(files);
-    await tellAccess(guardFolder, place, access);
+    await writeWatchdogAccess(watchdogDirectory, endpoint, access);
     return access;
   };
   return () => {
-    underWay ??= look().finally(() => {
-      underWay = null;
+    pending ??= load().finally(() => {
+      pending = null;
     });
-    return underWay;
+    return pending;
   };
 }

@@ -1,17 +1,17 @@
 import { WorkloadPath } from "#agent/files/workload-path.ts";
-import { spaceUnder } from "#agent/files/space.ts";
+import { readDiskSpace } from "#agent/files/space.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import { CfgRefused, EngineUnreachable } from "#agent/databases/engines/engine.ts";
-import type { RedisCommands, Temporary } from "./commands.ts";
-import { isAppending, isDumped, type DumpState } from "./dump.ts";
+import type { RedisCommands, TemporaryOverride } from "./commands.ts";
+import { isAofComplete, pollBackgroundSave, type DumpState } from "./dump.ts";
 import type { Info } from "./info.ts";
 import { APPEND_ONLY } from "./options.ts";
-import type { Database } from "./database.ts";
+import type { RedisContext } from "./database.ts";
 
 /** Delay before retrying a failed attempt to enable or disable the append-only file. */
 const RETRY_MS = 300_000;
 /** Space needed for a new append-only file, as a multiple of the data size: it doubles before a rewrite. */
-const ROOM = 2;
+const SPACE_FACTOR = 2;
 
 /** Outcome of a reconcile step. After `complete` or `off`, the Redis config file must be rewritten. */
 type Step = "none" | "on" | "complete" | "off";
@@ -22,9 +22,9 @@ type Step = "none" | "on" | "complete" | "off";
  */
 export class AppendOnlyFile {
   readonly #clock: Clock;
-  #isWanted: boolean | null = null;
+  #isDesired: boolean | null = null;
   #retryMs = -Infinity;
-  readonly #dump: DumpState = { begun: false };
+  readonly #dump: DumpState = { started: false };
   /** Why the append-only file is not in the desired state. */
   problem: string | null = null;
 
@@ -33,24 +33,24 @@ export class AppendOnlyFile {
   }
 
   /** Sets whether the append-only file should be enabled. Null leaves it unchanged. */
-  want(isWanted: boolean | null): void {
-    if (isWanted !== this.#isWanted) this.#retryMs = -Infinity;
-    this.#isWanted = isWanted;
+  setDesired(isDesired: boolean | null): void {
+    if (isDesired !== this.#isDesired) this.#retryMs = -Infinity;
+    this.#isDesired = isDesired;
   }
 
   /** Takes the next step towards the desired state of the append-only file. */
-  async settle(database: Database, info: Info): Promise<Step> {
-    const { redis, memory } = database;
+  async reconcile(database: RedisContext, info: Info): Promise<Step> {
+    const { redis, localState } = database;
     const isOn = info.get("aof_enabled") === "1";
-    const isFirst = await isFirstWritten(database, info);
-    if (this.#isWanted === null || (isOn === this.#isWanted && !isFirst)) {
+    const isIncomplete = await isInitialWritePending(database, info);
+    if (this.#isDesired === null || (isOn === this.#isDesired && !isIncomplete)) {
       this.problem = null;
       return "none";
     }
-    if (!isOn) return this.#begin(database, info);
-    if (!this.#isWanted) return isFirst ? turnOff(redis) : this.#end(redis);
-    if (isAppending(info)) {
-      await memory.change({ firstAppending: null });
+    if (!isOn) return this.#enable(database, info);
+    if (!this.#isDesired) return isIncomplete ? turnOff(redis) : this.#disable(redis);
+    if (isAofComplete(info)) {
+      await localState.change({ firstAppending: null });
       return "complete";
     }
     if (!hasFailed(info)) return "none";
@@ -58,7 +58,7 @@ export class AppendOnlyFile {
     return turnOff(redis);
   }
 
-  async #begin({ redis, memory }: Database, info: Info): Promise<Step> {
+  async #enable({ redis, localState }: RedisContext, info: Info): Promise<Step> {
     if (this.#clock.monotonicMs() < this.#retryMs) return "none";
     const { dir = "", dbfilename = "" } = await redis.options(["dir", "dbfilename"]);
     const missing = await missingBytes(dir, dbfilename, info);
@@ -66,7 +66,7 @@ export class AppendOnlyFile {
       this.#fail(`${dir} lacks ${Math.ceil(missing / 2 ** 20)} MiB of free space for it`);
       return "none";
     }
-    await memory.change({ firstAppending: info.get("run_id") ?? "" });
+    await localState.change({ firstAppending: info.get("run_id") ?? "" });
     try {
       await redis.setOption(APPEND_ONLY, "yes");
     } catch (error) {
@@ -77,10 +77,10 @@ export class AppendOnlyFile {
     return "on";
   }
 
-  async #end(redis: RedisCommands): Promise<Step> {
+  async #disable(redis: RedisCommands): Promise<Step> {
     if (this.#clock.monotonicMs() < this.#retryMs) return "none";
     try {
-      if (!(await isDumped(redis, this.#dump))) return "none";
+      if (!(await pollBackgroundSave(redis, this.#dump))) return "none";
     } catch (error) {
       if (error instanceof EngineUnreachable) throw error;
       this.#fail("it is kept, because Redis could not save its data otherwise: its log says why");
@@ -101,15 +101,18 @@ async function turnOff(redis: RedisCommands): Promise<Step> {
 }
 
 /** Returns config file overrides that keep Redis from starting with an incomplete append-only file. */
-export async function asIfWithout(database: Database): Promise<readonly Temporary[]> {
-  if (!(await isFirstWritten(database, await database.redis.info()))) return [];
+export async function incompleteAofOverrides(database: RedisContext): Promise<readonly TemporaryOverride[]> {
+  if (!(await isInitialWritePending(database, await database.redis.info()))) return [];
   const set = (value: string) => ["CONFIG", "SET", APPEND_ONLY, value];
-  return [{ set: set("no"), putBack: set("yes") }];
+  return [{ set: set("no"), undo: set("yes") }];
 }
 
 /** Whether this Redis process has started an append-only file that is not yet known to be complete. */
-async function isFirstWritten({ memory }: Pick<Database, "memory">, info: Info): Promise<boolean> {
-  return info.get("aof_enabled") === "1" && (await memory.read()).firstAppending === info.get("run_id");
+async function isInitialWritePending(
+  { localState }: Pick<RedisContext, "localState">,
+  info: Info,
+): Promise<boolean> {
+  return info.get("aof_enabled") === "1" && (await localState.read()).firstAppending === info.get("run_id");
 }
 
 function hasFailed(info: Info): boolean {
@@ -119,14 +122,14 @@ function hasFailed(info: Info): boolean {
 }
 
 /** Returns how much more disk space an append-only file would need; 0 if unknown. */
-async function missingBytes(folder: string, dump: string, info: Info): Promise<number> {
+async function missingBytes(directory: string, dump: string, info: Info): Promise<number> {
   try {
-    const found = await new WorkloadPath(folder)
+    const found = await new WorkloadPath(directory)
       .below(dump)
       .stat()
       .catch(() => null);
     const saved = found?.size ?? Number(info.get("used_memory_dataset") ?? 0);
-    return Math.max(0, saved * ROOM - (await spaceUnder(folder)).freeBytes);
+    return Math.max(0, saved * SPACE_FACTOR - (await readDiskSpace(directory)).freeBytes);
   } catch {
     return 0;
   }

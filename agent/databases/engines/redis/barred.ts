@@ -1,36 +1,36 @@
 import type { AclUser } from "./users.ts";
 
 /** A capability that a group of Redis commands provides. */
-interface Right {
+interface Permission {
   readonly commands: readonly string[];
   /** The ACL categories that contain all of the commands. */
   readonly categories: readonly string[];
   /** Other commands and categories whose ACL rules concern this permission. */
-  readonly also: readonly string[];
+  readonly related: readonly string[];
   /** What to deny to revoke the permission. Redis may merge ACL rules, so this must be the merged form. */
-  readonly whole: readonly string[];
+  readonly revokes: readonly string[];
 }
 
 /** Permission to replicate the data. */
-export const COPYING: Right = {
+export const SYNC_PERMISSION: Permission = {
   commands: ["psync", "sync"],
   categories: ["@all", "@admin", "@dangerous", "@slow"],
-  also: [],
-  whole: ["psync", "sync"],
+  related: [],
+  revokes: ["psync", "sync"],
 };
 
-export const SCRIPTS: Right = {
+export const SCRIPT_PERMISSION: Permission = {
   commands: ["eval", "evalsha"],
   categories: ["@all", "@scripting", "@slow"],
-  also: ["script", "@scripting"],
-  whole: ["@scripting"],
+  related: ["script", "@scripting"],
+  revokes: ["@scripting"],
 };
 
-export const WRITING: Right = {
+export const WRITE_PERMISSION: Permission = {
   commands: ["set"],
   categories: ["@all", "@write", "@string", "@slow"],
-  also: [],
-  whole: ["@write"],
+  related: [],
+  revokes: ["@write"],
 };
 
 /** A typical write command of each data type, with its ACL categories other than `@all` and `@write`. */
@@ -52,27 +52,31 @@ export function mayWrite({ rules }: AclUser): boolean {
 }
 
 /** Returns the user's ACL rules that mention the permission explicitly. */
-export function rulesAbout(right: Right, { rules }: AclUser): string[] {
-  return rules.filter((rule) => names(right, rule));
+export function explicitRulesFor(permission: Permission, { rules }: AclUser): string[] {
+  return rules.filter((rule) => mentions(permission, rule));
 }
 
-export function has({ commands, categories }: Right, { rules }: AclUser): boolean {
+export function hasPermission({ commands, categories }: Permission, { rules }: AclUser): boolean {
   return commands.some((command) => isAllowed(rules, [command, ...categories]));
 }
 
-export function barred(right: Right, user: AclUser): AclUser {
-  const rules = user.rules.filter((rule) => !names(right, rule));
-  const denied = right.whole.filter((part) => isAllowed(rules, [part, ...right.categories]));
+export function withoutPermission(permission: Permission, user: AclUser): AclUser {
+  const rules = user.rules.filter((rule) => !mentions(permission, rule));
+  const denied = permission.revokes.filter((part) => isAllowed(rules, [part, ...permission.categories]));
   return { ...user, rules: [...rules, ...denied.map((part) => `-${part}`)] };
 }
 
 /** Reverses `withoutPermission`, given the earlier result of `explicitRulesFor`. */
-export function admitted(right: Right, user: AclUser, own: readonly string[]): AclUser {
-  return { ...user, rules: [...user.rules.filter((rule) => !names(right, rule)), ...own] };
+export function withRestoredPermission(
+  permission: Permission,
+  user: AclUser,
+  savedRules: readonly string[],
+): AclUser {
+  return { ...user, rules: [...user.rules.filter((rule) => !mentions(permission, rule)), ...savedRules] };
 }
 
-function names({ commands, also }: Right, rule: string): boolean {
-  return isAbout([...commands, ...also], rule);
+function mentions({ commands, related }: Permission, rule: string): boolean {
+  return isAbout([...commands, ...related], rule);
 }
 
 function isAbout(subjects: readonly string[], rule: string): boolean {

@@ -9,25 +9,25 @@ import type { Options } from "./options.ts";
 import { parseUsers, userCommand } from "./users.ts";
 import type { AclUser } from "./users.ts";
 
-const NUMBERS = ["maxmemory-samples", "hz"] as const;
+const NUMERIC_OPTIONS = ["maxmemory-samples", "hz"] as const;
 
-export interface FilesState {
+export interface ConfigFilesState {
   /** True while Redis's config or ACL file may lack a runtime change. */
-  behind: boolean;
+  isDirty: boolean;
 }
 
 /** A Redis command and the command that undoes it. */
-export interface Temporary {
+export interface TemporaryOverride {
   readonly set: readonly string[];
-  readonly putBack: readonly string[];
+  readonly undo: readonly string[];
 }
 
 /** Typed wrappers for the Redis commands that the driver uses. */
 export class RedisCommands {
   readonly #send: Send;
-  readonly #files: FilesState;
+  readonly #files: ConfigFilesState;
 
-  constructor(send: Send, files: FilesState) {
+  constructor(send: Send, files: ConfigFilesState) {
     this.#send = send;
     this.#files = files;
   }
@@ -38,8 +38,8 @@ export class RedisCommands {
 
   /** Returns the options' current values, omitting options that Redis does not support. */
   async options(names: readonly string[]): Promise<Options> {
-    const answers = await Promise.all(names.map((name) => this.#send(["CONFIG", "GET", name])));
-    return Object.fromEntries((answers as string[][]).filter(({ length }) => length === 2));
+    const responses = await Promise.all(names.map((name) => this.#send(["CONFIG", "GET", name])));
+    return Object.fromEntries((responses as string[][]).filter(({ length }) => length === 2));
   }
 
   /**
@@ -47,8 +47,8 @@ export class RedisCommands {
    * invalid second option validates the first without applying it. Older versions accept only one option and validate
    * nothing here.
    */
-  async tryOption(name: string, value: string): Promise<void> {
-    const other = NUMBERS.find((one) => one !== name) ?? NUMBERS[0];
+  async validateOption(name: string, value: string): Promise<void> {
+    const other = NUMERIC_OPTIONS.find((one) => one !== name) ?? NUMERIC_OPTIONS[0];
     try {
       await this.#send(["CONFIG", "SET", name, value, other, "none"]);
     } catch (error) {
@@ -114,7 +114,7 @@ export class RedisCommands {
   }
 
   /** Closes all connections except replication links and the current connection. */
-  async endClients(): Promise<void> {
+  async disconnectClients(): Promise<void> {
     for (const type of ["normal", "pubsub"])
       await this.#send(["CLIENT", "KILL", "TYPE", type, "SKIPME", "yes"]);
   }
@@ -124,17 +124,17 @@ export class RedisCommands {
    *
    * @param overrides Settings that go into the files but are never visible to clients.
    */
-  async save(asIf: readonly Temporary[] = []): Promise<void> {
+  async save(overrides: readonly TemporaryOverride[] = []): Promise<void> {
     const { aclfile = "" } = await this.options(["aclfile"]);
     const commands = [
-      ...asIf.map(({ set }) => set),
+      ...overrides.map(({ set }) => set),
       ["CONFIG", "REWRITE"],
       ...(aclfile === "" ? [] : [["ACL", "SAVE"]]),
-      ...asIf.map(({ putBack }) => putBack),
+      ...overrides.map(({ undo }) => undo),
     ];
     try {
-      const answers = await this.#sendAll([["MULTI"], ...commands, ["EXEC"]]);
-      const failed = (answers.at(-1) as unknown[]).find((answer) => answer instanceof Error);
+      const responses = await this.#sendAll([["MULTI"], ...commands, ["EXEC"]]);
+      const failed = (responses.at(-1) as unknown[]).find((response) => response instanceof Error);
       if (failed !== undefined) throw failed;
     } catch (error) {
       if (!(error instanceof ErrorReply && error.message.startsWith("OOM "))) throw error;
@@ -148,7 +148,7 @@ export class RedisCommands {
   }
 
   async #change(command: readonly string[]): Promise<void> {
-    this.#files.behind = true;
+    this.#files.isDirty = true;
     await this.#send(command);
   }
 }

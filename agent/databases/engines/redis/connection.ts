@@ -6,7 +6,7 @@ import { DEFAULT_USER } from "#shared/databases/port-users.ts";
 import type { Access } from "./access.ts";
 import { joinAddress } from "./address.ts";
 import { parseInfo, type Info } from "./info.ts";
-import type { RedisMemory } from "./memory.ts";
+import type { RedisStateFile } from "./memory.ts";
 import type { Ownership } from "./ownership.ts";
 
 /** Sends one command. Rejects with an ErrorReply when Redis refuses it. */
@@ -18,46 +18,47 @@ interface ConnectionOptions {
   /** Loads the credentials. Called for each new connection. */
   readonly access: () => Promise<Access>;
   readonly ownership: Ownership;
-  readonly memory: RedisMemory;
+  readonly localState: RedisStateFile;
   /** Has the lease watchdog raise `maxclients` briefly. Returns false if no watchdog is running. */
-  readonly askForRoom: () => boolean;
+  readonly requestExtraConnections: () => boolean;
 }
 
 const connect = ({ host, port }: ConnectionOptions, { tls }: Access) => {
-  const place = { host, port, reconnectStrategy: false } as const;
+  const endpoint = { host, port, reconnectStrategy: false } as const;
   // Redis is on this host, so skip hostname verification, as Redis's own tools do.
-  const secure = { ...place, ...tls, tls: true, checkServerIdentity: () => undefined } as const;
+  const secure = { ...endpoint, ...tls, tls: true, checkServerIdentity: () => undefined } as const;
   return createClient({
     RESP: 2,
-    socket: tls === null ? place : secure,
+    socket: tls === null ? endpoint : secure,
     disableClientInfo: true,
     maintNotifications: "disabled",
   });
 };
 type Client = ReturnType<typeof connect>;
 
-interface Opened {
+interface OpenConnection {
   readonly client: Client;
   readonly access: Access;
 }
 
 /** Error replies which mean that Redis cannot serve any command at the moment. */
-const BUSY = /^(?:LOADING|BUSY|NOAUTH|WRONGPASS) /;
+const UNAVAILABLE_REPLY = /^(?:LOADING|BUSY|NOAUTH|WRONGPASS) /;
 
 /** Errors seen when Redis has reached `maxclients`. */
-const FULL = /max number of clients|Socket closed|ECONNRESET/;
+const MAX_CLIENTS_ERROR = /max number of clients|Socket closed|ECONNRESET/;
 /** How many times to request a higher `maxclients`, and how long each increase lasts. */
-const ROOM_TRIES = 5;
-const ROOM_MS = 100;
+const RAISE_LIMIT_ATTEMPTS = 5;
+const RAISED_LIMIT_MS = 100;
 /** Interval between connection attempts while Redis is at `maxclients`. */
-const ROOM_EVERY_MS = 10;
+const CONNECT_RETRY_MS = 10;
 
 /** Returns a hint for the operator about a connection error, or null if the cause is unknown. */
-function meaningOf(said: string, { tls }: Access): string | null {
-  if (/^(?:NOAUTH|WRONGPASS)/.test(said)) return "`login_file` has to name a file with a login that it takes";
-  if (said.startsWith("Unknown RESP type")) return "what answers there is no Redis";
-  if (/wrong version number|packet length/.test(said)) return "it speaks no TLS there";
-  if (!/^Socket closed|ECONNRESET|alert/.test(said)) return null;
+function connectErrorHint(message: string, { tls }: Access): string | null {
+  if (/^(?:NOAUTH|WRONGPASS)/.test(message))
+    return "`login_file` has to name a file with a login that it takes";
+  if (message.startsWith("Unknown RESP type")) return "what answers there is no Redis";
+  if (/wrong version number|packet length/.test(message)) return "it speaks no TLS there";
+  if (!/^Socket closed|ECONNRESET|alert/.test(message)) return null;
   if (tls === null) return "it hangs up; if it speaks TLS, `tls_ca_file` has to name its authority";
   return tls.cert === undefined ? "it hangs up; it may want `tls_cert_file` and `tls_key_file`" : null;
 }
@@ -66,8 +67,8 @@ function meaningOf(said: string, { tls }: Access): string | null {
 export class RedisConnection implements AsyncDisposable {
   readonly #clock: Clock;
   readonly #options: ConnectionOptions;
-  #opened: Opened | null = null;
-  #last: Promise<unknown> = Promise.resolve();
+  #opened: OpenConnection | null = null;
+  #queue: Promise<unknown> = Promise.resolve();
 
   constructor(deps: { readonly clock: Clock }, options: ConnectionOptions) {
     this.#clock = deps.clock;
@@ -75,18 +76,18 @@ export class RedisConnection implements AsyncDisposable {
   }
 
   /** Runs `work` on the connection. On timeout, rejects with `EngineUnreachable` and blocks further sends. */
-  during<T>(deadlineMs: number, work: (send: Send) => Promise<T>): Promise<T> {
-    const turn = this.#last.then(() => this.#do(deadlineMs, work));
-    this.#last = turn.catch(() => {});
-    return turn;
+  run<T>(deadlineMs: number, work: (send: Send) => Promise<T>): Promise<T> {
+    const queued = this.#queue.then(() => this.#runWithDeadline(deadlineMs, work));
+    this.#queue = queued.catch(() => {});
+    return queued;
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    await this.#last;
+    await this.#queue;
     this.#drop();
   }
 
-  async #do<T>(deadlineMs: number, work: (send: Send) => Promise<T>): Promise<T> {
+  async #runWithDeadline<T>(deadlineMs: number, work: (send: Send) => Promise<T>): Promise<T> {
     const done = new AbortController();
     const expiry = this.#clock.sleep(deadlineMs, done.signal).then(() => {
       throw this.#unreachable("no answer in time");
@@ -105,40 +106,42 @@ export class RedisConnection implements AsyncDisposable {
   }
 
   /** @param signal Aborted when the caller has stopped waiting. */
-  async #open(over: AbortSignal): Promise<Opened> {
+  async #open(signal: AbortSignal): Promise<OpenConnection> {
     if (this.#opened?.client.isReady === true) return this.#opened;
     for (let tries = 0; ; tries += 1) {
       try {
-        return await this.#connect(over);
+        return await this.#connect(signal);
       } catch (error) {
-        const isFull = error instanceof EngineUnreachable && FULL.test(error.message);
-        const isOver = over.aborted || tries === (ROOM_TRIES * ROOM_MS) / ROOM_EVERY_MS;
+        const isFull = error instanceof EngineUnreachable && MAX_CLIENTS_ERROR.test(error.message);
+        const isOver =
+          signal.aborted || tries === (RAISE_LIMIT_ATTEMPTS * RAISED_LIMIT_MS) / CONNECT_RETRY_MS;
         if (!isFull || isOver) throw error;
-        if (tries % (ROOM_MS / ROOM_EVERY_MS) === 0 && !this.#options.askForRoom()) throw error;
-        await this.#clock.sleep(ROOM_EVERY_MS);
+        if (tries % (RAISED_LIMIT_MS / CONNECT_RETRY_MS) === 0 && !this.#options.requestExtraConnections())
+          throw error;
+        await this.#clock.sleep(CONNECT_RETRY_MS);
       }
     }
   }
 
-  async #connect(over: AbortSignal): Promise<Opened> {
+  async #connect(signal: AbortSignal): Promise<OpenConnection> {
     this.#drop();
-    const isProven = await this.#options.ownership.look();
+    const isProven = await this.#options.ownership.checkSocket();
     const access = await this.access();
-    over.throwIfAborted();
+    signal.throwIfAborted();
     const client = connect(this.#options, access);
     const opened = { client, access };
     this.#opened = opened;
     client.on("error", () => {}); // Pending commands reject with this error.
     try {
       await client.connect();
-      await this.#enter(opened, isProven);
+      await this.#authenticate(opened, isProven);
       return opened;
     } catch (error) {
       this.#drop();
       if (error instanceof EngineUnreachable) throw error;
-      const said = messageOf(error);
-      const meaning = meaningOf(said, access);
-      throw this.#unreachable(meaning === null ? said : `${meaning} (${said})`, meaning !== null);
+      const message = messageOf(error);
+      const hint = connectErrorHint(message, access);
+      throw this.#unreachable(hint === null ? message : `${hint} (${message})`, hint !== null);
     }
   }
 
@@ -151,7 +154,7 @@ export class RedisConnection implements AsyncDisposable {
   async access(): Promise<Access> {
     const [access, { password, ownUser }] = await Promise.all([
       this.#options.access(),
-      this.#options.memory.read(),
+      this.#options.localState.read(),
     ]);
     const own = password === null ? null : { name: ownUser ?? DEFAULT_USER, password };
     return { ...access, login: access.login ?? own };
@@ -161,38 +164,39 @@ export class RedisConnection implements AsyncDisposable {
    * Logs in and verifies that this is the expected Redis. If the server allows `INFO` without a login, it is verified
    * before the password is sent.
    */
-  async #enter(opened: Opened, isProven: boolean): Promise<void> {
-    const { ownership, memory } = this.#options;
-    const { ownRunId, promotion } = await memory.read();
-    const known = ownRunId ?? promotion?.runId ?? null;
-    const ask = async (): Promise<Info> => parseInfo((await send(opened, ["INFO", "server"])) as string);
+  async #authenticate(opened: OpenConnection, isProven: boolean): Promise<void> {
+    const { ownership, localState } = this.#options;
+    const { ownRunId, promotion } = await localState.read();
+    const knownRunId = ownRunId ?? promotion?.runId ?? null;
+    const queryInfo = async (): Promise<Info> =>
+      parseInfo((await send(opened, ["INFO", "server"])) as string);
     if (!isProven) {
-      const stranger = await ask().catch((error: unknown) => {
+      const anonymousInfo = await queryInfo().catch((error: unknown) => {
         if (error instanceof ErrorReply) return null;
         throw error;
       });
-      if (stranger !== null) await ownership.check(stranger, known);
+      if (anonymousInfo !== null) await ownership.checkInfo(anonymousInfo, knownRunId);
     }
     const { login } = opened.access;
     if (login !== null) await send(opened, ["AUTH", login.name, login.password]);
-    const info = await ask();
-    if (!isProven) await ownership.check(info, known);
+    const info = await queryInfo();
+    if (!isProven) await ownership.checkInfo(info, knownRunId);
     // If the disk is full, the next state update saves the run id; taking a lease always requires one.
-    await memory.change({ ownRunId: info.get("run_id") ?? null }).catch(() => {});
+    await localState.change({ ownRunId: info.get("run_id") ?? null }).catch(() => {});
   }
 
-  async #send(opened: Opened, command: readonly string[]): Promise<unknown> {
+  async #send(opened: OpenConnection, command: readonly string[]): Promise<unknown> {
     try {
       return await send(opened, command);
     } catch (error) {
-      if (error instanceof ErrorReply && !BUSY.test(error.message)) throw error;
+      if (error instanceof ErrorReply && !UNAVAILABLE_REPLY.test(error.message)) throw error;
       throw this.#unreachable(messageOf(error));
     }
   }
 
-  #unreachable(reason: string, isLasting = false): EngineUnreachable {
+  #unreachable(reason: string, needsOperator = false): EngineUnreachable {
     const { host, port } = this.#options;
-    return new EngineUnreachable(`Redis at ${joinAddress(host, String(port))}: ${reason}`, { isLasting });
+    return new EngineUnreachable(`Redis at ${joinAddress(host, String(port))}: ${reason}`, { needsOperator });
   }
 
   #drop(): void {
@@ -203,7 +207,7 @@ export class RedisConnection implements AsyncDisposable {
 }
 
 /** Sends a command, using its new name if it was renamed on this server. */
-function send({ client, access }: Opened, [name = "", ...args]: readonly string[]): Promise<unknown> {
+function send({ client, access }: OpenConnection, [name = "", ...args]: readonly string[]): Promise<unknown> {
   return client.sendCommand([access.renamed.get(name) ?? name, ...args]);
 }
 

@@ -7,7 +7,11 @@ import type { DataFiles } from "#agent/databases/engines/data-files.ts";
 import { POSITION_FILE } from "./position-file.ts";
 
 /** The Redis options that name data files, with their defaults. */
-const NAMES = { dbfilename: "dump.rdb", appendfilename: "appendonly.aof", appenddirname: "appendonlydir" };
+const DEFAULT_FILE_NAMES = {
+  dbfilename: "dump.rdb",
+  appendfilename: "appendonly.aof",
+  appenddirname: "appendonlydir",
+};
 /** Temporary files that Redis leaves behind when it exits during a write. */
 const TEMPORARY = /^temp-.*\.(?:rdb|aof)$/;
 /** Maximum nesting depth of `include` directives. */
@@ -32,18 +36,18 @@ export async function redisFiles(
 ): Promise<DataFiles> {
   const options = await startOptions(base, command);
   const dir = isOwn ? "." : (options.get("dir") ?? ".");
-  const folder = dir === "." ? new WorkloadPath(base.workDir) : await base.locate(dir);
-  const called = new Set([POSITION_FILE]);
-  for (const [option, name] of Object.entries(NAMES)) called.add(options.get(option) ?? name);
-  const names = (await folder.list()).filter((name) => called.has(name) || TEMPORARY.test(name));
+  const directory = dir === "." ? new WorkloadPath(base.workDir) : await base.locate(dir);
+  const dataNames = new Set([POSITION_FILE]);
+  for (const [option, name] of Object.entries(DEFAULT_FILE_NAMES)) dataNames.add(options.get(option) ?? name);
+  const names = (await directory.list()).filter((name) => dataNames.has(name) || TEMPORARY.test(name));
   // With the agent's default command, start.ts makes Redis load a restored dump.
-  const isOverlooked = !isOwn && options.get("appendonly")?.toLowerCase() === "yes";
-  const obstacle = isOverlooked
+  const ignoresDump = !isOwn && options.get("appendonly")?.toLowerCase() === "yes";
+  const obstacle = ignoresDump
     ? "its command starts Redis with `appendonly yes`, which would not read a backup: set that to no first"
     : null;
-  const dump = { name: options.get("dbfilename") ?? NAMES.dbfilename, obstacle };
+  const dump = { name: options.get("dbfilename") ?? DEFAULT_FILE_NAMES.dbfilename, obstacle };
   // A full sync is stored twice: as the received dump, and then in the new append-only file.
-  return { folder, names, spread: 2.2, dump };
+  return { directory, names, spaceFactor: 2.2, dump };
 }
 
 /** Returns the options that a command line starts Redis with. */
@@ -52,34 +56,34 @@ export async function startOptions(
   [, ...words]: readonly string[],
 ): Promise<ReadonlyMap<string, string>> {
   const file = words[0]?.startsWith("-") === false ? words[0] : null;
-  const written = file === null ? [] : await optionsOf(file, base);
-  const said = words.join(" ").matchAll(/--([\w-]+) ([^-]\S*)/g);
-  return new Map([...written, ...[...said].map(([, name = "", value = ""]) => [name, value] as const)]);
+  const written = file === null ? [] : await readConfig(file, base);
+  const flags = words.join(" ").matchAll(/--([\w-]+) ([^-]\S*)/g);
+  return new Map([...written, ...[...flags].map(([, name = "", value = ""]) => [name, value] as const)]);
 }
 
 type Option = readonly [name: string, value: string];
 
 /** Reads the options of a config file and its includes, in the order in which Redis reads them. */
-async function optionsOf(file: string, base: ConfigBase, includesMax = INCLUDES_MAX): Promise<Option[]> {
+async function readConfig(file: string, base: ConfigBase, includesMax = INCLUDES_MAX): Promise<Option[]> {
   const options: Option[] = [];
-  for (const option of optionsIn(await (await base.locate(file, "include")).readText())) {
+  for (const option of parseConfig(await (await base.locate(file, "include")).readText())) {
     const [name, value] = option;
     if (name !== "include") options.push(option);
     else if (includesMax > 0)
-      for (const path of await filesLike(value, base.workDir))
-        options.push(...(await optionsOf(path, base, includesMax - 1)));
+      for (const path of await globFiles(value, base.workDir))
+        options.push(...(await readConfig(path, base, includesMax - 1)));
   }
   return options;
 }
 
-export async function filesLike(pattern: string, workDir: string): Promise<readonly string[]> {
+export async function globFiles(pattern: string, workDir: string): Promise<readonly string[]> {
   const found: string[] = [];
   for await (const path of glob(pattern, { cwd: workDir })) found.push(path);
   return found.toSorted();
 }
 
 /** Yields the options in a Redis config text, unquoted. For a repeated name, the last value applies. */
-export function* optionsIn(text: string): Generator<Option> {
+export function* parseConfig(text: string): Generator<Option> {
   for (const [, name = "", , value = ""] of text.matchAll(/^[ \t]*([\w-]+)[ \t]+(["']?)(.*?)\2[ \t\r]*$/gm))
     yield [name.toLowerCase(), value];
 }

@@ -1,8 +1,8 @@
 import type { RedisCommands } from "./commands.ts";
-import type { RedisMemory } from "./memory.ts";
+import type { RedisStateFile } from "./memory.ts";
 
 /** The command client for one Redis, and the agent's persisted state for it. */
-export interface Database {
+export interface RedisContext {
   readonly redis: RedisCommands;
-  readonly memory: RedisMemory;
+  readonly localState: RedisStateFile;
 }

@@ -1,11 +1,11 @@
 import type { Locate } from "#agent/databases/engines/locate.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import {
-  Behind,
+  NotCaughtUp,
   CfgRefused,
   Diverged,
   EngineUnreachable,
-  unlessUnreachable,
+  rethrowIfUnreachable,
 } from "#agent/databases/engines/engine.ts";
 import type {
   Engine,
@@ -14,62 +14,62 @@ import type {
   Lease,
   Peer,
   Position,
-  WantedEngine,
+  DesiredEngineState,
 } from "#agent/databases/engines/engine.ts";
-import { ENGINE_ANSWER_MS_MAX, ENGINE_CALL_MS, ENGINE_LEASE_ANSWER_MS_MAX } from "#shared/lib/limits.ts";
+import { ENGINE_RESPONSE_MS_MAX, ENGINE_CALL_MS, ENGINE_LEASE_RESPONSE_MS_MAX } from "#shared/lib/limits.ts";
 import type { Access } from "./access.ts";
 import { AppendOnlyFile } from "./append-only.ts";
 import { RedisCommands } from "./commands.ts";
-import type { FilesState } from "./commands.ts";
+import type { ConfigFilesState } from "./commands.ts";
 import { RedisConnection } from "./connection.ts";
-import { dumped, hasWritten, type DumpState } from "./dump.ts";
-import { keepOwnData, replicateFrom } from "./following.ts";
-import { noteForSeal, ROOM, tellGuard } from "./guard.ts";
-import { judgeIncluded } from "./included.ts";
-import { isBeyond, isUnconnected, masterOf, positionOf, reaches, reportOf } from "./info.ts";
-import type { Info, Start } from "./info.ts";
-import { LeaseEnd } from "./lease-end.ts";
+import { pollDump, pollFlush, type DumpState } from "./dump.ts";
+import { requireNoForeignData, replicateFrom } from "./following.ts";
+import { writeFenceCommands, RAISE_CLIENT_LIMIT, notifyWatchdog } from "./guard.ts";
+import { checkIncludes } from "./included.ts";
+import { isAtOrAfter, hasNeverConnected, primaryOf, positionOf, hasReached, reportOf } from "./info.ts";
+import type { Info, StartupPosition } from "./info.ts";
+import { LeaseExpiry } from "./lease-end.ts";
 import {
-  demandWayIn,
+  requirePeerAccess,
   evictUnauthenticated,
-  lacksLogin,
+  missingLoginWarning,
   setDefaultUser,
   setReplicationLogin,
   setUsers,
   otherWriters,
   redirectOtherWriters,
 } from "./logins.ts";
-import type { RedisMemory } from "./memory.ts";
-import { NOTED_BY, NotedPosition } from "./noted-position.ts";
+import type { RedisStateFile } from "./memory.ts";
+import { NOTED_BY, PositionTracker } from "./noted-position.ts";
 import { APPEND_ONLY, optionsFor, optionsOf, type Options } from "./options.ts";
-import { ownWrites } from "./own-writes.ts";
+import { describeUnreplicatedWrites } from "./own-writes.ts";
 import type { Ownership } from "./ownership.ts";
-import { refusalOf } from "./refusal.ts";
+import { writeErrorOf } from "./refusal.ts";
 import {
   admitReplicas,
   allowScripts,
-  isSealed,
-  OPENED,
-  save,
-  seal,
-  sendWritersAway,
-  silencing,
-  unseal,
+  isFenced,
+  WRITABLE_STATE,
+  saveConfig,
+  fenceWrites,
+  disconnectFormerWriters,
+  scriptBlockingCommands,
+  liftFence,
 } from "./seal.ts";
-import type { Database } from "./database.ts";
-import { judgeOptions, setOptions } from "./set-options.ts";
+import type { RedisContext } from "./database.ts";
+import { validateOptions, setOptions } from "./set-options.ts";
 import { isIdleAfter } from "./tail.ts";
-import { inWordsOf, usersOf } from "./users.ts";
+import { adaptRulesToVersion, usersOf } from "./users.ts";
 
-export { accessBy } from "./access.ts";
-export { GUARD_FILE, setAside } from "./guard.ts";
+export { accessLoader } from "./access.ts";
+export { WATCHDOG_SCRIPT, moveLegacyWatchdog } from "./guard.ts";
 export { whyNotIsolable } from "./isolation.ts";
-export { ADOPTED, OwnRedis } from "./ownership.ts";
-export { redisMemory } from "./memory.ts";
-export { fileOf, prepareStart, startAlone, startAsWritten } from "./start.ts";
+export { UNMANAGED_OWNERSHIP, ManagedOwnership } from "./ownership.ts";
+export { redisStateFile } from "./memory.ts";
+export { configFileOf, prepareStart, clearUpstream, prepareCustomStart } from "./start.ts";
 
 /** Interval between position checks while a promotion waits for the replica to catch up. */
-const POSITION_EVERY_MS = 10;
+const POSITION_POLL_INTERVAL_MS = 10;
 
 const NOT_SAFE_OVER_TLS =
   "it speaks TLS, so its writes cannot be confirmed and are not safe: muster databases change NAME --promise fast";
@@ -82,13 +82,13 @@ interface RedisEngineOptions {
   /** Loads the credentials for a Redis that the operator set up. */
   readonly access: () => Promise<Access>;
   readonly ownership: Ownership;
-  readonly memory: RedisMemory;
+  readonly localState: RedisStateFile;
   /** Working directory of the lease watchdog (guard.sh). Without one, Redis cannot take a lease. */
-  readonly guardFolder?: string;
+  readonly watchdogDirectory?: string;
   /** Option values used unless `cfg` overrides them. */
   readonly defaults?: Options;
   /** Whether the agent prepares the Redis config file before each start. */
-  readonly keepsFile?: boolean;
+  readonly managesConfigFile?: boolean;
   readonly locate: Locate;
   readonly callMs?: number;
 }
@@ -99,115 +99,119 @@ interface RedisEngineOptions {
  * they are promoted.
  */
 export class RedisEngine implements Engine {
-  readonly promotesAsItIs = true;
+  readonly promotesWithoutConfigure = true;
   readonly #clock: Clock;
   readonly #uuid: string;
   readonly #callMs: number;
-  readonly #memory: RedisMemory;
-  readonly #place: { readonly host: string; readonly port: number };
+  readonly #localState: RedisStateFile;
+  readonly #endpoint: { readonly host: string; readonly port: number };
   readonly #connection: RedisConnection;
   /** A separate connection, so that slow operations do not delay lease renewal. */
   readonly #leaseConnection: RedisConnection;
-  readonly #guardFolder: string | null;
-  readonly #leaseEnd: LeaseEnd;
+  readonly #watchdogDirectory: string | null;
+  readonly #leaseExpiry: LeaseExpiry;
   readonly #defaults: Options;
   readonly #appendOnlyFile: AppendOnlyFile;
-  readonly #noted: NotedPosition;
+  readonly #positionTracker: PositionTracker;
   #peers: readonly Peer[] = [];
   /** Unmanaged Redis users that have write permission. */
   #otherWriters: string[] = [];
-  #advice: readonly (string | null)[] = [];
-  readonly #keepsFile: boolean;
+  #warnings: readonly (string | null)[] = [];
+  readonly #managesConfigFile: boolean;
   readonly #locate: Locate;
-  readonly #files: FilesState = { behind: true };
-  readonly #dump: DumpState = { begun: false };
+  readonly #files: ConfigFilesState = { isDirty: true };
+  readonly #dump: DumpState = { started: false };
 
   constructor(deps: { readonly clock: Clock }, options: RedisEngineOptions) {
     this.#clock = deps.clock;
     this.#uuid = options.uuid;
     this.#callMs = options.callMs ?? ENGINE_CALL_MS;
-    this.#guardFolder = options.guardFolder ?? null;
-    this.#leaseEnd = new LeaseEnd(deps, this.#guardFolder);
+    this.#watchdogDirectory = options.watchdogDirectory ?? null;
+    this.#leaseExpiry = new LeaseExpiry(deps, this.#watchdogDirectory);
     this.#defaults = options.defaults ?? {};
-    this.#keepsFile = options.keepsFile === true;
+    this.#managesConfigFile = options.managesConfigFile === true;
     this.#appendOnlyFile = new AppendOnlyFile(deps.clock);
-    this.#noted = new NotedPosition(deps.clock, options.locate);
+    this.#positionTracker = new PositionTracker(deps.clock, options.locate);
     this.#locate = options.locate;
-    this.#memory = options.memory;
+    this.#localState = options.localState;
     const { host, port, access, ownership } = options;
-    this.#place = { host, port };
-    const askForRoom = () => this.#guardFolder !== null && tellGuard(this.#guardFolder, ROOM);
-    const place = { host, port, access, ownership, memory: this.#memory, askForRoom };
-    this.#connection = new RedisConnection(deps, place);
-    this.#leaseConnection = new RedisConnection(deps, place);
+    this.#endpoint = { host, port };
+    const requestExtraConnections = () =>
+      this.#watchdogDirectory !== null && notifyWatchdog(this.#watchdogDirectory, RAISE_CLIENT_LIMIT);
+    const target = { host, port, access, ownership, localState: this.#localState, requestExtraConnections };
+    this.#connection = new RedisConnection(deps, target);
+    this.#leaseConnection = new RedisConnection(deps, target);
   }
 
   report(): Promise<EngineReport> {
     return this.#call(
       async (database) => {
-        const { redis, memory } = database;
-        const { configured } = await memory.read();
-        const [info, sealed] = await Promise.all([redis.info(), isSealed(redis)]);
-        const start = await this.#startOf(redis, info, sealed);
+        const { redis, localState } = database;
+        const { configured } = await localState.read();
+        const [info, fenced] = await Promise.all([redis.info(), isFenced(redis)]);
+        const start = await this.#startupPosition(redis, info, fenced);
         const isConnected = info.get("master_link_status") === "up";
-        if (isConnected || (masterOf(info) === null && !sealed))
-          await memory.change({ hasWritten: !isConnected }).catch(() => {});
+        if (isConnected || (primaryOf(info) === null && !fenced))
+          await localState.change({ hasWritten: !isConnected }).catch(() => {});
         // Failures are ignored here, because `configure` retries and reports them.
-        await this.#settle(database, info).catch(unlessUnreachable);
-        await evictUnauthenticated(database, info).catch(unlessUnreachable);
-        const refuses = await refusalOf(redis, info);
-        const warnings = [this.#appendOnlyFile.problem, ...this.#advice].filter((text) => text !== null);
+        await this.#reconcileAof(database, info).catch(rethrowIfUnreachable);
+        await evictUnauthenticated(database, info).catch(rethrowIfUnreachable);
+        const refuses = await writeErrorOf(redis, info);
+        const warnings = [this.#appendOnlyFile.problem, ...this.#warnings].filter((text) => text !== null);
         const warning = warnings.length === 0 ? null : warnings.join("; ");
-        const known = { uuid: this.#uuid, configured, sealed, refuses, warning, start, peers: this.#peers };
+        const known = { uuid: this.#uuid, configured, fenced, refuses, warning, start, peers: this.#peers };
         return {
           ...reportOf(info, known),
           ...(this.#connection.isSecure ? { tls: true } : {}),
           ...(this.#otherWriters.length > 0 && { otherWriters: this.#otherWriters }),
         };
       },
-      Math.min(this.#callMs, ENGINE_ANSWER_MS_MAX),
+      Math.min(this.#callMs, ENGINE_RESPONSE_MS_MAX),
     );
   }
 
-  judge(cfg: WantedEngine["cfg"]): Promise<void> {
-    return this.#call((database) => judgeOptions(database, optionsOf(cfg)));
+  validateOptions(cfg: DesiredEngineState["cfg"]): Promise<void> {
+    return this.#call((database) => validateOptions(database, optionsOf(cfg)));
   }
 
-  configure(desired: WantedEngine): Promise<readonly string[]> {
+  configure(desired: DesiredEngineState): Promise<readonly string[]> {
     return this.#call(async (database) => {
-      const wanted = this.#connection.isSecure ? withDirectWrites(desired) : desired;
-      const { user, replUser, replicaSet } = wanted;
-      const { ownUser } = await database.memory.read();
-      const options = optionsFor(wanted, this.#defaults);
+      const effective = this.#connection.isSecure ? withDirectWrites(desired) : desired;
+      const { user, replUser, replicaSet } = effective;
+      const { ownUser } = await database.localState.read();
+      const options = optionsFor(effective, this.#defaults);
       const info = await database.redis.info();
-      const users = inWordsOf(info.get("redis_version") ?? "", usersOf(wanted, ownUser ?? undefined));
+      const users = adaptRulesToVersion(
+        info.get("redis_version") ?? "",
+        usersOf(effective, ownUser ?? undefined),
+      );
       const file = info.get("config_file") ?? "";
       if (file === "")
         throw new CfgRefused("config_file", "Redis was started without one and would forget everything");
-      const included = this.#keepsFile ? null : await judgeIncluded(file, this.#locate);
-      await demandWayIn(database, wanted, options);
+      const included = this.#managesConfigFile ? null : await checkIncludes(file, this.#locate);
+      await requirePeerAccess(database, effective, options);
       const changed = [...(await setOptions(database, options, this.#appendOnlyFile))];
-      await this.#setMembership(database, wanted);
+      await this.#setMembership(database, effective);
       changed.push(
         ...(await setUsers(database, users)),
         ...(await setDefaultUser(database, user, options)),
         ...(await setReplicationLogin(database, replUser)),
-        ...(await this.#setMaster(database, replicaSet)),
+        ...(await this.#setPrimary(database, replicaSet)),
       );
-      await database.memory.change({ set: replicaSet?.uuid ?? null });
+      await database.localState.change({ set: replicaSet?.uuid ?? null });
       const { login } = await this.#connection.access();
       this.#otherWriters = await otherWriters(database, login);
       const others = { names: this.#otherWriters, agent: login };
       const bypass =
-        wanted === desired ? await redirectOtherWriters(database, wanted, others) : NOT_SAFE_OVER_TLS;
-      this.#advice = [await lacksLogin(database, wanted, options), bypass, included];
+        effective === desired ? await redirectOtherWriters(database, effective, others) : NOT_SAFE_OVER_TLS;
+      this.#warnings = [await missingLoginWarning(database, effective, options), bypass, included];
       this.#peers = replicaSet === null ? [] : [replicaSet.master, ...replicaSet.peers];
       await this.#save(database);
-      changed.push(...(await this.#settle(database, await database.redis.info())));
-      await database.memory.change({ configured: true });
+      changed.push(...(await this.#reconcileAof(database, await database.redis.info())));
+      await database.localState.change({ configured: true });
       // Open the lease connection in advance, so that connecting does not delay a promotion.
-      if (replicaSet !== null && this.#guardFolder !== null)
-        this.#leaseConnection.during(ENGINE_LEASE_ANSWER_MS_MAX, async () => {}).catch(() => {});
+      if (replicaSet !== null && this.#watchdogDirectory !== null)
+        this.#leaseConnection.run(ENGINE_LEASE_RESPONSE_MS_MAX, async () => {}).catch(() => {});
       return [...new Set(changed)];
     });
   }
@@ -215,17 +219,17 @@ export class RedisEngine implements Engine {
   /** Does nothing: Redis loads its data at startup. */
   async load(): Promise<void> {}
 
-  seal(): Promise<Position | null> {
+  fenceWrites(): Promise<Position | null> {
     return this.#call(async (database) => {
-      const { promotion, alone } = await database.memory.read();
+      const { promotion, alone } = await database.localState.read();
       const hasRestarted = promotion !== null && promotion.runId !== (await runIdOf(database));
-      const { behind } = this.#files;
-      await seal(database);
+      const { isDirty } = this.#files;
+      await fenceWrites(database);
       // A set member's config file has the fence before any write is accepted, so a full disk is harmless here.
-      if (alone || behind) await this.#save(database).catch(unlessUnreachable);
+      if (alone || isDirty) await this.#save(database).catch(rethrowIfUnreachable);
       if (hasRestarted) return null;
       const info = await database.redis.info();
-      const start = await this.#startOf(database.redis, info, true);
+      const start = await this.#startupPosition(database.redis, info, true);
       if (start !== null) return start.isAll ? start.position : null;
       return positionOf(info);
     });
@@ -235,138 +239,146 @@ export class RedisEngine implements Engine {
     const { lease } = options;
     return this.#call(async (database) => {
       const { redis } = database;
-      if (options.after !== null) await this.#reach(redis, options.after, options.timeoutMs);
-      const isOpen = masterOf(await redis.info()) === null && !(await isSealed(redis));
-      if (isOpen && lease === undefined) return database.memory.change({ hasWritten: true });
-      await seal(database);
+      if (options.after !== null) await this.#waitForPosition(redis, options.after, options.timeoutMs);
+      const isOpen = primaryOf(await redis.info()) === null && !(await isFenced(redis));
+      if (isOpen && lease === undefined) return database.localState.change({ hasWritten: true });
+      await fenceWrites(database);
       await replicateFrom(redis, null);
       // Save the config before the first write. Otherwise Redis could restart as a replica and replace its writes with
       // the former primary's data.
       await this.#save(database);
-      if (lease !== undefined) await this.#take(database, lease);
-      await this.#open(database);
+      if (lease !== undefined) await this.#takeLease(database, lease);
+      await this.#enableWrites(database);
     }, this.#callMs + options.timeoutMs);
   }
 
-  async prolong(lease: Lease): Promise<boolean> {
+  async renewLease(lease: Lease): Promise<boolean> {
     // Send the lease to the watchdog first, because Redis may be busy for longer than the lease lasts.
-    const isTold = (await this.#memory.read()).promotion?.term === lease.term;
-    if (isTold) await this.#tellOrSeal(lease);
+    const isSameTerm = (await this.#localState.read()).promotion?.term === lease.term;
+    if (isSameTerm) await this.#sendLeaseOrFence(lease);
     return this.#call(
       async (database) => {
-        const { promotion } = await database.memory.read();
-        if (!isTold || promotion?.term !== lease.term) return false;
+        const { promotion } = await database.localState.read();
+        if (!isSameTerm || promotion?.term !== lease.term) return false;
         if (promotion.runId !== (await runIdOf(database))) return false;
-        if ((await isSealed(database.redis)) && (await this.#leaseEnd.isArmed(database.redis, lease))) {
+        if ((await isFenced(database.redis)) && (await this.#leaseExpiry.isArmed(database.redis, lease))) {
           // The promotion may have been interrupted before it enabled writes.
-          await this.#open(database);
+          await this.#enableWrites(database);
         }
         return true;
       },
-      ENGINE_LEASE_ANSWER_MS_MAX,
+      ENGINE_LEASE_RESPONSE_MS_MAX,
       this.#leaseConnection,
     );
   }
 
   /** Clients that reconnect while Redis still reports `role:master` are disconnected again on demotion. */
-  dismissWriters(): Promise<void> {
-    return this.#call(async ({ redis, memory }) => {
-      if ((await memory.read()).hasWriters && (await isSealed(redis))) await redis.endClients();
+  disconnectWriters(): Promise<void> {
+    return this.#call(async ({ redis, localState }) => {
+      if ((await localState.read()).hasWriters && (await isFenced(redis))) await redis.disconnectClients();
     });
   }
 
-  writeOut(): Promise<boolean> {
-    return this.#call(({ redis }) => hasWritten(redis, this.#dump));
+  flush(): Promise<boolean> {
+    return this.#call(({ redis }) => pollFlush(redis, this.#dump));
   }
 
   dump(): Promise<EngineDump | null> {
-    return this.#call(({ redis }) => dumped(redis, this.#dump, this.#locate));
+    return this.#call(({ redis }) => pollDump(redis, this.#dump, this.#locate));
   }
 
   /** Does nothing: Redis writes each dump to a new file, which then replaces the previous one. */
   async releaseDump(): Promise<void> {}
 
-  async forget(): Promise<void> {
-    this.#noted.forget();
-    await this.#memory.change({ promotion: null });
+  async resetDataState(): Promise<void> {
+    this.#positionTracker.reset();
+    await this.#localState.change({ promotion: null });
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#connection[Symbol.asyncDispose]();
-    await this.#memory.written();
+    await this.#localState.flushed();
     await this.#leaseConnection[Symbol.asyncDispose]();
   }
 
   #call<T>(
-    work: (database: Database) => Promise<T>,
+    work: (database: RedisContext) => Promise<T>,
     timeoutMs = this.#callMs,
     connection = this.#connection,
   ): Promise<T> {
-    return connection.during(timeoutMs, (send) =>
-      work({ redis: new RedisCommands(send, this.#files), memory: this.#memory }),
+    return connection.run(timeoutMs, (send) =>
+      work({ redis: new RedisCommands(send, this.#files), localState: this.#localState }),
     );
   }
 
-  async #open(database: Database): Promise<void> {
+  async #enableWrites(database: RedisContext): Promise<void> {
     await admitReplicas(database);
-    await this.#noted.begins(await database.redis.options(NOTED_BY)).catch(unlessUnreachable);
-    await unseal(database);
+    await this.#positionTracker
+      .beforeWrites(await database.redis.options(NOTED_BY))
+      .catch(rethrowIfUnreachable);
+    await liftFence(database);
   }
 
-  async #take(database: Database, lease: Lease): Promise<void> {
+  async #takeLease(database: RedisContext, lease: Lease): Promise<void> {
     const promotion = { term: lease.term, runId: await runIdOf(database) };
     const [isArmed] = await Promise.all([
-      this.#leaseEnd.tell(lease).then(() => this.#leaseEnd.isArmed(database.redis, lease)),
-      database.memory.change({ promotion, ...OPENED }),
+      this.#leaseExpiry.send(lease).then(() => this.#leaseExpiry.isArmed(database.redis, lease)),
+      database.localState.change({ promotion, ...WRITABLE_STATE }),
     ]);
     if (!isArmed) throw new EngineUnreachable("this Redis could not be told when its lease ends");
   }
 
   /** Fences Redis if the watchdog is unreachable, because nothing would stop writes if the agent died. */
-  async #tellOrSeal(lease: Lease): Promise<void> {
+  async #sendLeaseOrFence(lease: Lease): Promise<void> {
     try {
-      await this.#leaseEnd.tell(lease);
+      await this.#leaseExpiry.send(lease);
     } catch (error) {
-      await this.seal();
+      await this.fenceWrites();
       throw error;
     }
   }
 
   /** Persists the replica set settings that determine how Redis's config files are written. */
-  async #setMembership({ memory }: Database, { user, replUser, replicaSet }: WantedEngine): Promise<void> {
-    const before = await memory.read();
+  async #setMembership(
+    { localState }: RedisContext,
+    { user, replUser, replicaSet }: DesiredEngineState,
+  ): Promise<void> {
+    const before = await localState.read();
     const alone = replicaSet === null;
     const replicationUser = replUser === null || replUser.name === user?.name ? null : replUser.name;
     if (before.alone === alone && before.replicationUser === replicationUser) return;
-    this.#files.behind = true;
-    await memory.change({ alone, replicationUser });
+    this.#files.isDirty = true;
+    await localState.change({ alone, replicationUser });
   }
 
-  async #setMaster(database: Database, set: WantedEngine["replicaSet"]): Promise<readonly string[]> {
+  async #setPrimary(
+    database: RedisContext,
+    set: DesiredEngineState["replicaSet"],
+  ): Promise<readonly string[]> {
     const { redis } = database;
     if (set === null) {
       return [
         ...(await replicateFrom(redis, null)),
-        ...(await unseal(database)),
+        ...(await liftFence(database)),
         ...(await admitReplicas(database)),
       ];
     }
     if (set.isOff === true) {
-      await seal(database);
+      await fenceWrites(database);
       const changed = await replicateFrom(redis, null);
-      await sendWritersAway(database);
+      await disconnectFormerWriters(database);
       return changed;
     }
     if (set.master.uuid === this.#uuid) return [];
-    await keepOwnData(database, set);
-    await seal(database);
-    await this.#demandNothingOwn(database, set).catch(async (error: unknown) => {
-      await sendWritersAway(database);
+    await requireNoForeignData(database, set);
+    await fenceWrites(database);
+    await this.#requireNotDiverged(database, set).catch(async (error: unknown) => {
+      await disconnectFormerWriters(database);
       throw error;
     });
     const changed = await replicateFrom(redis, set.master.address);
     await allowScripts(database); // Scripts cannot write on a replica.
-    await sendWritersAway(database);
+    await disconnectFormerWriters(database);
     return [...changed, ...(await admitReplicas(database))];
   }
 
@@ -374,78 +386,78 @@ export class RedisEngine implements Engine {
    * Throws `Diverged` if a former primary may have writes that the current one lacks, because a resync would silently
    * discard them.
    */
-  async #demandNothingOwn(
-    { redis, memory }: Database,
-    { master, from }: NonNullable<WantedEngine["replicaSet"]>,
+  async #requireNotDiverged(
+    { redis, localState }: RedisContext,
+    { master, from }: NonNullable<DesiredEngineState["replicaSet"]>,
   ): Promise<void> {
     const info = await redis.info();
-    const { hasWritten: mayDiffer, sealedAt } = await memory.read();
-    const isReplica = masterOf(info) !== null && !isUnconnected(info);
-    if (from === undefined || !mayDiffer || isReplica || masterOf(info) === master.address) return;
-    const start = await this.#startOf(redis, info, true);
-    const place = { ...this.#place, access: await this.#connection.access() };
-    const writes = await ownWrites({ info, start, sealedAt }, from, (after) =>
-      isIdleAfter(place, info, after),
+    const { hasWritten: mayDiffer, sealedAt: fencedAt } = await localState.read();
+    const isReplica = primaryOf(info) !== null && !hasNeverConnected(info);
+    if (from === undefined || !mayDiffer || isReplica || primaryOf(info) === master.address) return;
+    const start = await this.#startupPosition(redis, info, true);
+    const target = { ...this.#endpoint, access: await this.#connection.access() };
+    const writes = await describeUnreplicatedWrites({ info, start, fencedAt }, from, (after) =>
+      isIdleAfter(target, info, after),
     );
     if (writes !== null) throw new Diverged(`${writes} that ${master.address} lacks`);
-    await memory.change({ hasWritten: false });
+    await localState.change({ hasWritten: false });
   }
 
   /** Returns the position that a restarted Redis loaded, if Redis cannot report it itself. */
-  async #startOf(redis: RedisCommands, info: Info, sealed: boolean): Promise<Start | null> {
+  async #startupPosition(redis: RedisCommands, info: Info, fenced: boolean): Promise<StartupPosition | null> {
     try {
-      return await this.#noted.look(info, await redis.options(NOTED_BY), sealed);
+      return await this.#positionTracker.observe(info, await redis.options(NOTED_BY), fenced);
     } catch (error) {
-      unlessUnreachable(error); // Fall back to the position that Redis reports.
+      rethrowIfUnreachable(error); // Fall back to the position that Redis reports.
       return null;
     }
   }
 
-  async #reach(redis: RedisCommands, position: Position, timeoutMs: number): Promise<void> {
-    const start = await this.#startOf(redis, await redis.info(), await isSealed(redis));
-    if (start !== null && isBeyond(start.position, position)) return;
+  async #waitForPosition(redis: RedisCommands, position: Position, timeoutMs: number): Promise<void> {
+    const start = await this.#startupPosition(redis, await redis.info(), await isFenced(redis));
+    if (start !== null && isAtOrAfter(start.position, position)) return;
     const endMs = this.#clock.monotonicMs() + timeoutMs;
     for (;;) {
       const info = await redis.info();
-      if (reaches(info, position)) return;
+      if (hasReached(info, position)) return;
       if (this.#clock.monotonicMs() >= endMs) {
-        throw new Behind(`the data goes to ${positionOf(info)}, not to ${position}`);
+        throw new NotCaughtUp(`the data goes to ${positionOf(info)}, not to ${position}`);
       }
-      await this.#clock.sleep(POSITION_EVERY_MS);
+      await this.#clock.sleep(POSITION_POLL_INTERVAL_MS);
     }
   }
 
   /** Advances a pending change of the append-only file. Returns the names of changed options. */
-  async #settle(database: Database, info: Info): Promise<readonly string[]> {
-    const { behind } = this.#files;
-    const step = await this.#appendOnlyFile.settle(database, info);
+  async #reconcileAof(database: RedisContext, info: Info): Promise<readonly string[]> {
+    const { isDirty } = this.#files;
+    const step = await this.#appendOnlyFile.reconcile(database, info);
     const isToSave = step === "complete" || step === "off";
-    this.#files.behind = behind || isToSave;
+    this.#files.isDirty = isDirty || isToSave;
     if (isToSave) await this.#save(database);
     return step === "on" || step === "off" ? [APPEND_ONLY] : [];
   }
 
-  async #save(database: Database): Promise<void> {
-    if (!this.#files.behind) return;
-    await save(database);
-    if (this.#guardFolder !== null) {
+  async #save(database: RedisContext): Promise<void> {
+    if (!this.#files.isDirty) return;
+    await saveConfig(database);
+    if (this.#watchdogDirectory !== null) {
       const { renamed } = await this.#connection.access();
-      const commands = await silencing(database.redis);
-      const inItsWords = commands.map(([name = "", ...rest]) => [renamed.get(name) ?? name, ...rest]);
-      await noteForSeal(this.#guardFolder, inItsWords);
+      const commands = await scriptBlockingCommands(database.redis);
+      const renamedCommands = commands.map(([name = "", ...rest]) => [renamed.get(name) ?? name, ...rest]);
+      await writeFenceCommands(this.#watchdogDirectory, renamedCommands);
     }
-    this.#files.behind = false;
+    this.#files.isDirty = false;
   }
 }
 
 /** The proxy cannot confirm writes over TLS, so requiring the proxy port would stop all writes. */
-function withDirectWrites(wanted: WantedEngine): WantedEngine {
-  if (wanted.replicaSet?.writesViaPort !== true) return wanted;
-  const { writesViaPort: _, ...replicaSet } = wanted.replicaSet;
-  return { ...wanted, replicaSet };
+function withDirectWrites(desired: DesiredEngineState): DesiredEngineState {
+  if (desired.replicaSet?.writesViaPort !== true) return desired;
+  const { writesViaPort: _, ...replicaSet } = desired.replicaSet;
+  return { ...desired, replicaSet };
 }
 
 /** Returns Redis's `run_id`, which changes with each process start. */
-async function runIdOf({ redis }: Database): Promise<string> {
+async function runIdOf({ redis }: RedisContext): Promise<string> {
   return (await redis.info()).get("run_id") ?? "";
 }

@@ -2,7 +2,7 @@ import type { EngineReport, Peer, Position, ReplicationLink } from "#agent/datab
 import { joinAddress } from "./address.ts";
 
 /** The replication position that Redis loaded at startup, valid until it receives new data. */
-export interface Start {
+export interface StartupPosition {
   readonly position: Position;
   /** The time up to which the data is complete, in Unix milliseconds. */
   readonly at: number;
@@ -17,25 +17,25 @@ export type Info = ReadonlyMap<string, string>;
 
 export function parseInfo(text: string): Info {
   const lines = text.split("\r\n").filter((line) => line.includes(":") && !line.startsWith("#"));
-  return new Map(lines.map((line) => cut(line, ":")));
+  return new Map(lines.map((line) => splitOnce(line, ":")));
 }
 
-export function isSince(version: string, first: string): boolean {
+export function isVersionAtLeast(version: string, first: string): boolean {
   return version.localeCompare(first, "en", { numeric: true }) >= 0;
 }
 
 /** Returns the address that this Redis replicates from, or null if it is not a replica. */
-export function masterOf(info: Info): string | null {
+export function primaryOf(info: Info): string | null {
   if (info.get("role") !== "slave") return null;
   return joinAddress(info.get("master_host") ?? "", info.get("master_port") ?? "");
 }
 
 /** Whether a replica has not connected to its primary since it started. */
-export function isUnconnected(info: Info): boolean {
+export function hasNeverConnected(info: Info): boolean {
   const downS = numberOf(info, "master_link_down_since_seconds");
   // If the link was never up, its downtime is negative or, in older versions, counted from 1970.
-  const isForEver = downS < 0 || downS > numberOf(info, "uptime_in_seconds") + 60;
-  return info.get("master_link_status") !== "up" && isForEver;
+  const wasNeverUp = downS < 0 || downS > numberOf(info, "uptime_in_seconds") + 60;
+  return info.get("master_link_status") !== "up" && wasNeverUp;
 }
 
 /** Returns the version for display. Feature checks use `redis_version`, which Valkey also reports. */
@@ -59,44 +59,44 @@ export function historiesOf(info: Info): string[] {
  * Whether Redis has reached `position`. A promotion starts a new replication history, but Redis retains the previous id
  * and the first offset after it.
  */
-export function reaches(info: Info, position: Position): boolean {
+export function hasReached(info: Info, position: Position): boolean {
   const { history, offset } = splitPosition(position);
   if (history === info.get("master_replid")) return offset <= numberOf(info, "master_repl_offset");
   return history === info.get("master_replid2") && offset < numberOf(info, "second_repl_offset");
 }
 
 /** Whether the first position is at or after the second. False if their replication ids differ. */
-export function isBeyond(position: Position, wanted: Position): boolean {
-  const [one, other] = [splitPosition(position), splitPosition(wanted)];
+export function isAtOrAfter(position: Position, desired: Position): boolean {
+  const [one, other] = [splitPosition(position), splitPosition(desired)];
   return one.history === other.history && one.offset >= other.offset;
 }
 
 export function splitPosition(position: Position): { readonly history: string; readonly offset: number } {
-  const [history, offset] = cut(position, ":");
+  const [history, offset] = splitOnce(position, ":");
   return { history, offset: Number(offset) };
 }
 
 export function reportOf(
   info: Info,
   known: Pick<EngineReport, "uuid" | "configured"> & {
-    readonly sealed: boolean;
+    readonly fenced: boolean;
     /** Why Redis would reject writes even as an unfenced primary. */
     readonly refuses?: string | null;
     readonly warning?: string | null;
     /** The position loaded at startup, if Redis cannot report it itself. */
-    readonly start?: Start | null;
+    readonly start?: StartupPosition | null;
     readonly peers: readonly Peer[];
   },
 ): EngineReport {
-  const master = masterOf(info);
+  const primary = primaryOf(info);
   const { start = null } = known;
   const history = historiesOf(info);
   if (start !== null && history.length > 0) history.push(splitPosition(start.position).history);
-  const takesWrites = master === null && !known.sealed;
+  const takesWrites = primary === null && !known.fenced;
   // Report a replica's disk errors, but not its full memory: that mirrors the primary's and must not prevent a
   // switchover.
   const isRefusing = takesWrites || known.refuses?.startsWith("MISCONF") === true;
-  const links = master === null ? linksToReplicas(info) : [linkToMaster(info, master)];
+  const links = primary === null ? linksToReplicas(info) : [linkToPrimary(info, primary)];
   return {
     uuid: known.uuid,
     version: versionOf(info),
@@ -111,7 +111,7 @@ export function reportOf(
     ...(known.warning ? { warning: known.warning } : {}),
     ...(info.has("used_memory_dataset") ? { dataBytes: numberOf(info, "used_memory_dataset") } : {}),
     counts: {
-      keys: keysIn(info),
+      keys: countKeys(info),
       memory: numberOf(info, "used_memory"),
       requests: numberOf(info, "total_commands_processed"),
       hits: numberOf(info, "keyspace_hits"),
@@ -132,27 +132,27 @@ export function reportOf(
 }
 
 /** Sums the keys of all logical databases, from lines like `db0:keys=2,expires=0,avg_ttl=0`. */
-function keysIn(info: Info): number {
+function countKeys(info: Info): number {
   const counted = [...info].filter(([name]) => /^db\d+$/.test(name));
   return counted.reduce((sum, [, value]) => sum + Number(/^keys=(\d+)/.exec(value)?.[1] ?? 0), 0);
 }
 
 type Link = Omit<ReplicationLink, "uuid">;
 
-function linkToMaster(info: Info, address: string): Link {
+function linkToPrimary(info: Info, address: string): Link {
   const state = info.get("master_link_status") ?? "";
-  const silentS = numberOf(info, "master_last_io_seconds_ago");
+  const idleS = numberOf(info, "master_last_io_seconds_ago");
   return {
     address,
     state,
-    lagS: state === "up" && silentS >= 0 ? silentS : null,
+    lagS: state === "up" && idleS >= 0 ? idleS : null,
     error: state === "up" ? null : whyDown(info),
   };
 }
 
 /** Describes why the replication link is down. Returns null during the initial sync. */
 function whyDown(info: Info): string | null {
-  if (!isUnconnected(info)) return `down for ${info.get("master_link_down_since_seconds")} s`;
+  if (!hasNeverConnected(info)) return `down for ${info.get("master_link_down_since_seconds")} s`;
   return info.get("master_sync_in_progress") === "1" ? null : "it was not reached yet";
 }
 
@@ -160,7 +160,7 @@ function whyDown(info: Info): string | null {
 function linksToReplicas(info: Info): Link[] {
   const replicas = [...info].filter(([name]) => /^slave\d+$/.test(name));
   return replicas.map(([, value]) => {
-    const fields = new Map(value.split(",").map((field) => cut(field, "=")));
+    const fields = new Map(value.split(",").map((field) => splitOnce(field, "=")));
     const state = fields.get("state") ?? "";
     return {
       address: joinAddress(fields.get("ip") ?? "", fields.get("port") ?? ""),
@@ -175,7 +175,7 @@ function numberOf(info: Info, name: string): number {
   return Number(info.get(name) ?? 0);
 }
 
-function cut(text: string, separator: string): [string, string] {
+function splitOnce(text: string, separator: string): [string, string] {
   const at = text.indexOf(separator);
   return [text.slice(0, at), text.slice(at + 1)];
 }

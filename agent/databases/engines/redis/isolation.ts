@@ -5,7 +5,7 @@ import type { EngineSetting } from "#agent/ports/engines.ts";
 import { isUnder } from "#shared/lib/paths.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
 import { startOptions, type ConfigBase } from "./data-files.ts";
-import { fileOf } from "./start.ts";
+import { configFileOf } from "./start.ts";
 
 /**
  * Returns why a custom command cannot run isolated, or null. Redis starts even if it cannot save its data,
@@ -21,7 +21,7 @@ export async function whyNotIsolable(
   if (options === null) return "its configuration file cannot be read";
   if (resolve(workDir, options.get("dir") ?? ".") !== workDir) return "its `dir` is not its `work_dir`";
   if (options.get("unixsocket")) return "other programs could not reach its `unixsocket`";
-  for (const name of [fileOf(command, workDir), options.get("aclfile")]) {
+  for (const name of [configFileOf(command, workDir), options.get("aclfile")]) {
     if (!name) continue;
     const path = resolve(workDir, name);
     if (!isUnder(path, workDir)) return `it rewrites ${path}, which is outside its \`work_dir\``;

@@ -19,16 +19,16 @@ import { redisPrograms } from "./programs.ts";
 const LOAD_FILE = fileURLToPath(new URL("./load.sh", import.meta.url));
 
 export const REDIS: EngineDriver = {
-  versionIn: (text) => /\bv=(\S+)/.exec(text)?.[1] ?? null,
+  parseVersion: (text) => /\bv=(\S+)/.exec(text)?.[1] ?? null,
   load: loadRedis,
   uuidOf: async () => null,
   host: hostRedis,
-  open: async ({ folder: cwd, files: [file = ""], signal }, fits) => {
+  verifyDump: async ({ directory: cwd, files: [file = ""], signal }, fitsInMemory) => {
     const { checkDump, server, client } = await redisPrograms();
     await runEngine([checkDump, file], { cwd, signal });
-    if (fits) await runEngine(["sh", LOAD_FILE, server, client, file], { cwd, signal });
+    if (fitsInMemory) await runEngine(["sh", LOAD_FILE, server, client, file], { cwd, signal });
   },
-  rename: async () => {},
+  rewriteIdentity: async () => {},
 };
 
 /** Imports the driver lazily, because the Redis client takes 26 MB of memory. */
@@ -39,20 +39,20 @@ function loadRedis() {
 async function hostRedis(
   { clock, supervisor }: HostingDeps,
   setting: EngineSetting,
-  { uuid, folder, watcher, ...hosting }: HostingOptions,
+  { uuid, directory, watcher, ...hosting }: HostingOptions,
 ): Promise<HostedEngine> {
   const {
-    ADOPTED,
-    GUARD_FILE,
-    OwnRedis,
+    UNMANAGED_OWNERSHIP,
+    WATCHDOG_SCRIPT,
+    ManagedOwnership,
     RedisEngine,
-    accessBy,
-    fileOf,
+    accessLoader,
+    configFileOf,
     prepareStart,
-    redisMemory,
-    setAside,
-    startAlone,
-    startAsWritten,
+    redisStateFile,
+    moveLegacyWatchdog,
+    clearUpstream,
+    prepareCustomStart,
     whyNotIsolable,
   } = await loadRedis();
   const { workDir, listen, command, managed, files = {} } = setting;
@@ -60,65 +60,74 @@ async function hostRedis(
   const isOwn = managed && command === null;
   const { bind, reachable } = isOwn ? withLoopback(address) : { bind: [], reachable: address };
   // The config is outside the data directory, so that Redis starts fenced even after losing its data.
-  const file = join(folder, "redis.conf");
+  const file = join(directory, "redis.conf");
   const locate: typeof hosting.locate = async (path, purpose) =>
     path === file ? WorkloadPath.entry(file) : hosting.locate(path, purpose);
   const base = { workDir, locate };
-  const memoryPath = join(folder, "redis.json");
-  const memory = redisMemory(memoryPath);
+  const statePath = join(directory, "redis.json");
+  const localState = redisStateFile(statePath);
   // Create the config now, because it may be read before the start. The start reports any failure.
-  if (isOwn) await prepareStart(file, workDir, memory).catch(() => {});
+  if (isOwn) await prepareStart(file, workDir, localState).catch(() => {});
   const options = ["--port", String(port), "--bind", ...bind, "--dir", workDir];
   const program = command ?? ([(await redisPrograms()).server, file, ...options] as const);
   const data = () => redisFiles(base, program, isOwn);
   const prepare = async (): Promise<readonly string[]> => {
-    const more = isOwn
-      ? await prepareStart(file, workDir, memory)
-      : await startAsWritten(base, program, memory);
+    const extraArgs = isOwn
+      ? await prepareStart(file, workDir, localState)
+      : await prepareCustomStart(base, program, localState);
     await data()
       .then(syncData)
       .catch(() => {});
-    return more;
+    return extraArgs;
   };
   const isolation = isolationOf({ clock }, setting, {
-    folder,
-    shared: isOwn ? [{ path: folder, names: ["redis.conf"] }] : [],
+    directory,
+    shared: isOwn ? [{ path: directory, names: ["redis.conf"] }] : [],
     endpoint: { host: reachable, port },
     obstacle: () => whyNotIsolable({ ...setting, locate }, program),
   });
   const launched = { command: program, workDir, prepare, ...isolation };
-  const guardFolder = join(folder, "guard");
-  const former = await setAside(supervisor, guardFolder);
+  const watchdogDirectory = join(directory, "guard");
+  const legacyDirectory = await moveLegacyWatchdog(supervisor, watchdogDirectory);
   // Redis advances its offset only while it has a backlog, which it drops after an hour without replicas.
   const defaults = {
     ...(managed && { appendonly: "yes", "repl-backlog-ttl": "0" }),
     // If this Redis uses TLS for clients, its peers do too, so replication needs TLS.
     ...(files.tls_ca_file !== undefined && { "tls-replication": "yes" }),
   };
-  const guard = ["bash", GUARD_FILE, reachable, String(port), memoryPath, former] as const;
-  const place = { host: reachable, port };
-  const wayIn = accessBy(files, guardFolder, place);
+  const watchdogCommand = [
+    "bash",
+    WATCHDOG_SCRIPT,
+    reachable,
+    String(port),
+    statePath,
+    legacyDirectory,
+  ] as const;
+  const endpoint = { host: reachable, port };
+  const loadAccess = accessLoader(files, watchdogDirectory, endpoint);
   // The watchdog may need the credentials before the first connection, which reports any invalid file.
-  await wayIn().catch(() => {});
-  const ownership = managed ? new OwnRedis({ ...place, address, workDir, isDirect: isOwn }) : ADOPTED;
-  const keepsFile = managed && fileOf(program, workDir) !== null;
+  await loadAccess().catch(() => {});
+  const ownership = managed
+    ? new ManagedOwnership({ ...endpoint, address, workDir, isDirect: isOwn })
+    : UNMANAGED_OWNERSHIP;
+  const managesConfigFile = managed && configFileOf(program, workDir) !== null;
   const driver = {
     uuid,
-    ...place,
-    access: wayIn,
+    ...endpoint,
+    access: loadAccess,
     ownership,
-    memory,
-    guardFolder,
+    localState,
+    watchdogDirectory,
     defaults,
-    keepsFile,
+    managesConfigFile,
     locate,
   };
   return {
     engine: new RedisEngine({ clock }, driver),
     run: managed ? () => supervisor.run(launched, watcher) : null,
     data,
-    startAlone: () => startAlone(base, program, memory),
-    guard: () => supervisor.run({ command: [...guard], workDir: guardFolder }),
+    clearUpstream: () => clearUpstream(base, program, localState),
+    startWatchdog: () => supervisor.run({ command: [...watchdogCommand], workDir: watchdogDirectory }),
     shard: null,
     completeUpgrade: null,
   };

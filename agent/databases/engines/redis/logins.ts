@@ -1,20 +1,27 @@
 import { randomBytes } from "node:crypto";
 import { isDeepStrictEqual } from "node:util";
 
-import { CfgRefused, type Login, type WantedEngine } from "#agent/databases/engines/engine.ts";
+import { CfgRefused, type Login, type DesiredEngineState } from "#agent/databases/engines/engine.ts";
 import { DEFAULT_USER, isOpen } from "#shared/databases/port-users.ts";
 import { isLoopback, splitAddress } from "./address.ts";
-import { barred, COPYING, has, mayWrite, SCRIPTS, WRITING } from "./barred.ts";
+import {
+  withoutPermission,
+  SYNC_PERMISSION,
+  hasPermission,
+  mayWrite,
+  SCRIPT_PERMISSION,
+  WRITE_PERMISSION,
+} from "./barred.ts";
 import type { Info } from "./info.ts";
 import type { Options } from "./options.ts";
-import type { RedisMemory } from "./memory.ts";
-import type { Database } from "./database.ts";
+import type { RedisStateFile } from "./memory.ts";
+import type { RedisContext } from "./database.ts";
 import { isSameUser, passwordRule } from "./users.ts";
 import type { AclUser } from "./users.ts";
 
 const PROTECTED = "protected-mode";
 /** Fraction of `maxclients` at which unauthenticated connections are closed. */
-const CROWDED = 0.8;
+const EVICTION_THRESHOLD = 0.8;
 
 /** Whether the operator has chosen to serve clients without any login. */
 function isUnprotected(user: Login | null, options: Options): boolean {
@@ -22,19 +29,19 @@ function isUnprotected(user: Login | null, options: Options): boolean {
 }
 
 /** Throws `CfgRefused` if protected mode or a missing replication login would lock out the set's other nodes. */
-export async function demandWayIn(
-  { redis, memory }: Database,
-  { user, replUser, replicaSet }: WantedEngine,
+export async function requirePeerAccess(
+  { redis, localState }: RedisContext,
+  { user, replUser, replicaSet }: DesiredEngineState,
   options: Options,
 ): Promise<void> {
   if (isUnprotected(user, options)) return;
-  if ((await memory.read()).isClosed) {
+  if ((await localState.read()).isClosed) {
     if (replUser === null && (replicaSet?.peers.length ?? 0) > 0)
       throw new CfgRefused("replUser", "without one, the others of its set cannot log in to get its data");
     return;
   }
-  const isSpread = replicaSet?.peers.some(({ address }) => !isLoopback(splitAddress(address).host));
-  if (user !== null || isSpread !== true) return;
+  const hasRemotePeers = replicaSet?.peers.some(({ address }) => !isLoopback(splitAddress(address).host));
+  if (user !== null || hasRemotePeers !== true) return;
   const mode = options[PROTECTED] ?? (await redis.options([PROTECTED]))[PROTECTED];
   if (mode === "yes")
     throw new CfgRefused(
@@ -45,23 +52,29 @@ export async function demandWayIn(
 
 /** Creates or updates the given ACL users, and removes other users that the agent created. */
 export async function setUsers(
-  { redis, memory }: Database,
-  wanted: readonly AclUser[],
+  { redis, localState }: RedisContext,
+  desired: readonly AclUser[],
 ): Promise<readonly string[]> {
-  const { users, replicationUser, barred: shut, silenced } = await memory.read();
-  const names = wanted.map(({ name }) => name);
-  await memory.change({ users: [...new Set([...users, ...names])] });
+  const { users, replicationUser, barred: syncBlocked, silenced } = await localState.read();
+  const names = desired.map(({ name }) => name);
+  await localState.change({ users: [...new Set([...users, ...names])] });
   const before = await redis.users();
-  for (const user of wanted) {
+  for (const user of desired) {
     const present = before.find(({ name }) => name === user.name);
     // Users blocked since a restart stay blocked until `admitReplicas` runs.
     const lacking = [
-      { right: COPYING, known: shut },
-      { right: SCRIPTS, known: silenced },
-    ].filter(({ right, known }) => present !== undefined && user.name in known && !has(right, present));
+      { right: SYNC_PERMISSION, known: syncBlocked },
+      { right: SCRIPT_PERMISSION, known: silenced },
+    ].filter(
+      ({ right, known }) => present !== undefined && user.name in known && !hasPermission(right, present),
+    );
     const on = user.name !== replicationUser || present?.on !== false;
-    const target = { ...lacking.reduce((one, { right }) => barred(right, one), user), on };
-    if (present !== undefined && has(WRITING, present) && !has(WRITING, target))
+    const target = { ...lacking.reduce((one, { right }) => withoutPermission(right, one), user), on };
+    if (
+      present !== undefined &&
+      hasPermission(WRITE_PERMISSION, present) &&
+      !hasPermission(WRITE_PERMISSION, target)
+    )
       await redis.setUserAndDisconnect(target);
     else if (present === undefined || !isSameUser(present, target)) await redis.setUser(target);
   }
@@ -70,12 +83,12 @@ export async function setUsers(
     if (name === DEFAULT_USER) await disableDefaultUser(redis, before);
     else await redis.removeUser(name);
   }
-  await memory.change({ users: names });
+  await localState.change({ users: names });
   return isDeepStrictEqual(await redis.users(), before) ? [] : ["users"];
 }
 
 /** The default user keeps its keys and channels, in case the operator opens the database later. */
-async function disableDefaultUser(redis: Database["redis"], users: readonly AclUser[]): Promise<void> {
+async function disableDefaultUser(redis: RedisContext["redis"], users: readonly AclUser[]): Promise<void> {
   const rules =
     users.find(({ name }) => name === DEFAULT_USER)?.rules.filter((rule) => /^[~&]/.test(rule)) ?? [];
   await redis.setUserAndDisconnect({ name: DEFAULT_USER, on: false, rules: [...rules, "+@all"] });
@@ -86,17 +99,20 @@ async function disableDefaultUser(redis: Database["redis"], users: readonly AclU
  *
  * @param ownUser The agent's own user, which gets the same password; null if there is none.
  */
-export async function ownPassword(memory: RedisMemory, ownUser: string | null): Promise<string> {
-  const known = (await memory.read()).password;
+export async function ensureAgentPassword(
+  localState: RedisStateFile,
+  ownUser: string | null,
+): Promise<string> {
+  const known = (await localState.read()).password;
   const password = known ?? randomBytes(24).toString("base64url");
-  await memory.change({ password, ownUser, isClosed: true });
+  await localState.change({ password, ownUser, isClosed: true });
   return password;
 }
 
 /** Returns a warning if Redis requires no login or has none for applications; otherwise null. */
-export async function lacksLogin(
-  { redis, memory }: Database,
-  { user }: WantedEngine,
+export async function missingLoginWarning(
+  { redis, localState }: RedisContext,
+  { user }: DesiredEngineState,
   options: Options,
 ): Promise<string | null> {
   if (isOpen(user))
@@ -108,20 +124,23 @@ export async function lacksLogin(
     const who = isUnprotected(user, options) ? "reaches it" : "is on its host";
     return `whoever ${who} can change all its data, as it asks for no login: ${advice}`;
   }
-  return (await memory.read()).isClosed
+  return (await localState.read()).isClosed
     ? `no application can log in, as it has no login for one: ${advice}`
     : null;
 }
 
 /** Returns the unmanaged users with write permission, which can bypass the proxy of a `safe` database. */
-export async function otherWriters({ redis, memory }: Database, agent: Login | null): Promise<string[]> {
-  const { users, password } = await memory.read();
+export async function otherWriters(
+  { redis, localState }: RedisContext,
+  agent: Login | null,
+): Promise<string[]> {
+  const { users, password } = await localState.read();
   // With the operator's `requirepass`, applications share the default user with the agent.
-  const isAgents = ({ name, rules }: AclUser): boolean =>
+  const isAgentUser = ({ name, rules }: AclUser): boolean =>
     (name === agent?.name && name !== DEFAULT_USER) ||
     (password !== null && rules.includes(passwordRule(password)));
   return (await redis.users())
-    .filter((user) => user.on && mayWrite(user) && !users.includes(user.name) && !isAgents(user))
+    .filter((user) => user.on && mayWrite(user) && !users.includes(user.name) && !isAgentUser(user))
     .map(({ name }) => name);
 }
 
@@ -130,14 +149,14 @@ export async function otherWriters({ redis, memory }: Database, agent: Login | n
  * Returns a warning about them.
  */
 export async function redirectOtherWriters(
-  { redis, memory }: Database,
-  { replicaSet }: WantedEngine,
+  { redis, localState }: RedisContext,
+  { replicaSet }: DesiredEngineState,
   { names, agent }: { readonly names: readonly string[]; readonly agent: Login | null },
 ): Promise<string | null> {
   const isSafe = replicaSet?.writesViaPort === true;
-  if (isSafe && !(await memory.read()).sentToPort)
+  if (isSafe && !(await localState.read()).sentToPort)
     for (const name of names) if (name !== agent?.name) await redis.disconnect(name);
-  await memory.change({ sentToPort: isSafe });
+  await localState.change({ sentToPort: isSafe });
   if (!isSafe || names.length === 0) return null;
   return `writes as ${names.join(", ")} at its own address are not safe: let applications use the database's login`;
 }
@@ -148,24 +167,24 @@ export async function redirectOtherWriters(
  * only while the operator disables protected mode.
  */
 export async function setDefaultUser(
-  { redis, memory }: Database,
+  { redis, localState }: RedisContext,
   application: Login | null,
   options: Options,
 ): Promise<readonly string[]> {
   if (application?.name === DEFAULT_USER) return [];
-  const { password, isClosed } = await memory.read();
+  const { password, isClosed } = await localState.read();
   const closed = application !== null || (isClosed && !isUnprotected(application, options));
   const user = (await redis.users()).find(({ name }) => name === DEFAULT_USER);
   if (closed && user?.rules.includes("nopass") === true) {
     const own = password ?? randomBytes(24).toString("base64url");
-    await memory.change({ password: own });
+    await localState.change({ password: own });
     await redis.changeUser(DEFAULT_USER, passwordRule(own));
     return ["users"];
   }
   if (closed || password === null || (isClosed && user?.rules.includes("nopass") === true)) return [];
   await redis.changeUser(DEFAULT_USER, "on", "nopass");
   // The agent's own user still needs the password.
-  if (!isClosed) await memory.change({ password: null });
+  if (!isClosed) await localState.change({ password: null });
   return ["users"];
 }
 
@@ -173,9 +192,10 @@ export async function setDefaultUser(
  * Closes the connections that have not logged in once Redis nears `maxclients`, as it has no login deadline. They count as the default user's, so this
  * needs a default user that neither an application nor the agent uses.
  */
-export async function evictUnauthenticated({ redis, memory }: Database, info: Info): Promise<void> {
-  if (Number(info.get("connected_clients")) < CROWDED * Number(info.get("maxclients") ?? Infinity)) return;
-  const { password, ownUser } = await memory.read();
+export async function evictUnauthenticated({ redis, localState }: RedisContext, info: Info): Promise<void> {
+  if (Number(info.get("connected_clients")) < EVICTION_THRESHOLD * Number(info.get("maxclients") ?? Infinity))
+    return;
+  const { password, ownUser } = await localState.read();
   if (password === null || ownUser === null) return;
   const { rules = [] } = (await redis.users()).find(({ name }) => name === DEFAULT_USER) ?? {};
   const credentials = rules.filter((rule) => rule === "nopass" || rule.startsWith("#"));
@@ -184,12 +204,12 @@ export async function evictUnauthenticated({ redis, memory }: Database, info: In
 
 /** Sets the login that this Redis uses to replicate from its primary. */
 export async function setReplicationLogin(
-  { redis }: Database,
+  { redis }: RedisContext,
   login: Login | null,
 ): Promise<readonly string[]> {
-  const wanted = { masteruser: login?.name ?? "", masterauth: login?.password ?? "" };
-  const current = await redis.options(Object.keys(wanted));
-  const differing = Object.entries(wanted).filter(([name, value]) => current[name] !== value);
+  const desired = { masteruser: login?.name ?? "", masterauth: login?.password ?? "" };
+  const current = await redis.options(Object.keys(desired));
+  const differing = Object.entries(desired).filter(([name, value]) => current[name] !== value);
   for (const [name, value] of differing) await redis.setOption(name, value);
   return differing.map(([name]) => name);
 }

@@ -1,10 +1,10 @@
 import { Type } from "typebox";
 
-import { MemoryFile } from "#agent/databases/engines/memory-file.ts";
+import { StateFile } from "#agent/databases/engines/memory-file.ts";
 
 /** State that the agent persists for a Redis database because Redis cannot report it. */
-type Memory = Type.Static<typeof Memory>;
-const Memory = Type.Object({
+type State = Type.Static<typeof State>;
+const State = Type.Object({
   version: Type.Literal(1),
   /** Whether `configure` has ever succeeded. */
   configured: Type.Boolean(),
@@ -46,7 +46,7 @@ const Memory = Type.Object({
   promotion: Type.Union([Type.Object({ term: Type.Number(), runId: Type.String() }), Type.Null()]),
 });
 
-const NOTHING: Memory = {
+const DEFAULTS: State = {
   version: 1,
   configured: false,
   alone: false,
@@ -69,8 +69,8 @@ const NOTHING: Memory = {
   promotion: null,
 };
 
-export type RedisMemory = MemoryFile<typeof Memory>;
+export type RedisStateFile = StateFile<typeof State>;
 
-export function redisMemory(path: string): RedisMemory {
-  return new MemoryFile(path, { schema: Memory, nothing: NOTHING });
+export function redisStateFile(path: string): RedisStateFile {
+  return new StateFile(path, { schema: State, defaults: DEFAULTS });
 }

@@ -1,4 +1,4 @@
-import { CfgRefused, type WantedEngine } from "#agent/databases/engines/engine.ts";
+import { CfgRefused, type DesiredEngineState } from "#agent/databases/engines/engine.ts";
 import { isOpen } from "#shared/databases/port-users.ts";
 import { DURABLE_REDIS_OPTIONS } from "#shared/model/safe-options.ts";
 
@@ -8,7 +8,7 @@ export type Options = Readonly<Record<string, string>>;
 /** Redis refuses writes while fewer replicas than this are connected. */
 export const REPLICAS_NEEDED = "min-replicas-to-write";
 /** An unreachable replica count, which blocks all client writes. The largest value that Redis accepts. */
-export const SEALED = "2147483647";
+export const FENCE_REPLICA_COUNT = "2147483647";
 /** Setting this option to zero would disable `min-replicas-to-write`. */
 export const REPLICA_LAG = "min-replicas-max-lag";
 
@@ -16,7 +16,7 @@ export const REPLICA_LAG = "min-replicas-max-lag";
 export const APPEND_ONLY = "appendonly";
 
 /** Options that `cfg` cannot change, with the reasons. Specifying the current value is allowed. */
-const NOT_BY_CFG: Options = {
+const IMMUTABLE_OPTIONS: Options = {
   port: "a database keeps its address while it runs",
   "tls-port": "a database keeps its address while it runs",
   bind: "a database keeps its address while it runs",
@@ -29,11 +29,11 @@ const NOT_BY_CFG: Options = {
 };
 
 /** Path options that older agents accepted in `cfg`. */
-const PATHS: readonly string[] = ["dir", "dbfilename"];
+const LEGACY_PATH_OPTIONS: readonly string[] = ["dir", "dbfilename"];
 
 /** Returns the `cfg` options that an older agent accepted and that are now ignored instead of rejected. */
-export function leftOut(wanted: Options, former: Options): readonly string[] {
-  return PATHS.filter((name) => Object.hasOwn(wanted, name) && Object.hasOwn(former, name));
+export function ignoredLegacyOptions(desired: Options, former: Options): readonly string[] {
+  return LEGACY_PATH_OPTIONS.filter((name) => Object.hasOwn(desired, name) && Object.hasOwn(former, name));
 }
 
 export interface OptionChange {
@@ -69,7 +69,7 @@ export function optionsOf(cfg: Readonly<Record<string, unknown>>): Options {
 }
 
 /** Returns a database's options. Those required by its login and durability mode override the operator's. */
-export function optionsFor({ cfg, user, replicaSet }: WantedEngine, defaults: Options): Options {
+export function optionsFor({ cfg, user, replicaSet }: DesiredEngineState, defaults: Options): Options {
   const isSafe = replicaSet?.promise === "safe";
   return {
     ...defaults,
@@ -94,20 +94,20 @@ function textOf(name: string, value: unknown): string {
  *
  * @param current The values of all desired and previously set options that Redis supports.
  */
-export function planOptions(wanted: Options, former: Options, current: Options): OptionPlan {
-  const unknown = Object.keys(wanted).find((name) => !Object.hasOwn(current, name));
+export function planOptions(desired: Options, former: Options, current: Options): OptionPlan {
+  const unknown = Object.keys(desired).find((name) => !Object.hasOwn(current, name));
   if (unknown !== undefined) throw new CfgRefused(unknown, "Redis has no such option");
-  const changes = Object.entries({ ...former, ...wanted }).flatMap(([name, to]) => {
+  const changes = Object.entries({ ...former, ...desired }).flatMap(([name, to]) => {
     const from = current[name];
     return from === undefined || from === to ? [] : [{ name, from, to }];
   });
   const forbidden = changes.find(
-    ({ name }) => Object.hasOwn(NOT_BY_CFG, name) && Object.hasOwn(wanted, name),
+    ({ name }) => Object.hasOwn(IMMUTABLE_OPTIONS, name) && Object.hasOwn(desired, name),
   );
   if (forbidden !== undefined) {
-    throw new CfgRefused(forbidden.name, `cannot be changed here: ${NOT_BY_CFG[forbidden.name]}`);
+    throw new CfgRefused(forbidden.name, `cannot be changed here: ${IMMUTABLE_OPTIONS[forbidden.name]}`);
   }
-  const names = Object.keys(wanted);
+  const names = Object.keys(desired);
   return {
     changes,
     former: Object.fromEntries(names.map((name) => [name, former[name] ?? current[name] ?? ""])),

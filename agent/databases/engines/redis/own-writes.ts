@@ -1,12 +1,19 @@
 import type { Position } from "#agent/databases/engines/engine.ts";
-import { historiesOf, isBeyond, positionOf, splitPosition, type Info, type Start } from "./info.ts";
+import {
+  historiesOf,
+  isAtOrAfter,
+  positionOf,
+  splitPosition,
+  type Info,
+  type StartupPosition,
+} from "./info.ts";
 
 /** A fenced Redis that previously accepted writes. */
-interface Former {
+interface FormerPrimary {
   readonly info: Info;
   /** The position loaded at startup, if Redis has received no data since. */
-  readonly start: Start | null;
-  readonly sealedAt: { readonly position: Position; readonly runId: string } | null;
+  readonly start: StartupPosition | null;
+  readonly fencedAt: { readonly position: Position; readonly runId: string } | null;
 }
 
 /**
@@ -15,16 +22,16 @@ interface Former {
  *
  * @param isIdleAfter Checks that nothing was written after a position.
  */
-export async function ownWrites(
-  { info, start, sealedAt }: Former,
+export async function describeUnreplicatedWrites(
+  { info, start, fencedAt }: FormerPrimary,
   from: Position,
   isIdleAfter: (position: Position) => Promise<boolean>,
 ): Promise<string | null> {
   if (historiesOf(info).length === 0) return null;
   if (start !== null && !start.isAll) return "it has restarted, and may have writes";
-  const isSealedSince = sealedAt?.runId === info.get("run_id");
-  const end = start?.position ?? (isSealedSince ? (sealedAt?.position ?? "") : positionOf(info));
-  const isWithin = isBeyond(from, inFormerHistory(end, info)) || isBeyond(from, end);
+  const wasFencedInThisRun = fencedAt?.runId === info.get("run_id");
+  const end = start?.position ?? (wasFencedInThisRun ? (fencedAt?.position ?? "") : positionOf(info));
+  const isWithin = isAtOrAfter(from, inFormerHistory(end, info)) || isAtOrAfter(from, end);
   return isWithin || (start === null && (await isIdleAfter(from))) ? null : "it has writes";
 }
 

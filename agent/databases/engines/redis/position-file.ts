@@ -3,15 +3,15 @@ import { crc32 } from "node:zlib";
 import { Type } from "typebox";
 
 import type { WorkloadPath } from "#agent/files/workload-path.ts";
-import { checkerOf } from "#shared/lib/checker.ts";
+import { lazyValidator } from "#shared/lib/checker.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 
 /** Stored in the data directory, so that the position file moves with the data. */
 export const POSITION_FILE = "muster-position";
 
 /** A lower bound on the replication position of the data on disk. */
-export type PositionNote = Type.Static<typeof PositionNote>;
-const PositionNote = Type.Object({
+export type PositionRecord = Type.Static<typeof PositionRecord>;
+const PositionRecord = Type.Object({
   /** Sequence number; the record with the higher one is newer. */
   number: Type.Integer({ minimum: 0 }),
   /** The `run_id` of the Redis process that this record describes. */
@@ -35,20 +35,20 @@ const PositionNote = Type.Object({
     Type.Null(),
   ]),
 });
-const notes = checkerOf(PositionNote);
+const recordChecker = lazyValidator(PositionRecord);
 
 /** One sector, which a disk writes atomically. */
-const PLACE_BYTES = 512;
+const SLOT_BYTES = 512;
 
 /** Returns the newest intact position record, or null. Rejects if the file is unreadable. */
-export async function readPosition(folder: WorkloadPath): Promise<PositionNote | null> {
+export async function readPosition(directory: WorkloadPath): Promise<PositionRecord | null> {
   try {
-    await using file = await folder.below(POSITION_FILE).open();
-    const { buffer, bytesRead } = await file.read(Buffer.alloc(2 * PLACE_BYTES), 0, 2 * PLACE_BYTES, 0);
-    const places = [0, PLACE_BYTES].map((from) =>
-      buffer.toString("latin1", from, Math.min(from + PLACE_BYTES, bytesRead)),
+    await using file = await directory.below(POSITION_FILE).open();
+    const { buffer, bytesRead } = await file.read(Buffer.alloc(2 * SLOT_BYTES), 0, 2 * SLOT_BYTES, 0);
+    const slots = [0, SLOT_BYTES].map((from) =>
+      buffer.toString("latin1", from, Math.min(from + SLOT_BYTES, bytesRead)),
     );
-    return places.flatMap(noteIn).toSorted((a, b) => b.number - a.number)[0] ?? null;
+    return slots.flatMap(parseSlot).toSorted((a, b) => b.number - a.number)[0] ?? null;
   } catch (error) {
     if (errorCode(error) === "ENOENT") return null;
     throw error;
@@ -56,23 +56,23 @@ export async function readPosition(folder: WorkloadPath): Promise<PositionNote |
 }
 
 /** Overwrites the older of the file's two slots, which is cheaper than a new file, and syncs it to disk. */
-export async function writePosition(folder: WorkloadPath, note: PositionNote): Promise<void> {
-  const text = JSON.stringify(note);
-  const place = `${checkOf(text)} ${text}`.padEnd(PLACE_BYTES - 1);
-  await using file = await folder.below(POSITION_FILE).open("upsert");
+export async function writePosition(directory: WorkloadPath, record: PositionRecord): Promise<void> {
+  const text = JSON.stringify(record);
+  const slot = `${checksumOf(text)} ${text}`.padEnd(SLOT_BYTES - 1);
+  await using file = await directory.below(POSITION_FILE).open("upsert");
   const isNew = (await file.stat()).size === 0;
-  await file.write(`${place}\n`, (note.number % 2) * PLACE_BYTES, "latin1");
+  await file.write(`${slot}\n`, (record.number % 2) * SLOT_BYTES, "latin1");
   await file.datasync();
-  if (isNew) await folder.syncDirectory();
+  if (isNew) await directory.syncDirectory();
 }
 
-function noteIn(place: string): PositionNote[] {
-  const [, check, text = ""] = /^([0-9a-f]{8}) (.*\}) *\n$/.exec(place) ?? [];
-  if (check !== checkOf(text)) return [];
-  const note: unknown = JSON.parse(text);
-  return notes.Check(note) ? [note] : [];
+function parseSlot(slot: string): PositionRecord[] {
+  const [, checksum, text = ""] = /^([0-9a-f]{8}) (.*\}) *\n$/.exec(slot) ?? [];
+  if (checksum !== checksumOf(text)) return [];
+  const record: unknown = JSON.parse(text);
+  return recordChecker.Check(record) ? [record] : [];
 }
 
-function checkOf(text: string): string {
+function checksumOf(text: string): string {
   return crc32(text).toString(16).padStart(8, "0");
 }

@@ -11,10 +11,10 @@ interface RedisPrograms {
 
 /** Returns the installed server's binary names; Redis's if both or neither of Redis and Valkey are installed. */
 export async function redisPrograms(): Promise<RedisPrograms> {
-  return namedLike((await firstProgram(ENGINES.redis.programs))?.name ?? "redis-server");
+  return programsFor((await firstProgram(ENGINES.redis.programs))?.name ?? "redis-server");
 }
 
-function namedLike(server: string): RedisPrograms {
+function programsFor(server: string): RedisPrograms {
   const like = (other: string): string => server.replace(/server$/, other);
   return {
     server,

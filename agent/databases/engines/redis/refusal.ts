@@ -2,7 +2,7 @@ import type { RedisCommands } from "./commands.ts";
 import type { Info } from "./info.ts";
 
 /** Returns the error that an unfenced Redis would give for writes, or null if it would accept them. */
-export async function refusalOf(redis: RedisCommands, info: Info): Promise<string | null> {
+export async function writeErrorOf(redis: RedisCommands, info: Info): Promise<string | null> {
   if (info.get("aof_enabled") === "1" && info.get("aof_last_write_status") === "err")
     return "MISCONF Errors writing to the AOF file";
   if (info.get("rdb_last_bgsave_status") === "err") {
@@ -10,18 +10,18 @@ export async function refusalOf(redis: RedisCommands, info: Info): Promise<strin
     if (save !== "" && Object.values(stops).includes("yes"))
       return "MISCONF Redis is configured to save RDB snapshots, but it's currently unable to persist to disk";
   }
-  return isFull(info) ? "OOM command not allowed when used memory > 'maxmemory'" : null;
+  return isOutOfMemory(info) ? "OOM command not allowed when used memory > 'maxmemory'" : null;
 }
 
 /** Client buffers count towards `maxmemory`, so almost all writes fail with less free memory than this. */
-const LEFT = 65_536;
+const HEADROOM_BYTES = 65_536;
 
 /** Whether Redis has reached `maxmemory` and has no keys to evict. */
-function isFull(info: Info): boolean {
-  const [most = 0, used = 0, uncounted = 0] = ["maxmemory", "used_memory", "mem_not_counted_for_evict"].map(
+function isOutOfMemory(info: Info): boolean {
+  const [limit = 0, used = 0, uncounted = 0] = ["maxmemory", "used_memory", "mem_not_counted_for_evict"].map(
     (name) => Number(info.get(name) ?? 0),
   );
-  if (most === 0 || used - uncounted <= most - LEFT) return false;
+  if (limit === 0 || used - uncounted <= limit - HEADROOM_BYTES) return false;
   const policy = info.get("maxmemory_policy") ?? "";
   const hasExpiring = [...info].some(
     ([name, value]) => /^db\d+$/.test(name) && /\bexpires=[1-9]/.test(value),

@@ -1,12 +1,12 @@
 import type { RedisCommands } from "./commands.ts";
 
 const LIMIT = "maxclients";
-const MORE = 8;
+const EXTRA_CONNECTIONS = 8;
 
 /** Raises `maxclients` while `work` runs, in case clients have used up all connections. */
-export async function withRoom<T>(redis: RedisCommands, work: () => Promise<T>): Promise<T> {
+export async function withExtraConnections<T>(redis: RedisCommands, work: () => Promise<T>): Promise<T> {
   const { [LIMIT]: usual = "" } = await redis.options([LIMIT]);
-  await redis.setOption(LIMIT, String(Number(usual) + MORE));
+  await redis.setOption(LIMIT, String(Number(usual) + EXTRA_CONNECTIONS));
   try {
     return await work();
   } finally {

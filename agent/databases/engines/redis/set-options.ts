@@ -1,64 +1,77 @@
-import { unlessUnreachable } from "#agent/databases/engines/engine.ts";
+import { rethrowIfUnreachable } from "#agent/databases/engines/engine.ts";
 import type { AppendOnlyFile } from "./append-only.ts";
-import { APPEND_ONLY, leftOut, planOptions, REPLICAS_NEEDED, SEALED } from "./options.ts";
+import {
+  APPEND_ONLY,
+  ignoredLegacyOptions,
+  planOptions,
+  REPLICAS_NEEDED,
+  FENCE_REPLICA_COUNT,
+} from "./options.ts";
 import type { OptionChange, Options } from "./options.ts";
-import type { Database } from "./database.ts";
-import { isSealed } from "./seal.ts";
+import type { RedisContext } from "./database.ts";
+import { isFenced } from "./seal.ts";
 
 /** Applies options, and rolls them back if Redis rejects one. */
 export async function setOptions(
-  database: Database,
-  asked: Options,
+  database: RedisContext,
+  requested: Options,
   appendOnlyFile: AppendOnlyFile,
 ): Promise<readonly string[]> {
-  const memory = await database.memory.read();
-  const paths = leftOut(asked, memory.former);
-  const wanted = Object.fromEntries(Object.entries(asked).filter(([name]) => !paths.includes(name)));
-  const kept = Object.fromEntries(paths.map((name) => [name, memory.former[name] ?? ""]));
-  const names = Object.keys({ ...memory.former, ...wanted });
-  const before = await optionsUnsealed(database, names);
-  const { changes, former } = planOptions(wanted, memory.former, before);
-  await database.memory.change({ former: { ...memory.former, ...former } });
-  const appends = wanted[APPEND_ONLY] ?? memory.former[APPEND_ONLY];
-  appendOnlyFile.want(appends === undefined ? null : appends === "yes");
+  const state = await database.localState.read();
+  const paths = ignoredLegacyOptions(requested, state.former);
+  const desired = Object.fromEntries(Object.entries(requested).filter(([name]) => !paths.includes(name)));
+  const retained = Object.fromEntries(paths.map((name) => [name, state.former[name] ?? ""]));
+  const names = Object.keys({ ...state.former, ...desired });
+  const before = await optionsIgnoringFence(database, names);
+  const { changes, former } = planOptions(desired, state.former, before);
+  await database.localState.change({ former: { ...state.former, ...former } });
+  const appends = desired[APPEND_ONLY] ?? state.former[APPEND_ONLY];
+  appendOnlyFile.setDesired(appends === undefined ? null : appends === "yes");
   const done: OptionChange[] = [];
   // Best effort: if Redis forbids changing its file paths, the files stay where they are.
   const moves = changes.filter(({ name }) => paths.includes(name));
-  for (const { name, to } of moves) await database.redis.setOption(name, to).catch(unlessUnreachable);
+  for (const { name, to } of moves) await database.redis.setOption(name, to).catch(rethrowIfUnreachable);
   if (moves.length > 0) await database.redis.dump();
   try {
     for (const change of changes.filter(({ name }) => name !== APPEND_ONLY && !paths.includes(name))) {
-      await setOptionUnsealed(database, change.name, change.to);
+      await setOptionKeepingFence(database, change.name, change.to);
       done.unshift(change);
     }
   } catch (error) {
-    for (const { name, from } of done) await setOptionUnsealed(database, name, from);
+    for (const { name, from } of done) await setOptionKeepingFence(database, name, from);
     throw error;
   }
-  await database.memory.change({ former: { ...former, ...kept } });
+  await database.localState.change({ former: { ...former, ...retained } });
   // Read the values back, because Redis normalizes some: 100mb becomes 104857600.
-  const after = await optionsUnsealed(database, names);
+  const after = await optionsIgnoringFence(database, names);
   return names.filter((name) => after[name] !== before[name]);
 }
 
 /** Throws `CfgRefused` for options that `setOptions` would fail on, without changing anything. */
-export async function judgeOptions(database: Database, asked: Options): Promise<void> {
-  const { former } = await database.memory.read();
-  const paths = leftOut(asked, former);
-  const wanted = Object.fromEntries(Object.entries(asked).filter(([name]) => !paths.includes(name)));
-  const names = Object.keys({ ...former, ...wanted });
-  const { changes } = planOptions(wanted, former, await optionsUnsealed(database, names));
-  for (const { name, to } of changes) await database.redis.tryOption(name, to);
+export async function validateOptions(database: RedisContext, requested: Options): Promise<void> {
+  const { former } = await database.localState.read();
+  const paths = ignoredLegacyOptions(requested, former);
+  const desired = Object.fromEntries(Object.entries(requested).filter(([name]) => !paths.includes(name)));
+  const names = Object.keys({ ...former, ...desired });
+  const { changes } = planOptions(desired, former, await optionsIgnoringFence(database, names));
+  for (const { name, to } of changes) await database.redis.validateOption(name, to);
 }
 
 /** Returns option values as they would be without the read-only fence. */
-async function optionsUnsealed({ redis, memory }: Database, names: readonly string[]): Promise<Options> {
+async function optionsIgnoringFence(
+  { redis, localState }: RedisContext,
+  names: readonly string[],
+): Promise<Options> {
   const options = await redis.options(names);
-  if (options[REPLICAS_NEEDED] !== SEALED) return options;
-  return { ...options, [REPLICAS_NEEDED]: (await memory.read()).replicasNeeded };
+  if (options[REPLICAS_NEEDED] !== FENCE_REPLICA_COUNT) return options;
+  return { ...options, [REPLICAS_NEEDED]: (await localState.read()).replicasNeeded };
 }
 
-async function setOptionUnsealed({ redis, memory }: Database, name: string, value: string): Promise<void> {
-  if (name === REPLICAS_NEEDED && (await isSealed(redis))) await memory.change({ replicasNeeded: value });
+async function setOptionKeepingFence(
+  { redis, localState }: RedisContext,
+  name: string,
+  value: string,
+): Promise<void> {
+  if (name === REPLICAS_NEEDED && (await isFenced(redis))) await localState.change({ replicasNeeded: value });
   else await redis.setOption(name, value);
 }

@@ -1,30 +1,33 @@
 import { join, resolve } from "node:path";
 
 import { WorkloadPath } from "#agent/files/workload-path.ts";
-import { writeWhole } from "#agent/files/whole-file.ts";
+import { writeFileAtomic } from "#agent/files/whole-file.ts";
 import { runTool } from "#agent/programs/tool.ts";
 import { DEFAULT_USER } from "#shared/databases/port-users.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
-import { optionsIn, type ConfigBase } from "./data-files.ts";
-import { includeAll } from "./included.ts";
-import { isSince } from "./info.ts";
-import { ownPassword } from "./logins.ts";
+import { parseConfig, type ConfigBase } from "./data-files.ts";
+import { inlineIncludes } from "./included.ts";
+import { isVersionAtLeast } from "./info.ts";
+import { ensureAgentPassword } from "./logins.ts";
 import { redisPrograms } from "./programs.ts";
-import type { RedisMemory } from "./memory.ts";
-import { mendAppendOnlyFile } from "./torn-append-only.ts";
+import type { RedisStateFile } from "./memory.ts";
+import { repairAppendOnlyFile } from "./torn-append-only.ts";
 import { AGENT_USER, passwordRule } from "./users.ts";
 
 const VERSION_MS_MAX = 5000;
 
 /** The initial config rejects writes and replicas, because an unconfigured database may be empty. */
-const fileFor = (version: string, password: string): string => `# Written by muster, and from now on by Redis.
+const initialConfig = (
+  version: string,
+  password: string,
+): string => `# Written by muster, and from now on by Redis.
 min-replicas-to-write 2147483647
 repl-diskless-sync-delay 0
 ${[DEFAULT_USER, AGENT_USER]
   .map((name) => `user ${name} on ${passwordRule(password)} ~* ${channels(version)}+@all -psync -sync\n`)
   .join("")}`;
 
-const channels = (version: string): string => (isSince(version, "6.2") ? "&* " : "");
+const channels = (version: string): string => (isVersionAtLeast(version, "6.2") ? "&* " : "");
 
 /**
  * Ensures that a managed Redis has a config file, and returns extra arguments for this start. If `appendonly` is on but
@@ -33,7 +36,7 @@ const channels = (version: string): string => (isSince(version, "6.2") ? "&* " :
 export async function prepareStart(
   file: string,
   workDir: string,
-  memory: RedisMemory,
+  localState: RedisStateFile,
 ): Promise<readonly string[]> {
   const text = await WorkloadPath.entry(file)
     .readText()
@@ -42,28 +45,28 @@ export async function prepareStart(
       throw error;
     });
   if (text === null) {
-    const password = await ownPassword(memory, AGENT_USER);
-    await writeWhole(file, fileFor(await installedVersion(), password), 0o600);
+    const password = await ensureAgentPassword(localState, AGENT_USER);
+    await writeFileAtomic(file, initialConfig(await installedVersion(), password), 0o600);
     return [];
   }
-  await keepWayIn(file, text, memory);
-  const options = new Map(optionsIn(text));
-  const isToRead = options.get("appendonly")?.toLowerCase() === "yes";
+  await recoverAgentPassword(file, text, localState);
+  const options = new Map(parseConfig(text));
+  const usesAof = options.get("appendonly")?.toLowerCase() === "yes";
   // If the repair fails, Redis reports why it cannot start.
-  if (isToRead) await mendAppendOnlyFile(workDir, placeIn(options)).catch(() => {});
-  return isToRead && !(await hasAppendOnlyFile(options, workDir)) ? ["--appendonly", "no"] : [];
+  if (usesAof) await repairAppendOnlyFile(workDir, aofLocation(options)).catch(() => {});
+  return usesAof && !(await hasAppendOnlyFile(options, workDir)) ? ["--appendonly", "no"] : [];
 }
 
 /** Resets the agent's password in the config file if the driver's local state was lost. */
-async function keepWayIn(file: string, text: string, memory: RedisMemory): Promise<void> {
-  const known = (await memory.read()).password;
+async function recoverAgentPassword(file: string, text: string, localState: RedisStateFile): Promise<void> {
+  const known = (await localState.read()).password;
   const hashOf = (user: string): string | undefined =>
     new RegExp(`^user ${user} on (?!.*\\bnopass\\b).*(#[0-9a-f]{64})`, "m").exec(text)?.[1];
   const own = hashOf(AGENT_USER);
   const hash = own ?? hashOf(DEFAULT_USER);
   if (hash === undefined || (known !== null && hash === passwordRule(known))) return;
-  const password = await ownPassword(memory, own === undefined ? null : AGENT_USER);
-  await writeWhole(file, text.replaceAll(hash, passwordRule(password)), 0o600);
+  const password = await ensureAgentPassword(localState, own === undefined ? null : AGENT_USER);
+  await writeFileAtomic(file, text.replaceAll(hash, passwordRule(password)), 0o600);
 }
 
 /**
@@ -71,26 +74,26 @@ async function keepWayIn(file: string, text: string, memory: RedisMemory): Promi
  *
  * @param command The command line, including the config file if there is one.
  */
-export async function startAlone(
+export async function clearUpstream(
   base: ConfigBase,
   command: readonly string[],
-  memory: RedisMemory,
+  localState: RedisStateFile,
 ): Promise<void> {
-  const path = fileOf(command, base.workDir);
-  const { configured: isWritten } = await memory.read();
-  if (path !== null) await includeAll(path, base, { isWritten, isAlone: true });
+  const path = configFileOf(command, base.workDir);
+  const { configured: isWritten } = await localState.read();
+  if (path !== null) await inlineIncludes(path, base, { isWritten, isAlone: true });
 }
 
 /** Inlines includes before a custom command starts, so that they cannot override the rewritten config. */
-export async function startAsWritten(
+export async function prepareCustomStart(
   base: ConfigBase,
   command: readonly string[],
-  memory: RedisMemory,
+  localState: RedisStateFile,
 ): Promise<readonly string[]> {
-  const path = fileOf(command, base.workDir);
-  const { configured: isWritten } = await memory.read();
+  const path = configFileOf(command, base.workDir);
+  const { configured: isWritten } = await localState.read();
   if (path === null || !isWritten) return [];
-  await includeAll(path, base, { isWritten, isAlone: false }).catch((error: unknown) => {
+  await inlineIncludes(path, base, { isWritten, isAlone: false }).catch((error: unknown) => {
     // The first argument may not be a config file, for example with `env`.
     if (errorCode(error) !== "ENOENT") throw error;
   });
@@ -98,23 +101,26 @@ export async function startAsWritten(
 }
 
 /** Returns the config file in a Redis command line, or null if none can be identified. */
-export function fileOf([, file]: readonly string[], workDir: string): string | null {
+export function configFileOf([, file]: readonly string[], workDir: string): string | null {
   return file === undefined || file.startsWith("-") ? null : resolve(workDir, file);
 }
 
-function placeIn(options: ReadonlyMap<string, string>): { readonly name: string; readonly folder: string } {
+function aofLocation(options: ReadonlyMap<string, string>): {
+  readonly name: string;
+  readonly directory: string;
+} {
   const name = options.get("appendfilename") ?? "appendonly.aof";
-  return { name, folder: options.get("appenddirname") ?? "appendonlydir" };
+  return { name, directory: options.get("appenddirname") ?? "appendonlydir" };
 }
 
 /** Checks both append-only layouts: a directory with a manifest (since 7.0), and the older single file. */
 async function hasAppendOnlyFile(options: ReadonlyMap<string, string>, workDir: string): Promise<boolean> {
-  const { name, folder } = placeIn(options);
+  const { name, directory } = aofLocation(options);
   const root = new WorkloadPath(workDir);
   // Redis follows an operator's link to another disk. Starting it without that file would lose the data.
-  if ((await root.below(folder).stat())?.isSymbolicLink() === true) return true;
+  if ((await root.below(directory).stat())?.isSymbolicLink() === true) return true;
   const found = await Promise.all(
-    [join(folder, `${name}.manifest`), name].map((path) => root.below(path).stat()),
+    [join(directory, `${name}.manifest`), name].map((path) => root.below(path).stat()),
   );
   return found.some((file) => (file?.size ?? 0) > 0);
 }

@@ -6,12 +6,12 @@ import type { Access } from "./access.ts";
 import { splitPosition, type Info } from "./info.ts";
 
 /** Commands that a primary sends to its replicas even without client writes. */
-const IDLE = new Set(["PING", "REPLCONF", "SELECT"]);
+const IDLE_COMMANDS = new Set(["PING", "REPLCONF", "SELECT"]);
 /** Idle replication traffic takes years to reach this size. */
 const IDLE_BYTES_MAX = 1_048_576;
-const ANSWER_MS_MAX = 3000;
+const RESPONSE_MS_MAX = 3000;
 
-interface Place {
+interface Endpoint {
   readonly host: string;
   readonly port: number;
   readonly access: Access;
@@ -21,24 +21,24 @@ interface Place {
  * Whether a primary has replicated only heartbeats since `position`. Reads the backlog with `PSYNC`, as a replica
  * would. Returns false if unknown.
  */
-export async function isIdleAfter(place: Place, info: Info, position: string): Promise<boolean> {
+export async function isIdleAfter(endpoint: Endpoint, info: Info, position: string): Promise<boolean> {
   const { history, offset } = splitPosition(position);
   const bytes = Number(info.get("master_repl_offset")) - offset;
   const isOwn =
     history === info.get("master_replid") ||
     (history === info.get("master_replid2") && offset < Number(info.get("second_repl_offset")));
-  const isThere =
+  const isInBacklog =
     info.get("repl_backlog_active") === "1" &&
     Number(info.get("repl_backlog_first_byte_offset")) <= offset + 1;
   if (bytes === 0 && isOwn) return true;
   // Requesting an offset outside the backlog would trigger a full sync.
-  if (!isOwn || !isThere || bytes < 0 || bytes > IDLE_BYTES_MAX) return false;
-  const sent = await readAfter(place, { history, offset, bytes });
-  return sent !== null && namesIn(sent).every((name) => IDLE.has(name));
+  if (!isOwn || !isInBacklog || bytes < 0 || bytes > IDLE_BYTES_MAX) return false;
+  const sent = await readAfter(endpoint, { history, offset, bytes });
+  return sent !== null && parseCommandNames(sent).every((name) => IDLE_COMMANDS.has(name));
 }
 
 async function readAfter(
-  { host, port, access }: Place,
+  { host, port, access }: Endpoint,
   { history, offset, bytes }: { readonly history: string; readonly offset: number; readonly bytes: number },
 ): Promise<string | null> {
   const { login, tls, renamed } = access;
@@ -47,25 +47,25 @@ async function readAfter(
     ? connectTls({ host, port, ...tls, checkServerIdentity: () => undefined })
     : connectTcp({ host, port });
   try {
-    const signal = AbortSignal.timeout(ANSWER_MS_MAX);
+    const signal = AbortSignal.timeout(RESPONSE_MS_MAX);
     await once(socket, secure ? "secureConnect" : "connect", { signal });
     signal.addEventListener("abort", () => socket.destroy());
-    const ask = wordsOf(renamed.get("PSYNC") ?? "PSYNC", history, String(offset + 1));
+    const psync = encodeCommand(renamed.get("PSYNC") ?? "PSYNC", history, String(offset + 1));
     // Redis accepts `PSYNC` only when no reply is pending.
-    let isAsked = login === null;
-    socket.write(login === null ? ask : wordsOf("AUTH", login.name, login.password));
-    let said = "";
+    let hasSentPsync = login === null;
+    socket.write(login === null ? psync : encodeCommand("AUTH", login.name, login.password));
+    let received = "";
     for await (const data of socket) {
-      said += (data as Buffer).toString("latin1");
-      const end = said.indexOf("\r\n") + 2;
+      received += (data as Buffer).toString("latin1");
+      const end = received.indexOf("\r\n") + 2;
       if (end === 1) continue;
-      if (!said.startsWith(isAsked ? "+CONTINUE" : "+OK")) return null;
-      if (isAsked) {
-        if (said.length >= end + bytes) return said.slice(end, end + bytes);
+      if (!received.startsWith(hasSentPsync ? "+CONTINUE" : "+OK")) return null;
+      if (hasSentPsync) {
+        if (received.length >= end + bytes) return received.slice(end, end + bytes);
       } else {
-        isAsked = true;
-        said = said.slice(end);
-        socket.write(ask);
+        hasSentPsync = true;
+        received = received.slice(end);
+        socket.write(psync);
       }
     }
     return null;
@@ -76,14 +76,14 @@ async function readAfter(
   }
 }
 
-function wordsOf(...words: readonly string[]): string {
+function encodeCommand(...words: readonly string[]): string {
   return [`*${words.length}`, ...words.flatMap((word) => [`$${Buffer.byteLength(word)}`, word]), ""].join(
     "\r\n",
   );
 }
 
 /** Returns the command names in a replication stream, with "?" for an unparsable remainder. */
-function namesIn(sent: string): readonly string[] {
+function parseCommandNames(sent: string): readonly string[] {
   const names: string[] = [];
   for (let at = 0; at < sent.length;) {
     const head = /^\*(\d+)\r\n/.exec(sent.slice(at, at + 32));

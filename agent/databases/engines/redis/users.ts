@@ -1,9 +1,9 @@
 import { createHash } from "node:crypto";
 
 import { CfgRefused } from "#agent/databases/engines/engine.ts";
-import type { WantedEngine } from "#agent/databases/engines/engine.ts";
+import type { DesiredEngineState } from "#agent/databases/engines/engine.ts";
 import { DEFAULT_USER, isOpen, portUser, type PortRole } from "#shared/databases/port-users.ts";
-import { isSince } from "./info.ts";
+import { isVersionAtLeast } from "./info.ts";
 
 /** The agent's user in each Redis that it creates, which leaves the default user to applications. */
 export const AGENT_USER = "muster-agent";
@@ -32,7 +32,7 @@ export interface AclUser {
  * @param ownUser The user that the agent logs in as.
  */
 export function usersOf(
-  { user, replUser, replicaSet }: Omit<WantedEngine, "cfg">,
+  { user, replUser, replicaSet }: Omit<DesiredEngineState, "cfg">,
   ownUser = DEFAULT_USER,
 ): readonly AclUser[] {
   for (const [option, login] of Object.entries({ user, replUser })) {
@@ -67,9 +67,9 @@ export function usersOf(
 }
 
 /** Adapts ACL rules to a Redis version. Before 6.2 there are no channel rules: pub/sub may use all channels. */
-export function inWordsOf(version: string, users: readonly AclUser[]): readonly AclUser[] {
-  if (isSince(version, "7.0")) return users;
-  const isLeftOut = isSince(version, "6.2") ? isImplied : isOfChannels;
+export function adaptRulesToVersion(version: string, users: readonly AclUser[]): readonly AclUser[] {
+  if (isVersionAtLeast(version, "7.0")) return users;
+  const isLeftOut = isVersionAtLeast(version, "6.2") ? isImplied : isChannelRule;
   return users.map((user) => ({ ...user, rules: user.rules.filter((rule) => !isLeftOut(rule)) }));
 }
 
@@ -78,13 +78,13 @@ function isImplied(rule: string): boolean {
   return rule === "+role";
 }
 
-function isOfChannels(rule: string): boolean {
+function isChannelRule(rule: string): boolean {
   return rule.startsWith("&") || rule === "resetchannels";
 }
 
 function aclUser(name: string, password: string, rules: readonly string[]): AclUser {
-  const way = isOpen({ name, password }) ? "nopass" : passwordRule(password);
-  return { name, on: true, rules: [way, ...rules] };
+  const credential = isOpen({ name, password }) ? "nopass" : passwordRule(password);
+  return { name, on: true, rules: [credential, ...rules] };
 }
 
 export function passwordRule(password: string): string {
@@ -97,13 +97,13 @@ export function userCommand({ name, on, rules }: AclUser): readonly string[] {
 }
 
 /** Rules that every user has after `reset`, and that only some versions list. */
-const USUAL = ["sanitize-payload", "alldbs"];
+const IMPLICIT_RULES = ["sanitize-payload", "alldbs"];
 
 /** Parses `ACL LIST` lines: `user NAME on RULE RULE …`. */
 export function parseUsers(list: readonly string[]): readonly AclUser[] {
   return list.map((line) => {
     const [, name = "", state, ...rules] = line.split(" ");
-    return { name, on: state === "on", rules: rules.filter((rule) => !USUAL.includes(rule)) };
+    return { name, on: state === "on", rules: rules.filter((rule) => !IMPLICIT_RULES.includes(rule)) };
   });
 }
 

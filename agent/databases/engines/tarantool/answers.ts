@@ -1,6 +1,6 @@
 import { Type, type Static } from "typebox";
 
-import { checkerOf } from "#shared/lib/checker.ts";
+import { lazyValidator } from "#shared/lib/checker.ts";
 
 // Schemas of the responses from instance.lua.
 
@@ -9,7 +9,7 @@ export const Vclock = Type.Record(Type.String({ pattern: "^\\d+$" }), Type.Integ
   additionalProperties: false,
 });
 
-const Half = {
+const LinkStatus = {
   status: Type.String(),
   message: Type.Optional(Type.String()),
 };
@@ -18,14 +18,14 @@ const Member = Type.Object({
   uuid: Type.String(),
   /** Replication from that member to this database. */
   upstream: Type.Optional(
-    Type.Object({ ...Half, peer: Type.Optional(Type.String()), lag: Type.Optional(Type.Number()) }),
+    Type.Object({ ...LinkStatus, peer: Type.Optional(Type.String()), lag: Type.Optional(Type.Number()) }),
   ),
   /** Replication from this database to that member. */
-  downstream: Type.Optional(Type.Object(Half)),
+  downstream: Type.Optional(Type.Object(LinkStatus)),
 });
 
 /** A login that muster created, and its purpose. `read_user` is the variant of `user` for the read port. */
-const KnownLogin = Type.Object({
+const ManagedLogin = Type.Object({
   name: Type.String(),
   purpose: Type.Enum(["user", "repl_user", "read_user"]),
   /** The password hash as Tarantool stores it. */
@@ -38,7 +38,7 @@ const Process = {
   uptime: Type.Number(),
 };
 
-const Running = Type.Object({
+const RunningState = Type.Object({
   ...Process,
   status: Type.Union([Type.Literal("running"), Type.Literal("orphan")]),
   uuid: Type.String(),
@@ -78,12 +78,12 @@ const Running = Type.Object({
   diverged: Type.Optional(Type.String()),
   /** Names of the options that the operator has set. */
   options: Type.Array(Type.String()),
-  logins: Type.Array(KnownLogin),
+  logins: Type.Array(ManagedLogin),
 });
 
 /** The state of a Tarantool process. `bare` means that it runs but has not loaded any data. */
-const Look = Type.Union([
-  Running,
+const InstanceState = Type.Union([
+  RunningState,
   Type.Object({
     ...Process,
     status: Type.Union([Type.Literal("bare"), Type.Literal("loading"), Type.Literal("hot_standby")]),
@@ -116,15 +116,15 @@ const Outcome = Type.Object({
 });
 
 export type Vclock = Static<typeof Vclock>;
-export type KnownLogin = Static<typeof KnownLogin>;
-export type Running = Static<typeof Running>;
-export type Look = Static<typeof Look>;
+export type ManagedLogin = Static<typeof ManagedLogin>;
+export type RunningState = Static<typeof RunningState>;
+export type InstanceState = Static<typeof InstanceState>;
 export type Outcome = Static<typeof Outcome>;
 
-export const looks = checkerOf(Look);
-export const outcomes = checkerOf(Outcome);
-export const vclocks = checkerOf(Vclock);
+export const stateChecker = lazyValidator(InstanceState);
+export const outcomeChecker = lazyValidator(Outcome);
+export const vclockChecker = lazyValidator(Vclock);
 
-export function isRunning(look: Look): look is Running {
-  return look.status === "running" || look.status === "orphan";
+export function isRunning(state: InstanceState): state is RunningState {
+  return state.status === "running" || state.status === "orphan";
 }

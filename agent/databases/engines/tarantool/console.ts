@@ -4,13 +4,13 @@ import type { Socket } from "node:net";
 import { WorkloadPath } from "#agent/files/workload-path.ts";
 import { EngineUnreachable } from "#agent/databases/engines/engine.ts";
 import type { Locate } from "#agent/databases/engines/locate.ts";
-import { ENGINE_ANSWER_BYTES_MAX } from "#shared/lib/limits.ts";
+import { ENGINE_RESPONSE_BYTES_MAX } from "#shared/lib/limits.ts";
 
 const GREETING_LINES = 2;
 /** Terminator of each console response, which is a YAML document. */
-const END = "\n...\n";
+const DOCUMENT_END = "\n...\n";
 /** Matches a base64 string in YAML, which is unescaped and may be quoted. */
-const ANSWER = /^- '?([\w+/=]+)'?$/m;
+const RESPONSE = /^- '?([\w+/=]+)'?$/m;
 
 /** Client for the Tarantool admin console, the Unix socket that init.lua opens. */
 export class AdminConsole {
@@ -41,25 +41,25 @@ export class AdminConsole {
       (text) => `decode('${Buffer.from(text).toString("base64")}')`,
     );
     const line = `local decode = require('digest').base64_decode return loadstring(${code}, '=muster')(${values.join()})`;
-    const document = await ask(await this.#connect(), line, timeoutMs);
-    const [, answer] = ANSWER.exec(document) ?? [];
-    if (answer === undefined) throw new Error(`the database could not do "${call}": ${document}`);
-    return JSON.parse(Buffer.from(answer, "base64").toString());
+    const document = await sendLine(await this.#connect(), line, timeoutMs);
+    const [, response] = RESPONSE.exec(document) ?? [];
+    if (response === undefined) throw new Error(`the database could not do "${call}": ${document}`);
+    return JSON.parse(Buffer.from(response, "base64").toString());
   }
 
   async #connect(): Promise<Socket> {
     try {
-      return await connected(this.#socket);
+      return await connectTo(this.#socket);
     } catch {
       const located = await this.#locate?.(this.#path).catch(() => undefined);
       this.#socket = located ?? WorkloadPath.entry(this.#path);
-      return connected(this.#socket);
+      return connectTo(this.#socket);
     }
   }
 }
 
 /** Connects without a timeout, because a Unix socket accepts or refuses immediately. */
-async function connected(path: WorkloadPath): Promise<Socket> {
+async function connectTo(path: WorkloadPath): Promise<Socket> {
   try {
     const socket = path.connectSync();
     await once(socket, "connect");
@@ -71,9 +71,9 @@ async function connected(path: WorkloadPath): Promise<Socket> {
   }
 }
 
-function ask(connection: Socket, line: string, timeoutMs: number): Promise<string> {
+function sendLine(connection: Socket, line: string, timeoutMs: number): Promise<string> {
   return new Promise((resolve, reject) => {
-    let heard = "";
+    let received = "";
     const fail = (why: string): void => {
       connection.destroy();
       reject(new EngineUnreachable(why));
@@ -86,10 +86,10 @@ function ask(connection: Socket, line: string, timeoutMs: number): Promise<strin
       fail("it ended the connection without an answer");
     });
     connection.on("data", (text: string) => {
-      heard += text;
-      if (heard.length > ENGINE_ANSWER_BYTES_MAX) fail("its answer is too long");
-      if (!heard.endsWith(END)) return;
-      resolve(heard.split("\n").slice(GREETING_LINES).join("\n"));
+      received += text;
+      if (received.length > ENGINE_RESPONSE_BYTES_MAX) fail("its answer is too long");
+      if (!received.endsWith(DOCUMENT_END)) return;
+      resolve(received.split("\n").slice(GREETING_LINES).join("\n"));
       connection.destroy();
     });
     connection.write(`${line}\n`);

@@ -4,16 +4,16 @@ import { dirname } from "node:path";
 import { fileURLToPath } from "node:url";
 
 import type { Locate } from "#agent/databases/engines/locate.ts";
-import { noteLease } from "./lease-file.ts";
-import { isRunning, looks, outcomes, type Look, type Outcome } from "./answers.ts";
+import { writeLeaseFile } from "./lease-file.ts";
+import { isRunning, stateChecker, outcomeChecker, type InstanceState, type Outcome } from "./answers.ts";
 import { AdminConsole } from "./console.ts";
 import { checkOptions } from "./options.ts";
-import { planChange, planStart, type Database } from "./plan.ts";
-import { readPosition, writePosition } from "./position.ts";
-import { readRefusal } from "./refusal.ts";
+import { planChange, planStart, type TarantoolInstance } from "./plan.ts";
+import { parsePosition, formatPosition } from "./position.ts";
+import { parseCfgError } from "./refusal.ts";
 import { conflictOf, reportOf } from "./report.ts";
 import {
-  Behind,
+  NotCaughtUp,
   CfgRefused,
   Diverged,
   EngineUnreachable,
@@ -22,12 +22,12 @@ import {
   type EngineReport,
   type Lease,
   type Position,
-  type WantedEngine,
+  type DesiredEngineState,
 } from "#agent/databases/engines/engine.ts";
 import {
-  ENGINE_ANSWER_MS_MAX,
+  ENGINE_RESPONSE_MS_MAX,
   ENGINE_CHANGE_MS_MAX,
-  ENGINE_LEASE_ANSWER_MS_MAX,
+  ENGINE_LEASE_RESPONSE_MS_MAX,
 } from "#shared/lib/limits.ts";
 
 /** The startup script that `tarantool` runs in the database's directory. */
@@ -48,13 +48,13 @@ const PROGRAM_PARTS = [
   "instance.lua",
 ] as const;
 
-interface Options extends Omit<Database, "version"> {
+interface Options extends Omit<TarantoolInstance, "version"> {
   /** Allows the operator's `admin.sock` to be a symlink. If absent, no link is followed. */
   readonly locate?: Locate;
   /** The Unix socket that init.lua opens in the database's directory. */
   readonly adminSocket: string;
   /** Rejects with `EngineUnreachable` if a foreign process owns the socket. If absent, any owner is accepted. */
-  readonly isOwn?: () => Promise<void>;
+  readonly checkOwnership?: () => Promise<void>;
 }
 
 /** Driver for a Tarantool that was started with `INIT_FILE`. */
@@ -63,9 +63,9 @@ export class TarantoolEngine implements Engine {
   readonly #console: AdminConsole;
   /** The Lua program sent with every call. The agent plans each change, and this program executes it. */
   #program: Promise<string> | null = null;
-  #turn: Promise<unknown> = Promise.resolve();
+  #queue: Promise<unknown> = Promise.resolve();
   /** Whether the application calls `box.cfg` before muster does, in which case its data cannot be replaced. */
-  hasOwnStart = false;
+  isSelfConfigured = false;
 
   constructor(options: Options) {
     this.#options = options;
@@ -73,44 +73,44 @@ export class TarantoolEngine implements Engine {
   }
 
   report(): Promise<EngineReport> {
-    return this.#inTurn(async () => reportOf(await this.#look()));
+    return this.#enqueue(async () => reportOf(await this.#inspect()));
   }
 
-  judge(cfg: WantedEngine["cfg"]): Promise<void> {
-    return this.#inTurn(async () => {
+  validateOptions(cfg: DesiredEngineState["cfg"]): Promise<void> {
+    return this.#enqueue(async () => {
       const options = checkOptions(cfg, this.#options.hostMemoryBytes);
-      if (isRunning(await this.#look())) await this.#do("judge", { options });
+      if (isRunning(await this.#inspect())) await this.#execute("judge", { options });
     });
   }
 
-  configure(wanted: WantedEngine, outdated?: AbortSignal): Promise<readonly string[]> {
-    return this.#inTurn(() => this.#configure(wanted, outdated));
+  configure(desired: DesiredEngineState, outdated?: AbortSignal): Promise<readonly string[]> {
+    return this.#enqueue(() => this.#configure(desired, outdated));
   }
 
-  load(wanted: WantedEngine): Promise<void> {
-    return this.#inTurn(async () => {
-      const { status, version } = await this.#look();
+  load(desired: DesiredEngineState): Promise<void> {
+    return this.#enqueue(async () => {
+      const { status, version } = await this.#inspect();
       if (status !== "bare") return;
-      const start = planStart({ ...this.#options, version }, { ...wanted, replicaSet: null });
-      await this.#do("start", { ...start, only_loads: true }, ENGINE_CHANGE_MS_MAX);
+      const start = planStart({ ...this.#options, version }, { ...desired, replicaSet: null });
+      await this.#execute("start", { ...start, only_loads: true }, ENGINE_CHANGE_MS_MAX);
     });
   }
 
-  seal(): Promise<Position> {
-    return this.#inTurn(async () => {
-      const { position = {} } = await this.#do("seal", {});
-      return writePosition(position);
+  fenceWrites(): Promise<Position> {
+    return this.#enqueue(async () => {
+      const { position = {} } = await this.#execute("seal", {});
+      return formatPosition(position);
     });
   }
 
   promote({ after, timeoutMs, lease }: Parameters<Engine["promote"]>[0]): Promise<void> {
-    return this.#inTurn(async () => {
+    return this.#enqueue(async () => {
       const request = {
-        after: after === null ? {} : readPosition(after),
+        after: after === null ? {} : parsePosition(after),
         timeout: timeoutMs / 1000,
         ...(lease === undefined ? {} : { lease: leaseOf(lease) }),
       };
-      await this.#do("promote", request, timeoutMs + ENGINE_ANSWER_MS_MAX);
+      await this.#execute("promote", request, timeoutMs + ENGINE_RESPONSE_MS_MAX);
     });
   }
 
@@ -119,95 +119,100 @@ export class TarantoolEngine implements Engine {
    * Returns whether vshard is loaded. Throws `CfgRefused`.
    */
   async shard(sharding: object): Promise<boolean> {
-    const { has_vshard: hasVshard = false } = await this.#do("shard", sharding, ENGINE_CHANGE_MS_MAX);
+    const { has_vshard: hasVshard = false } = await this.#execute("shard", sharding, ENGINE_CHANGE_MS_MAX);
     return hasVshard;
   }
 
   /** Upgrades Tarantool's system spaces to the running version. Throws `CfgRefused`. */
   async completeUpgrade(): Promise<void> {
-    await this.#do("complete_upgrade", {}, ENGINE_CHANGE_MS_MAX);
+    await this.#execute("complete_upgrade", {}, ENGINE_CHANGE_MS_MAX);
   }
 
   /** Bypasses the call queue, so that a slow change cannot let the lease expire. */
-  async prolong(lease: Lease): Promise<boolean> {
+  async renewLease(lease: Lease): Promise<boolean> {
     // If writing the lease file fails, the console call below still renews the lease.
-    void noteLease(dirname(this.#options.adminSocket), lease).catch(() => {});
-    const { prolonged = false } = await this.#do("prolong", leaseOf(lease), ENGINE_LEASE_ANSWER_MS_MAX);
+    void writeLeaseFile(dirname(this.#options.adminSocket), lease).catch(() => {});
+    const { prolonged = false } = await this.#execute(
+      "prolong",
+      leaseOf(lease),
+      ENGINE_LEASE_RESPONSE_MS_MAX,
+    );
     return prolonged;
   }
 
-  async writeOut(): Promise<boolean> {
-    const { written = false } = await this.#do("write_out", {});
+  async flush(): Promise<boolean> {
+    const { written = false } = await this.#execute("write_out", {});
     return written;
   }
 
   async dump(): Promise<EngineDump | null> {
-    const { dump } = await this.#do("dump", {});
+    const { dump } = await this.#execute("dump", {});
     if (dump === undefined) return null;
-    const { folder, files, position, version, memory } = dump;
-    return { folder, files, position: writePosition(position), version, memoryBytes: memory };
+    const { folder: directory, files, position, version, memory } = dump;
+    return { directory, files, position: formatPosition(position), version, memoryBytes: memory };
   }
 
   async releaseDump(): Promise<void> {
-    await this.#do("release_dump", {});
+    await this.#execute("release_dump", {});
   }
 
   /** Does nothing: this driver keeps no state about the data outside the database. */
-  async forget(): Promise<void> {}
+  async resetDataState(): Promise<void> {}
 
   /** Waits for pending calls. The database keeps running. */
   async [Symbol.asyncDispose](): Promise<void> {
-    await this.#turn;
+    await this.#queue;
   }
 
-  async #configure(wanted: WantedEngine, outdated?: AbortSignal): Promise<readonly string[]> {
-    let look = await this.#look();
+  async #configure(desired: DesiredEngineState, outdated?: AbortSignal): Promise<readonly string[]> {
+    let state = await this.#inspect();
     outdated?.throwIfAborted();
-    const self: Database = { ...this.#options, version: look.version };
-    const isStarted = look.status === "bare";
+    const self: TarantoolInstance = { ...this.#options, version: state.version };
+    const isStarted = state.status === "bare";
     if (isStarted) {
-      await this.#do("start", planStart(self, wanted), ENGINE_CHANGE_MS_MAX);
-      look = await this.#look();
+      await this.#execute("start", planStart(self, desired), ENGINE_CHANGE_MS_MAX);
+      state = await this.#inspect();
     }
-    if (!isRunning(look)) throw new EngineUnreachable(`it is not ready yet: ${look.status}`);
-    const { change, names } = planChange(self, look, wanted);
-    if (names.length > 0 || change.master !== look.master) {
-      await this.#do("change", change, ENGINE_CHANGE_MS_MAX);
-      look = await this.#look();
+    if (!isRunning(state)) throw new EngineUnreachable(`it is not ready yet: ${state.status}`);
+    const { change, names } = planChange(self, state, desired);
+    if (names.length > 0 || change.master !== state.master) {
+      await this.#execute("change", change, ENGINE_CHANGE_MS_MAX);
+      state = await this.#inspect();
     }
-    if (change.follows) refuseDiverged(look);
+    if (change.follows) requireNotDiverged(state);
     return isStarted ? ["start", ...names] : names;
   }
 
-  async #look(): Promise<Look> {
-    const look = await this.#ask("look", {}, ENGINE_ANSWER_MS_MAX);
-    if (!looks.Check(look)) throw new TypeError("the database describes itself in an unknown form");
-    if (isRunning(look)) this.hasOwnStart = look.own_start !== undefined;
-    return look;
+  async #inspect(): Promise<InstanceState> {
+    const state = await this.#request("look", {}, ENGINE_RESPONSE_MS_MAX);
+    if (!stateChecker.Check(state)) throw new TypeError("the database describes itself in an unknown form");
+    if (isRunning(state)) this.isSelfConfigured = state.own_start !== undefined;
+    return state;
   }
 
-  async #do(call: string, request: object, timeoutMs = ENGINE_ANSWER_MS_MAX): Promise<Outcome> {
-    const outcome = await this.#ask(call, request, timeoutMs);
-    if (!outcomes.Check(outcome)) throw new TypeError(`the database answers ${call} in an unknown form`);
+  async #execute(call: string, request: object, timeoutMs = ENGINE_RESPONSE_MS_MAX): Promise<Outcome> {
+    const outcome = await this.#request(call, request, timeoutMs);
+    if (!outcomeChecker.Check(outcome))
+      throw new TypeError(`the database answers ${call} in an unknown form`);
     const { refused, unavailable, behind } = outcome;
     if (refused !== undefined) {
-      const { option, reason } = readRefusal(refused);
+      const { option, reason } = parseCfgError(refused);
       throw new CfgRefused(option, reason);
     }
     if (unavailable !== undefined) throw new EngineUnreachable(unavailable);
-    if (behind !== undefined) throw new Behind(behind);
+    if (behind !== undefined) throw new NotCaughtUp(behind);
     return outcome;
   }
 
-  async #ask(call: string, request: object, timeoutMs: number): Promise<unknown> {
+  async #request(call: string, request: object, timeoutMs: number): Promise<unknown> {
     this.#program ??= readProgram();
-    await this.#options.isOwn?.();
+    await this.#options.checkOwnership?.();
     return this.#console.run(await this.#program, [call, request], timeoutMs);
   }
 
-  #inTurn<T>(work: () => Promise<T>): Promise<T> {
-    const result = this.#turn.then(work);
-    this.#turn = result.catch(() => undefined);
+  #enqueue<T>(work: () => Promise<T>): Promise<T> {
+    const result = this.#queue.then(work);
+    this.#queue = result.catch(() => undefined);
     return result;
   }
 }
@@ -218,8 +223,8 @@ async function readProgram(): Promise<string> {
 }
 
 /** Throws `Diverged` if the database's data conflicts with its primary's. */
-function refuseDiverged(look: Look): void {
-  const reason = isRunning(look) ? (look.diverged ?? conflictOf(look)) : null;
+function requireNotDiverged(state: InstanceState): void {
+  const reason = isRunning(state) ? (state.diverged ?? conflictOf(state)) : null;
   if (reason !== null) throw new Diverged(reason);
 }
 

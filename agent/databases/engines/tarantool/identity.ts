@@ -4,18 +4,18 @@ import { join, normalize } from "node:path";
 
 import { Type } from "typebox";
 
-import { checkerOf } from "#shared/lib/checker.ts";
-import { DATA } from "./data-files.ts";
+import { lazyValidator } from "#shared/lib/checker.ts";
+import { DATA_FILE_PATTERN } from "./data-files.ts";
 
 /** Lua files concatenated in this order; each may use the locals of earlier ones. */
 const PARTS = ["kept.lua", "versions.lua", "snapshots.lua", "identity.lua"] as const;
 const PROGRAM = "muster-identity.lua";
 /** How much of a data file to read to find its instance uuid. */
-const HEAD_BYTES = 1024;
+const HEADER_BYTES = 1024;
 const INSTANCE = /^(?:SNAP|XLOG|VYLOG|RUN|INDEX)\n(?:.*\n){1,4}?Instance: (?=[\da-f-]{36}\n)/;
 
-const Answer = Type.Object({ files: Type.Union([Type.Array(Type.String()), Type.Null()]) });
-const answers = checkerOf(Answer);
+const ScriptResult = Type.Object({ files: Type.Union([Type.Array(Type.String()), Type.Null()]) });
+const resultChecker = lazyValidator(ScriptResult);
 
 interface Identity {
   readonly uuid: string;
@@ -29,34 +29,34 @@ interface Identity {
  *
  * @param run Runs a program in that directory and resolves with its output.
  */
-export async function takeIdentity(
-  folder: string,
+export async function rewriteIdentity(
+  directory: string,
   { uuid, replicaset, memoryBytes }: Identity,
   run: (command: readonly string[]) => Promise<string>,
 ): Promise<void> {
   const parts = PARTS.map((name) => readFile(new URL(`./${name}`, import.meta.url), "utf8"));
-  await writeFile(join(folder, PROGRAM), (await Promise.all(parts)).join(""), { mode: 0o600 });
-  const said = await run(["tarantool", PROGRAM, uuid, replicaset, String(memoryBytes)]);
-  const answer: unknown = JSON.parse(said.split("\n").findLast((line) => line.startsWith("{")) ?? "");
-  if (!answers.Check(answer)) throw new TypeError("Tarantool answers in an unknown form");
+  await writeFile(join(directory, PROGRAM), (await Promise.all(parts)).join(""), { mode: 0o600 });
+  const output = await run(["tarantool", PROGRAM, uuid, replicaset, String(memoryBytes)]);
+  const result: unknown = JSON.parse(output.split("\n").findLast((line) => line.startsWith("{")) ?? "");
+  if (!resultChecker.Check(result)) throw new TypeError("Tarantool answers in an unknown form");
   // Remove non-data files: code stored in the dump may have created them, and they would move into the database's
   // directory.
-  for (const name of await readdir(folder))
-    if (!DATA.test(name)) await rm(join(folder, name), { recursive: true });
-  const names = answer.files?.map((name) => normalize(name));
-  const entries = await readdir(folder, { recursive: true, withFileTypes: true });
+  for (const name of await readdir(directory))
+    if (!DATA_FILE_PATTERN.test(name)) await rm(join(directory, name), { recursive: true });
+  const names = result.files?.map((name) => normalize(name));
+  const entries = await readdir(directory, { recursive: true, withFileTypes: true });
   for (const entry of entries.filter((one) => !one.isDirectory())) {
     const path = join(entry.parentPath, entry.name);
-    const isPart = names?.some((name) => join(folder, name) === path) ?? true;
-    if (isPart && entry.isFile()) await sign(path, uuid);
+    const isPart = names?.some((name) => join(directory, name) === path) ?? true;
+    if (isPart && entry.isFile()) await writeHeaderUuid(path, uuid);
     else await rm(path);
   }
 }
 
 /** Overwrites the uuid in place. The file header is text without a checksum, and uuids have a fixed length. */
-async function sign(path: string, uuid: string): Promise<void> {
+async function writeHeaderUuid(path: string, uuid: string): Promise<void> {
   await using file = await open(path, "r+");
-  const { buffer, bytesRead } = await file.read(Buffer.alloc(HEAD_BYTES), 0, HEAD_BYTES, 0);
+  const { buffer, bytesRead } = await file.read(Buffer.alloc(HEADER_BYTES), 0, HEADER_BYTES, 0);
   const before = INSTANCE.exec(buffer.toString("latin1", 0, bytesRead))?.[0];
   if (before !== undefined) await file.write(uuid, before.length, "latin1");
 }

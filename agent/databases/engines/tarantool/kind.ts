@@ -16,30 +16,35 @@ import { syncData } from "#agent/databases/engines/data-files.ts";
 import { isolationOf } from "#agent/databases/engines/isolation.ts";
 import { tarantoolFiles } from "./data-files.ts";
 import { INIT_FILE, TarantoolEngine } from "./driver.ts";
-import { takeIdentity } from "./identity.ts";
-import { OwnConsole } from "./own-console.ts";
+import { rewriteIdentity } from "./identity.ts";
+import { ConsoleOwnership } from "./own-console.ts";
 import { uuidOfTarantool } from "./own-uuid.ts";
-import { isIntact, mendJournal } from "./torn-journal.ts";
+import { isIntact, repairWal } from "./torn-journal.ts";
 
 export const TARANTOOL: EngineDriver = {
-  versionIn: (text) => /^Tarantool (\S+)/.exec(text)?.[1] ?? null,
+  parseVersion: (text) => /^Tarantool (\S+)/.exec(text)?.[1] ?? null,
   load: async () => {},
   uuidOf: uuidOfTarantool,
   host: hostTarantool,
-  open: async ({ folder: cwd, files, memoryBytes, signal }, fits) => {
+  verifyDump: async ({ directory: cwd, files, memoryBytes, signal }, fitsInMemory) => {
     const snapshots = files.filter((name) => name.endsWith(".snap"));
     // Verify checksums here: `xlog.pairs` skips damaged blocks, and startup does not read vinyl's run files.
-    for (const name of [...(fits ? [] : snapshots), ...files.filter((one) => /\.(?:run|index)$/.test(one))])
+    for (const name of [
+      ...(fitsInMemory ? [] : snapshots),
+      ...files.filter((one) => /\.(?:run|index)$/.test(one)),
+    ])
       if (!(await isIntact(new WorkloadPath(cwd).below(name), signal)))
         throw new Error(`it cannot be opened: ${name} is damaged`);
-    const asked = fits ? [pathOf("open.lua"), String(memoryBytes)] : [pathOf("read.lua"), ...snapshots];
-    await runEngine(["tarantool", ...asked], { cwd, signal });
+    const args = fitsInMemory
+      ? [pathOf("open.lua"), String(memoryBytes)]
+      : [pathOf("read.lua"), ...snapshots];
+    await runEngine(["tarantool", ...args], { cwd, signal });
   },
-  rename: ({ folder: cwd, memoryBytes, signal }, to) =>
-    takeIdentity(cwd, { ...to, memoryBytes }, (command) => runEngine(command, { cwd, signal })),
+  rewriteIdentity: ({ directory: cwd, memoryBytes, signal }, to) =>
+    rewriteIdentity(cwd, { ...to, memoryBytes }, (command) => runEngine(command, { cwd, signal })),
 };
 
-const OWN_START =
+const SELF_CONFIGURED_REASON =
   "its program calls box.cfg itself, and would not begin with other data: have it leave that to muster";
 
 function pathOf(file: string): string {
@@ -49,22 +54,22 @@ function pathOf(file: string): string {
 async function hostTarantool(
   { clock, supervisor }: HostingDeps,
   setting: EngineSetting,
-  { uuid, folder, locate, watcher }: HostingOptions,
+  { uuid, directory, locate, watcher }: HostingOptions,
 ): Promise<HostedEngine> {
   const { workDir, listen, command, managed } = setting;
   // If the repair fails, Tarantool reports why it cannot start.
   const prepare = async (): Promise<readonly string[]> => {
-    await mendJournal(workDir).catch(() => {});
+    await repairWal(workDir).catch(() => {});
     await syncData(await tarantoolFiles(workDir)).catch(() => {});
     return [];
   };
   const adminSocket = join(workDir, "admin.sock");
-  const isolation = isolationOf({ clock }, setting, { folder, endpoint: { path: adminSocket } });
+  const isolation = isolationOf({ clock }, setting, { directory, endpoint: { path: adminSocket } });
   const program = { command: command ?? (["tarantool", INIT_FILE] as const), prepare, ...isolation };
   const run = (): void => supervisor.run({ ...program, workDir }, watcher);
-  const console = new OwnConsole(workDir);
+  const console = new ConsoleOwnership(workDir);
   const engine = new TarantoolEngine({
-    ...(managed && command === null && { isOwn: () => console.check() }),
+    ...(managed && command === null && { checkOwnership: () => console.check() }),
     uuid,
     listen: `${hostInUrl(listen.address)}:${listen.port}`,
     adminSocket,
@@ -76,10 +81,10 @@ async function hostTarantool(
     run: managed ? run : null,
     data: async () => ({
       ...(await tarantoolFiles(workDir)),
-      ...(engine.hasOwnStart && { bound: OWN_START }),
+      ...(engine.isSelfConfigured && { whyNotReplaceable: SELF_CONFIGURED_REASON }),
     }),
-    startAlone: async () => {},
-    guard: () => {},
+    clearUpstream: async () => {},
+    startWatchdog: () => {},
     shard: (sharding) => engine.shard(sharding),
     completeUpgrade: () => engine.completeUpgrade(),
   };

@@ -1,16 +1,16 @@
 import { WorkloadPath } from "#agent/files/workload-path.ts";
 import type { Lease } from "#agent/databases/engines/engine.ts";
 
-const NAME = "muster.lease";
+const LEASE_FILE = "muster.lease";
 /** Fixed length, so that each lease record fully overwrites the previous one. */
-const CHARS = 48;
+const RECORD_CHARS = 48;
 
 /**
  * Writes the lease expiry to a file. After a long command, Tarantool handles queued client requests before the agent's
  * renewal, so it checks this file first. Overwrites in place, because the disk may be full.
  */
-export async function noteLease(folder: string, { term, untilMs }: Lease): Promise<void> {
-  const text = `${term} ${Math.floor(untilMs)}`.padEnd(CHARS - 1);
-  await using file = await new WorkloadPath(folder).below(NAME).open("upsert", 0o644);
+export async function writeLeaseFile(directory: string, { term, untilMs }: Lease): Promise<void> {
+  const text = `${term} ${Math.floor(untilMs)}`.padEnd(RECORD_CHARS - 1);
+  await using file = await new WorkloadPath(directory).below(LEASE_FILE).open("upsert", 0o644);
   await file.write(`${text}\n`, 0);
 }

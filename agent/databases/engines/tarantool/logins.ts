@@ -1,7 +1,7 @@
 import { createHash } from "node:crypto";
 
-import type { KnownLogin } from "./answers.ts";
-import { CfgRefused, type Login, type WantedEngine } from "#agent/databases/engines/engine.ts";
+import type { ManagedLogin } from "./answers.ts";
+import { CfgRefused, type Login, type DesiredEngineState } from "#agent/databases/engines/engine.ts";
 import { portUser } from "#shared/databases/port-users.ts";
 
 /** Tarantool's built-in users and roles. */
@@ -9,7 +9,7 @@ const RESERVED: ReadonlySet<string> = new Set(["admin", "guest", "public", "repl
 /** The characters that Tarantool allows in names. */
 const PRINTABLE = /^[^\p{C}\p{Zl}\p{Zp}]+$/u;
 /** The characters allowed in the login of a Tarantool URI, which has no escaping. */
-const IN_URI = /^[\w!$&'()*+,\-.;=~]+$/;
+const URI_SAFE = /^[\w!$&'()*+,\-.;=~]+$/;
 
 /** Hashes a password as Tarantool stores it ("chap-sha1"): SHA-1 twice, then base64. */
 export function hashPassword(password: string): string {
@@ -18,12 +18,12 @@ export function hashPassword(password: string): string {
 }
 
 /** Returns the users that should exist. Throws `CfgRefused` for a login that Tarantool would reject. */
-export function wantedLogins({
+export function desiredLogins({
   user,
   replUser,
   replicaSet,
-}: Pick<WantedEngine, "user" | "replUser"> & Partial<WantedEngine>): readonly KnownLogin[] {
-  const logins: KnownLogin[] = [];
+}: Pick<DesiredEngineState, "user" | "replUser"> & Partial<DesiredEngineState>): readonly ManagedLogin[] {
+  const logins: ManagedLogin[] = [];
   for (const [purpose, login] of [
     ["user", user],
     ["repl_user", replUser],
@@ -34,7 +34,7 @@ export function wantedLogins({
       throw new CfgRefused(purpose, "the engine has a user or a role of this name; choose another one");
     logins.push({ name: login.name, purpose, hash: hashPassword(login.password) });
   }
-  if (replUser !== null && !(IN_URI.test(replUser.name) && IN_URI.test(replUser.password)))
+  if (replUser !== null && !(URI_SAFE.test(replUser.name) && URI_SAFE.test(replUser.password)))
     throw new CfgRefused("repl_user", "may consist of letters, digits and !$&'()*+,-.;=_~ only");
   if (user !== null && user.name === replUser?.name && user.password !== replUser.password)
     throw new CfgRefused("repl_user", "is the same user with another password");
@@ -49,11 +49,11 @@ export function wantedLogins({
 
 /** Returns the `purpose` of each login whose user or password has changed. */
 export function changedLogins(
-  known: readonly KnownLogin[],
-  wanted: readonly KnownLogin[],
+  current: readonly ManagedLogin[],
+  desired: readonly ManagedLogin[],
 ): readonly string[] {
   return (["user", "repl_user", "read_user"] as const).filter((purpose) => {
-    const [before, after] = [known, wanted].map((logins) =>
+    const [before, after] = [current, desired].map((logins) =>
       logins.find((login) => login.purpose === purpose),
     );
     return before?.name !== after?.name || before?.hash !== after?.hash;

@@ -24,7 +24,7 @@ export function fixedOptions(version: string): Readonly<Record<string, unknown>>
 }
 
 /** Options that the operator cannot set, because muster derives them from the node, set, directory or process. */
-const NOT_THE_OPERATORS: ReadonlySet<string> = new Set([
+const RESERVED_OPTIONS: ReadonlySet<string> = new Set([
   ...Object.keys(FIXED),
   "bootstrap_strategy",
   "bootstrap_leader",
@@ -80,7 +80,7 @@ interface Range {
  * Returns safe option ranges. Values outside them pass Tarantool's checks but crash it at startup (found by experiment
  * on 2.6.0). Tarantool rejects other bad values without crashing.
  */
-function deadlyOutside(hostMemoryBytes: number): Readonly<Record<string, Range>> {
+function safeRanges(hostMemoryBytes: number): Readonly<Record<string, Range>> {
   return {
     memtx_memory: { min: 32 * MIB, max: hostMemoryBytes },
     memtx_max_tuple_size: { min: 1024, max: Number.MAX_SAFE_INTEGER },
@@ -89,7 +89,7 @@ function deadlyOutside(hostMemoryBytes: number): Readonly<Record<string, Range>>
 }
 
 /** These options can only grow at runtime. They are applied last, because they cannot be rolled back. */
-const ONLY_GROW: ReadonlySet<string> = new Set(["memtx_memory", "vinyl_memory"]);
+const GROW_ONLY_OPTIONS: ReadonlySet<string> = new Set(["memtx_memory", "vinyl_memory"]);
 
 /**
  * Returns the operator's options in the order to apply them; null and "" mean unset. Throws `CfgRefused` for reserved
@@ -99,18 +99,18 @@ export function checkOptions(
   cfg: Readonly<Record<string, unknown>>,
   hostMemoryBytes: number,
 ): readonly Option[] {
-  const ranges = deadlyOutside(hostMemoryBytes);
+  const ranges = safeRanges(hostMemoryBytes);
   const options = Object.entries(cfg)
     .filter(([name, value]) => value !== null && value !== "" && !isPriority(name))
     .map(([name, value]) => ({ name, value: name === "listen" ? String(value) : value }));
   for (const { name, value } of options) {
-    if (NOT_THE_OPERATORS.has(name)) throw new CfgRefused(name, "muster sets this itself; leave it out");
-    const today = FORMER_NAMES[name];
-    if (today !== undefined) throw new CfgRefused(name, `is called ${today} today`);
+    if (RESERVED_OPTIONS.has(name)) throw new CfgRefused(name, "muster sets this itself; leave it out");
+    const currentName = FORMER_NAMES[name];
+    if (currentName !== undefined) throw new CfgRefused(name, `is called ${currentName} today`);
     const range = ranges[name];
     if (range !== undefined && !(typeof value === "number" && value >= range.min && value <= range.max))
       throw new CfgRefused(name, `must be a number from ${range.min} to ${range.max}`);
   }
-  const growing = ({ name }: Option): number => Number(ONLY_GROW.has(name));
+  const growing = ({ name }: Option): number => Number(GROW_ONLY_OPTIONS.has(name));
   return options.toSorted((a, b) => growing(a) - growing(b));
 }

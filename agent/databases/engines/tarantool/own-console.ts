@@ -3,7 +3,7 @@ import { lstat, readlink, realpath } from "node:fs/promises";
 import { join } from "node:path";
 
 import { isAlive, ownUserOf, type ProcessIdentity } from "#agent/supervision/identity.ts";
-import { processes } from "#agent/supervision/family.ts";
+import { listPids } from "#agent/supervision/family.ts";
 import { hasSocket, unixListeners, type Socket } from "#agent/supervision/listeners.ts";
 import { readOwnPidFile } from "#agent/supervision/pid-file.ts";
 import { EngineUnreachable } from "#agent/databases/engines/engine.ts";
@@ -12,9 +12,9 @@ import { EngineUnreachable } from "#agent/databases/engines/engine.ts";
  * Verifies that an admin console belongs to the Tarantool that the agent started, which exits if another process
  * already holds the socket.
  */
-export class OwnConsole {
+export class ConsoleOwnership {
   readonly #workDir: string;
-  #known: ProcessIdentity | null = null;
+  #verified: ProcessIdentity | null = null;
 
   constructor(workDir: string) {
     this.#workDir = workDir;
@@ -22,34 +22,34 @@ export class OwnConsole {
 
   /** Rejects with `EngineUnreachable` unless the agent's Tarantool owns the console. */
   async check(): Promise<void> {
-    if (this.#known !== null && isAlive(this.#known)) return;
-    this.#known = null;
+    if (this.#verified !== null && isAlive(this.#verified)) return;
+    this.#verified = null;
     const started = await readOwnPidFile(this.#workDir);
     const user = started === null ? null : ownUserOf(started);
     const console = await lstat(join(this.#workDir, "admin.sock")).catch(() => null);
     if (user !== null && console?.uid === user) {
-      this.#known = started;
+      this.#verified = started;
       return;
     }
     const consoles = await unixListeners("admin.sock");
-    if (started !== null && isAlive(started) && (await hasOne(started.pid, consoles))) {
-      this.#known = started;
+    if (started !== null && isAlive(started) && (await ownsAnySocket(started.pid, consoles))) {
+      this.#verified = started;
       return;
     }
-    const folder = await realpath(this.#workDir).catch(() => null);
-    for (const pid of await processes()) {
-      const itsFolder = await readlink(`/proc/${pid}/cwd`).catch(() => "");
-      if (itsFolder !== folder || !(await hasOne(pid, consoles))) continue;
+    const directory = await realpath(this.#workDir).catch(() => null);
+    for (const pid of await listPids()) {
+      const cwd = await readlink(`/proc/${pid}/cwd`).catch(() => "");
+      if (cwd !== directory || !(await ownsAnySocket(pid, consoles))) continue;
       throw new EngineUnreachable(
-        `${folder} is taken by a Tarantool (process ${pid}) that the agent has not started: end it`,
-        { isLasting: true },
+        `${directory} is taken by a Tarantool (process ${pid}) that the agent has not started: end it`,
+        { needsOperator: true },
       );
     }
     throw new EngineUnreachable("its process has not opened its admin console");
   }
 }
 
-async function hasOne(pid: number, sockets: readonly Socket[]): Promise<boolean> {
-  const answers = await Promise.all(sockets.map((socket) => hasSocket(pid, socket)));
-  return answers.includes(true);
+async function ownsAnySocket(pid: number, sockets: readonly Socket[]): Promise<boolean> {
+  const results = await Promise.all(sockets.map((socket) => hasSocket(pid, socket)));
+  return results.includes(true);
 }

@@ -1,15 +1,15 @@
-import type { KnownLogin, Running } from "./answers.ts";
-import { changedLogins, uriOf, wantedLogins } from "./logins.ts";
-import { writePosition } from "./position.ts";
+import type { ManagedLogin, RunningState } from "./answers.ts";
+import { changedLogins, uriOf, desiredLogins } from "./logins.ts";
+import { formatPosition } from "./position.ts";
 import { conflictOf } from "./report.ts";
 import { checkOptions, fixedOptions, type Option } from "./options.ts";
-import { CfgRefused, type Peer, type WantedEngine } from "#agent/databases/engines/engine.ts";
-import { CLOCKS } from "#shared/model/positions.ts";
-import { majorityOf, QUORUM } from "#shared/databases/quorum.ts";
+import { CfgRefused, type Peer, type DesiredEngineState } from "#agent/databases/engines/engine.ts";
+import { VCLOCK_COMPARATOR } from "#shared/model/positions.ts";
+import { majorityOf, QUORUM_OPTION } from "#shared/databases/quorum.ts";
 import { optionsThatVoidSafe } from "#shared/model/safe-options.ts";
 
 /** The properties of a Tarantool database that do not depend on its desired configuration. */
-export interface Database {
+export interface TarantoolInstance {
   readonly uuid: string;
   /** The listen address, unless an option overrides it. */
   readonly listen: string;
@@ -19,7 +19,7 @@ export interface Database {
 }
 
 /** The argument of `start` in instance.lua. */
-export interface Start {
+export interface StartRequest {
   readonly uuid: string;
   /** The listen address. `start` only tests it; the following `change` applies it. */
   readonly listen: string;
@@ -28,7 +28,7 @@ export interface Start {
   readonly options: readonly string[];
   readonly set: {
     readonly uuid: string;
-    readonly logins: readonly KnownLogin[];
+    readonly logins: readonly ManagedLogin[];
     /** The uuids of the replica set's other members. */
     readonly members: readonly string[];
   } | null;
@@ -39,15 +39,15 @@ export interface Start {
 }
 
 /** The argument of `change` in instance.lua, with fields in execution order. */
-export interface Change {
+export interface ChangeRequest {
   readonly seals: boolean;
   readonly options: readonly Option[];
   readonly names: readonly string[];
   readonly opens: boolean;
   readonly set_uuid: string | null;
   /** The replica set to create from this database's data, if any. */
-  readonly founds: Start["set"];
-  readonly logins: readonly KnownLogin[] | null;
+  readonly founds: StartRequest["set"];
+  readonly logins: readonly ManagedLogin[] | null;
   /** New replication sources, or null to leave them unchanged. */
   readonly sources: readonly string[] | null;
   /** Whether the source is the primary, which must have all of this database's writes. */
@@ -62,16 +62,16 @@ export interface Change {
 /** The desired configuration, validated and translated for Tarantool. */
 interface Target {
   readonly options: readonly Option[];
-  readonly logins: readonly KnownLogin[];
+  readonly logins: readonly ManagedLogin[];
   /** The other replicating members, primary first. */
-  readonly sources: Start["sources"];
+  readonly sources: StartRequest["sources"];
   readonly isMaster: boolean;
 }
 
 /** Plans the first configuration of a process that has not loaded its data. Throws `CfgRefused`. */
-export function planStart(self: Database, wanted: WantedEngine): Start {
-  const { options, logins, sources, isMaster } = targetOf(self, wanted);
-  const { replicaSet } = wanted;
+export function planStart(self: TarantoolInstance, desired: DesiredEngineState): StartRequest {
+  const { options, logins, sources, isMaster } = targetOf(self, desired);
+  const { replicaSet } = desired;
   const listen = options.find(({ name }) => name === "listen")?.value as string | undefined;
   const others = options.filter(({ name }) => name !== "listen");
   return {
@@ -90,57 +90,60 @@ export function planStart(self: Database, wanted: WantedEngine): Start {
 
 /** Plans the change to the desired configuration and names the settings that differ. Throws `CfgRefused`. */
 export function planChange(
-  self: Database,
-  is: Running,
-  wanted: WantedEngine,
-): { readonly change: Change; readonly names: readonly string[] } {
-  if (is.uuid !== self.uuid)
-    throw new CfgRefused("instance_uuid", `its folder has the data of another database, ${is.uuid}`);
-  const { options, logins, sources, isMaster } = targetOf(self, wanted);
-  const { replicaSet } = wanted;
-  const seals = replicaSet !== null && !isMaster && !is.read_only;
-  const opens = replicaSet === null && is.read_only;
-  const takesWrites = opens || (!is.read_only && !seals);
+  self: TarantoolInstance,
+  current: RunningState,
+  desired: DesiredEngineState,
+): { readonly change: ChangeRequest; readonly names: readonly string[] } {
+  if (current.uuid !== self.uuid)
+    throw new CfgRefused("instance_uuid", `its folder has the data of another database, ${current.uuid}`);
+  const { options, logins, sources, isMaster } = targetOf(self, desired);
+  const { replicaSet } = desired;
+  const needsFence = replicaSet !== null && !isMaster && !current.read_only;
+  const opens = replicaSet === null && current.read_only;
+  const takesWrites = opens || (!current.read_only && !needsFence);
 
-  const isMoved = replicaSet !== null && replicaSet.uuid !== is.set_uuid;
-  const founds = isMoved && isMaster && replicaSet.exists !== true;
-  if (isMoved && !founds && !(isMaster && takesWrites))
+  const isMoved = replicaSet !== null && replicaSet.uuid !== current.set_uuid;
+  const createsSet = isMoved && isMaster && replicaSet.exists !== true;
+  if (isMoved && !createsSet && !(isMaster && takesWrites))
     throw new CfgRefused(
       "replicaset_uuid",
-      `it has data of the replica set ${is.set_uuid}; empty its folder and restart it, and it joins the other one`,
+      `it has data of the replica set ${current.set_uuid}; empty its folder and restart it, and it joins the other one`,
     );
 
   const names = options.map(({ name }) => name);
   const isSafe = replicaSet?.promise === "safe";
-  const removed = is.options.filter((name) => name !== "listen" && !names.includes(name));
+  const removed = current.options.filter((name) => name !== "listen" && !names.includes(name));
   const targets: readonly Option[] = [
     ...Object.entries(fixedOptions(self.version)).map(([name, value]) => ({ name, value })),
     // A running Tarantool refuses to reset wal_mode, even where it has the default, but accepts the value that it has.
     ...removed.map((name) => ({ name, value: name === "wal_mode" ? "write" : null })),
     ...(names.includes("listen") ? [] : [{ name: "listen", value: self.listen }]),
-    ...(names.includes(QUORUM) || !(isSafe || is.is_safe)
+    ...(names.includes(QUORUM_OPTION) || !(isSafe || current.is_safe)
       ? []
-      : [{ name: QUORUM, value: isSafe ? majorityOf(replicaSet.peers.length + 1) : null }]),
+      : [{ name: QUORUM_OPTION, value: isSafe ? majorityOf(replicaSet.peers.length + 1) : null }]),
     ...options,
   ];
   const different = targets.filter(
-    ({ name, value }) => value === null || removed.includes(name) || is.cfg[name] !== value,
+    ({ name, value }) => value === null || removed.includes(name) || current.cfg[name] !== value,
   );
-  const uris = (isMaster ? sourcesOfMaster(is, wanted, sources) : sources.slice(0, 1)).map(({ uri }) => uri);
-  const replicates = uris.toSorted().join(" ") === is.sources.toSorted().join(" ") && !hasGivenUp(is);
+  const uris = (isMaster ? sourcesOfPrimary(current, desired, sources) : sources.slice(0, 1)).map(
+    ({ uri }) => uri,
+  );
+  const sourcesMatch =
+    uris.toSorted().join(" ") === current.sources.toSorted().join(" ") && !needsReconnect(current);
 
   // A read-only database gets its users from the primary through replication.
-  const loginNames = takesWrites ? changedLogins(is.logins, logins) : [];
+  const loginNames = takesWrites ? changedLogins(current.logins, logins) : [];
   return {
     change: {
-      seals,
+      seals: needsFence,
       options: different,
       names,
       opens,
-      set_uuid: isMoved && !founds ? replicaSet.uuid : null,
-      founds: founds ? setOf(self, replicaSet, logins) : null,
+      set_uuid: isMoved && !createsSet ? replicaSet.uuid : null,
+      founds: createsSet ? setOf(self, replicaSet, logins) : null,
       logins: loginNames.length > 0 ? logins : null,
-      sources: replicates ? null : uris,
+      sources: sourcesMatch ? null : uris,
       follows: !isMaster && uris.length > 0,
       master: replicaSet?.master.address,
       master_uuid: replicaSet?.master.uuid,
@@ -148,11 +151,11 @@ export function planChange(
     },
     names: [
       ...different.map(({ name }) => name),
-      ...(replicates ? [] : ["replication"]),
+      ...(sourcesMatch ? [] : ["replication"]),
       ...loginNames,
       ...(isMoved ? ["replicaset_uuid"] : []),
-      ...(isSafe === is.is_safe ? [] : ["promise"]),
-      ...(seals || opens ? ["read_only"] : []),
+      ...(isSafe === current.is_safe ? [] : ["promise"]),
+      ...(needsFence || opens ? ["read_only"] : []),
     ],
   };
 }
@@ -161,38 +164,40 @@ export function planChange(
  * Returns the sources that a new primary catches up from before it accepts writes. Afterwards there are none: writes
  * that it still lacks count as lost, and must not reappear among newer ones.
  */
-function sourcesOfMaster(
-  { read_only: isSealed, position }: Running,
-  { replicaSet }: WantedEngine,
-  others: Start["sources"],
-): Start["sources"] {
+function sourcesOfPrimary(
+  { read_only: isReadOnly, position }: RunningState,
+  { replicaSet }: DesiredEngineState,
+  others: StartRequest["sources"],
+): StartRequest["sources"] {
   const from = replicaSet?.from;
-  const isWhole = from === undefined || CLOCKS.reaches(writePosition(position), from);
-  return isSealed && !isWhole ? others : [];
+  const isCaughtUp = from === undefined || VCLOCK_COMPARATOR.reaches(formatPosition(position), from);
+  return isReadOnly && !isCaughtUp ? others : [];
 }
 
 /** Tarantool stops replication for good after some errors. Reconnecting helps unless the data conflicts. */
-function hasGivenUp(is: Running): boolean {
-  return conflictOf(is) === null && is.replication.some(({ upstream }) => upstream?.status === "stopped");
+function needsReconnect(current: RunningState): boolean {
+  return (
+    conflictOf(current) === null && current.replication.some(({ upstream }) => upstream?.status === "stopped")
+  );
 }
 
 function setOf(
-  self: Database,
-  set: NonNullable<WantedEngine["replicaSet"]>,
-  logins: readonly KnownLogin[],
-): NonNullable<Start["set"]> {
+  self: TarantoolInstance,
+  set: NonNullable<DesiredEngineState["replicaSet"]>,
+  logins: readonly ManagedLogin[],
+): NonNullable<StartRequest["set"]> {
   return { uuid: set.uuid, logins, members: othersOf(self, set).map(({ uuid }) => uuid) };
 }
 
-function targetOf(self: Database, wanted: WantedEngine): Target {
-  const { replicaSet, replUser } = wanted;
+function targetOf(self: TarantoolInstance, desired: DesiredEngineState): Target {
+  const { replicaSet, replUser } = desired;
   const ignored =
     replicaSet?.promise === "safe"
-      ? optionsThatVoidSafe("tarantool", wanted.cfg, majorityOf(replicaSet.peers.length + 1))
+      ? optionsThatVoidSafe("tarantool", desired.cfg, majorityOf(replicaSet.peers.length + 1))
       : [];
-  const cfg = Object.fromEntries(Object.entries(wanted.cfg).filter(([name]) => !ignored.includes(name)));
+  const cfg = Object.fromEntries(Object.entries(desired.cfg).filter(([name]) => !ignored.includes(name)));
   const options = checkOptions(cfg, self.hostMemoryBytes);
-  const logins = wantedLogins(wanted);
+  const logins = desiredLogins(desired);
   if (replicaSet === null) return { options, logins, sources: [], isMaster: false };
   const others = othersOf(self, replicaSet);
   if (others.length > 0 && replUser === null)
@@ -206,8 +211,8 @@ function targetOf(self: Database, wanted: WantedEngine): Target {
 
 /** Returns the replica set's other members, primary first. */
 function othersOf(
-  self: Database,
-  { master, peers }: NonNullable<WantedEngine["replicaSet"]>,
+  self: TarantoolInstance,
+  { master, peers }: NonNullable<DesiredEngineState["replicaSet"]>,
 ): readonly Peer[] {
   const rest = peers.filter(({ uuid }) => uuid !== master.uuid);
   return [master, ...rest].filter(({ uuid }) => uuid !== self.uuid);

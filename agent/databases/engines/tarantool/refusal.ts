@@ -1,5 +1,5 @@
 /** An error message from `box.cfg`, and the offending option if known. */
-interface Refusal {
+interface CfgError {
   readonly option?: string;
   readonly reason: string;
 }
@@ -7,12 +7,12 @@ interface Refusal {
 /**
  * Extracts the option from "Incorrect value for option 'readahead': …" or "Can't set option 'wal_mode' dynamically".
  */
-const NAMED = /option '([^']+)'(?:: (.*))?/s;
+const OPTION_IN_MESSAGE = /option '([^']+)'(?:: (.*))?/s;
 
-export function readRefusal({ option, reason }: Refusal): {
+export function parseCfgError({ option, reason }: CfgError): {
   readonly option: string;
   readonly reason: string;
 } {
-  const [, named, rest] = NAMED.exec(reason) ?? [];
+  const [, named, rest] = OPTION_IN_MESSAGE.exec(reason) ?? [];
   return { option: option ?? named ?? "cfg", reason: (rest ?? reason).replaceAll(/\s+/g, " ") };
 }

@@ -1,59 +1,60 @@
-import { isRunning, type Look, type Running } from "./answers.ts";
-import { writePosition } from "./position.ts";
+import { isRunning, type InstanceState, type RunningState } from "./answers.ts";
+import { formatPosition } from "./position.ts";
 import type { EngineReport, ReplicationLink } from "#agent/databases/engines/engine.ts";
 
-const NOTHING = {
+const EMPTY_REPORT = {
   uuid: null,
   takesWrites: false,
-  position: writePosition({}),
+  position: formatPosition({}),
   requestsPerSecond: 0,
   connections: 0,
   replication: [],
 };
 
 /** Why writes are rejected, by exhausted resource. */
-const FULL = {
+const WRITE_ERRORS = {
   memory: "its memory is full; raise memtx_memory, or delete data",
   disk: "its journal cannot be written, as on a full disk",
 };
 
-const NOT_ON_DISK =
+const NO_FSYNC_WARNING =
   "when the power of several hosts fails at once, writes that were answered in the last second may be lost: set wal_mode to fsync, and restart it";
 
-const TOO_FEW =
+const NO_QUORUM_WARNING =
   "it refuses writes, as too few nodes of its set are there to have each: bring them back, or do without until then: muster databases change NAME --promise fast";
 
-export function reportOf(look: Look): EngineReport {
-  const { version, uptime } = look;
-  const common = { version, uptimeS: uptime, configured: look.status !== "bare" };
-  if (!isRunning(look)) return { ...NOTHING, ...common, ...(look.has_data === false ? {} : { history: [] }) };
+export function reportOf(state: InstanceState): EngineReport {
+  const { version, uptime } = state;
+  const common = { version, uptimeS: uptime, configured: state.status !== "bare" };
+  if (!isRunning(state))
+    return { ...EMPTY_REPORT, ...common, ...(state.has_data === false ? {} : { history: [] }) };
   return {
     ...common,
-    uuid: look.uuid,
-    takesWrites: !look.read_only,
-    position: writePosition(look.position),
-    turn: look.turn,
-    ...(look.is_as_loaded && { reloaded: true }),
-    ...(look.diverged === undefined ? {} : { diverged: true }),
-    ...(look.is_stuck && { stuck: true }),
-    ...(look.has_data ? { history: [look.set_uuid] } : {}),
-    ...(look.full === undefined ? {} : { refuses: FULL[look.full] }),
-    dataBytes: look.data_bytes,
-    ...(look.keeps_promise ? { promise: "safe" } : {}),
-    ...warningOf(look),
-    requestsPerSecond: look.requests_per_second,
-    connections: look.connections,
-    replication: linksOf(look),
+    uuid: state.uuid,
+    takesWrites: !state.read_only,
+    position: formatPosition(state.position),
+    turn: state.turn,
+    ...(state.is_as_loaded && { reloaded: true }),
+    ...(state.diverged === undefined ? {} : { diverged: true }),
+    ...(state.is_stuck && { stuck: true }),
+    ...(state.has_data ? { history: [state.set_uuid] } : {}),
+    ...(state.full === undefined ? {} : { refuses: WRITE_ERRORS[state.full] }),
+    dataBytes: state.data_bytes,
+    ...(state.keeps_promise ? { promise: "safe" } : {}),
+    ...warningOf(state),
+    requestsPerSecond: state.requests_per_second,
+    connections: state.connections,
+    replication: linksOf(state),
   };
 }
 
-const OWN_START =
+const SELF_CONFIGURED_WARNING =
   "its program calls box.cfg itself, and lets in writes at each start that another master may lack: have it call that with read_only = true and without replication";
 
-function warningOf(look: Running): Pick<EngineReport, "warning"> {
-  if (look.own_start === "open") return { warning: OWN_START };
-  if (look.is_short) return { warning: TOO_FEW };
-  return look.is_safe && !look.writes_through ? { warning: NOT_ON_DISK } : {};
+function warningOf(state: RunningState): Pick<EngineReport, "warning"> {
+  if (state.own_start === "open") return { warning: SELF_CONFIGURED_WARNING };
+  if (state.is_short) return { warning: NO_QUORUM_WARNING };
+  return state.is_safe && !state.writes_through ? { warning: NO_FSYNC_WARNING } : {};
 }
 
 /** Tarantool's errors for a replicated change that conflicts with local data or with the queue loaded at restart. */
@@ -63,7 +64,7 @@ const CONFLICT =
 const GAP = "Missing .xlog file";
 
 /** Returns why this replica cannot apply its primary's changes and needs a resync; null if no conflict is known. */
-export function conflictOf({ replication }: Running): string | null {
+export function conflictOf({ replication }: RunningState): string | null {
   // Check for a WAL gap in any link status, because some versions retry forever.
   const gap = replication.find(({ upstream }) => upstream?.message?.startsWith(GAP))?.upstream?.message;
   if (gap !== undefined) return `its master no longer has the changes that it lacks: ${gap}`;
@@ -74,7 +75,7 @@ export function conflictOf({ replication }: Running): string | null {
   return conflict === undefined ? null : `it cannot take a change of its master: ${conflict}`;
 }
 
-function linksOf({ uuid, replication, sources, diverged }: Running): ReplicationLink[] {
+function linksOf({ uuid, replication, sources, diverged }: RunningState): ReplicationLink[] {
   const links = replication
     .filter((member) => member.uuid !== uuid)
     .flatMap(({ uuid, upstream, downstream }): ReplicationLink[] => {

@@ -4,14 +4,14 @@ import { connect, type AddressInfo } from "node:net";
 
 import { expect, test } from "vitest";
 
-import { fairlyScheduled } from "#agent/admission/http-requests.ts";
+import { withFairScheduling } from "#agent/admission/http-requests.ts";
 import { HTTP_PIPELINED_MAX } from "#shared/lib/limits.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 
 test("serves pipelined requests in order and closes only a connection that exceeds the limit", async () => {
   let served = 0;
   await using server = createServer(
-    fairlyScheduled(new FakeClock(), ({ url }, response) => {
+    withFairScheduling(new FakeClock(), ({ url }, response) => {
       served += 1;
       if (url !== "/stuck") response.end(url);
     }),

@@ -7,12 +7,12 @@ import type { Change } from "#shared/registry/state.ts";
 import { LocalRegistry } from "#test/support/local-registry.ts";
 
 /** A registry whose listeners the test calls itself. */
-class Scripted extends LocalRegistry {
-  tell: (changes: readonly Change[]) => void = () => undefined;
+class ScriptedRegistry extends LocalRegistry {
+  emitChanges: (changes: readonly Change[]) => void = () => undefined;
   reset: (index: number) => void = () => undefined;
 
   override onChange(listener: (changes: readonly Change[]) => void): Disposable {
-    this.tell = listener;
+    this.emitChanges = listener;
     return { [Symbol.dispose]: () => undefined };
   }
 
@@ -23,12 +23,12 @@ class Scripted extends LocalRegistry {
 
   apply(index: number, ids: readonly string[] = ["x"]): void {
     this.state.index = index;
-    this.tell(ids.map((id) => ({ index, at: epochMs(index), topic: "zones", op: "set", id })));
+    this.emitChanges(ids.map((id) => ({ index, at: epochMs(index), topic: "zones", op: "set", id })));
   }
 }
 
-function started(): { readonly registry: Scripted; readonly feed: ChangeFeed } {
-  const registry = new Scripted();
+function startFeed(): { readonly registry: ScriptedRegistry; readonly feed: ChangeFeed } {
+  const registry = new ScriptedRegistry();
   registry.state.index = 10;
   const feed = new ChangeFeed({ registry });
   feed.start();
@@ -37,36 +37,36 @@ function started(): { readonly registry: Scripted; readonly feed: ChangeFeed } {
 
 describe("ChangeFeed", () => {
   test("returns changes after an index in order, skipping indexes without changes", () => {
-    const { registry, feed } = started();
+    const { registry, feed } = startFeed();
     for (const index of [11, 14, 15]) registry.apply(index);
-    const told: number[] = [];
-    for (let at = 10, next = feed.next(at); next; next = feed.next(at)) told.push((at = next.index));
-    expect(told).toEqual([11, 14, 15]);
+    const received: number[] = [];
+    for (let at = 10, next = feed.next(at); next; next = feed.next(at)) received.push((at = next.index));
+    expect(received).toEqual([11, 14, 15]);
     expect(feed.next(12)?.index).toBe(14);
     expect(feed.next(15)).toBe(undefined);
     expect(feed.next(99)).toBe(undefined);
   });
 
   test("changes of one index stay together", () => {
-    const { registry, feed } = started();
+    const { registry, feed } = startFeed();
     registry.apply(11, ["a", "b"]);
     expect(feed.next(10)?.changes.map(({ id }) => id)).toEqual(["a", "b"]);
   });
 
   test("returns null for an index from before the feed started", () => {
-    const { feed } = started();
+    const { feed } = startFeed();
     expect([feed.next(9), feed.next(10)]).toEqual([null, undefined]);
   });
 
   test("retains exactly `EVENT_QUEUE_MAX` entries", () => {
-    const { registry, feed } = started();
+    const { registry, feed } = startFeed();
     for (let i = 1; i <= EVENT_QUEUE_MAX + 1; i += 1) registry.apply(10 + i);
     expect(feed.next(10)).toBe(null);
     expect(feed.next(11)?.index).toBe(12);
   });
 
   test("after a snapshot, returns only later changes", () => {
-    const { registry, feed } = started();
+    const { registry, feed } = startFeed();
     registry.apply(11);
     registry.state.index = 50;
     registry.reset(50);
@@ -76,13 +76,13 @@ describe("ChangeFeed", () => {
   });
 
   test("notifies listeners until they unsubscribe", () => {
-    const { registry, feed } = started();
-    let told = 0;
-    const subscription = feed.onAdvance(() => (told += 1));
+    const { registry, feed } = startFeed();
+    let received = 0;
+    const subscription = feed.onAdvance(() => (received += 1));
     registry.apply(11);
     registry.reset(12);
     subscription[Symbol.dispose]();
     registry.apply(13);
-    expect(told).toBe(2);
+    expect(received).toBe(2);
   });
 });

@@ -4,14 +4,14 @@ import { Socket } from "node:net";
 
 import { expect, test } from "vitest";
 
-import { hangUpSignal } from "#agent/api/hang-up.ts";
+import { disconnectSignal } from "#agent/api/hang-up.ts";
 
 test("aborts when the client disconnects, or immediately if it already has", async () => {
-  const answer = new ServerResponse(new IncomingMessage(new Socket()));
-  const signal = hangUpSignal({ answer });
+  const response = new ServerResponse(new IncomingMessage(new Socket()));
+  const signal = disconnectSignal({ response });
   expect(signal.aborted).toBe(false);
-  answer.destroy();
-  await once(answer, "close");
+  response.destroy();
+  await once(response, "close");
   expect(signal.aborted).toBe(true);
-  expect(hangUpSignal({ answer }).aborted).toBe(true);
+  expect(disconnectSignal({ response }).aborted).toBe(true);
 });

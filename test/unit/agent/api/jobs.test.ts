@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 
 import { ApiJobs } from "#agent/api/jobs.ts";
-import type { StepWish } from "#shared/jobs/wish.ts";
+import type { StepSpec } from "#shared/jobs/wish.ts";
 import { JOB_WAIT_MS_MAX } from "#shared/lib/limits.ts";
 import type { Job } from "#shared/registry/records/job.ts";
 import { CREATE_CLUSTERS, renameJob, resize } from "#test/support/elastic-jobs.ts";
@@ -10,7 +10,7 @@ import { FakeMembership } from "#test/support/fake-membership.ts";
 import { commandsOver, LocalRegistry } from "#test/support/local-registry.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
 
-const LONG: StepWish = {
+const LONG_STEP: StepSpec = {
   do: "hosts",
   work: "make",
   timeout_ms: 60_000,
@@ -36,11 +36,11 @@ beforeEach(async () => {
 });
 afterEach(() => jobs[Symbol.dispose]());
 
-const submit = (...steps: readonly StepWish[]): Promise<number> =>
+const submit = (...steps: readonly StepSpec[]): Promise<number> =>
   jobs.submit({ ops: [{ name: "TEST", params: {}, steps }] }, { by });
 
-function wait(id: number, isNews: (job: Job) => boolean = () => false): Promise<Job | null> {
-  return jobs.wait(id, isNews, { by, signal: new AbortController().signal });
+function wait(id: number, isRelevantChange: (job: Job) => boolean = () => false): Promise<Job | null> {
+  return jobs.wait(id, isRelevantChange, { by, signal: new AbortController().signal });
 }
 
 const report = (id: number, more: object): Promise<unknown> =>
@@ -53,40 +53,40 @@ describe("waiting for a job", () => {
   });
 
   test("returns only on a change that matches the predicate", async () => {
-    const id = await submit(LONG);
-    const told = wait(id, ({ logged }) => logged > 1);
+    const id = await submit(LONG_STEP);
+    const waiting = wait(id, ({ logged }) => logged > 1);
     let isOver = false;
-    void told.finally(() => {
+    void waiting.finally(() => {
       isOver = true;
     });
     await report(id, { log: ["one"] });
     await clock.advance(1000);
     expect(isOver).toBe(false);
     await report(id, { log: ["two"] });
-    expect((await told)?.log.map(({ text }) => text)).toEqual(["one", "two"]);
+    expect((await waiting)?.log.map(({ text }) => text)).toEqual(["one", "two"]);
   });
 
   test("returns the job's current state after ten seconds", async () => {
-    const id = await submit(LONG);
-    const told = wait(id);
+    const id = await submit(LONG_STEP);
+    const waiting = wait(id);
     await clock.advance(JOB_WAIT_MS_MAX + 200);
-    expect(await told).toMatchObject({ status: "running" });
+    expect(await waiting).toMatchObject({ status: "running" });
   });
 
   test("ends when the server closes or the client disconnects", async () => {
-    const id = await submit(LONG);
-    const told = wait(id);
+    const id = await submit(LONG_STEP);
+    const waiting = wait(id);
     const caller = new AbortController();
     const dropped = jobs.wait(id, () => false, { by, signal: caller.signal });
     caller.abort();
     await expect(dropped).rejects.toThrow();
     jobs[Symbol.dispose]();
-    expect(await told).toMatchObject({ status: "running" });
+    expect(await waiting).toMatchObject({ status: "running" });
   });
 });
 
 test("cancels a job; a rejected command fails the job, not the submit call", async () => {
-  const id = await submit(LONG);
+  const id = await submit(LONG_STEP);
   expect(await jobs.cancel(id, { by })).toBe("canceling");
   await expect(jobs.cancel(99, { by })).rejects.toMatchObject({ kind: "not_found" });
   const bad = await submit({ do: "commands", commands: [{ type: "zone.delete", id: 1 }] });
@@ -94,10 +94,10 @@ test("cancels a job; a rejected command fails the job, not the submit call", asy
 });
 
 test("a job planned on submission is refused if its elastic cluster changes before the commit", async () => {
-  registry.leap(...CREATE_CLUSTERS);
+  registry.applyAsSnapshot(...CREATE_CLUSTERS);
   const commit = registry.submit.bind(registry);
   vi.spyOn(registry, "submit").mockImplementationOnce((command, options) => {
-    registry.leap(resize("a"));
+    registry.applyAsSnapshot(resize("a"));
     return commit(command, options);
   });
   const outcome = await jobs.submit(renameJob("a"), { by }).catch((error: unknown) => error);

@@ -1,46 +1,46 @@
 import { expect, test } from "vitest";
 
-import { KeptAnswers } from "#agent/api/kept-answers.ts";
+import { ResponseCache } from "#agent/api/kept-answers.ts";
 
 /** Creates a 25-byte cache of 10-byte responses and records which responses it computes. */
-function kept() {
+function createCache() {
   const source = { version: "1", news: 0 };
   const made: string[] = [];
-  const answers = new KeptAnswers(
-    { version: () => source.version, news: () => source.news },
+  const responses = new ResponseCache(
+    { version: () => source.version, updateCount: () => source.news },
     { toText: (value) => Buffer.from(String(value).padEnd(10)), bytesMax: 25 },
   );
-  const ask = (name: string): string =>
-    answers
+  const get = (name: string): string =>
+    responses
       .text(name, () => {
         made.push(name);
         return `${name}${source.version}`;
       })
       .toString()
       .trim();
-  return { source, made, answers, ask };
+  return { source, made, responses, ask: get };
 }
 
 test("caches a response until its inputs change", () => {
-  const { source, made, answers, ask } = kept();
-  expect([ask("a"), ask("a"), made]).toEqual(["a1", "a1", ["a"]]);
+  const { source, made, responses, ask: get } = createCache();
+  expect([get("a"), get("a"), made]).toEqual(["a1", "a1", ["a"]]);
   source.version = "2";
-  expect([answers.has("a"), ask("a"), answers.has("a")]).toEqual([false, "a2", true]);
+  expect([responses.has("a"), get("a"), responses.has("a")]).toEqual([false, "a2", true]);
   source.news = 1;
-  expect([answers.has("a"), ask("a"), made.length]).toEqual([false, "a2", 3]);
+  expect([responses.has("a"), get("a"), made.length]).toEqual([false, "a2", 3]);
 });
 
 test("evicts the oldest responses when full, but never the newest", () => {
-  const { made, ask, answers } = kept();
-  for (const name of ["a", "b", "c", "c"]) ask(name);
-  expect([made, answers.has("a"), answers.has("b"), answers.has("c")]).toEqual([
+  const { made, ask: get, responses } = createCache();
+  for (const name of ["a", "b", "c", "c"]) get(name);
+  expect([made, responses.has("a"), responses.has("b"), responses.has("c")]).toEqual([
     ["a", "b", "c"],
     false,
     true,
     true,
   ]);
-  answers.text("long", () => Buffer.alloc(100));
-  expect([answers.has("b"), answers.has("c"), answers.has("long")]).toEqual([false, false, true]);
-  ask("d");
-  expect([answers.has("long"), answers.has("d")]).toEqual([false, true]);
+  responses.text("long", () => Buffer.alloc(100));
+  expect([responses.has("b"), responses.has("c"), responses.has("long")]).toEqual([false, false, true]);
+  get("d");
+  expect([responses.has("long"), responses.has("d")]).toEqual([false, true]);
 });

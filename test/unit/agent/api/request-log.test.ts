@@ -25,19 +25,19 @@ describe("request log level", () => {
 
 describe("Fastify logger adapter", () => {
   test("creates a child logger only on first use", () => {
-    const made: object[] = [];
+    const created: object[] = [];
     const child = new RecordingLog();
     const log: Log = Object.assign(new RecordingLog(), {
       child: (fields: object) => {
-        made.push(fields);
+        created.push(fields);
         return child;
       },
     });
     const perRequest = new RequestLog(() => log).child({ request: "r-1" });
-    expect(made).toEqual([]);
+    expect(created).toEqual([]);
     perRequest.warn({ a: 1 }, "first");
     perRequest.fatal("second");
-    expect(made).toEqual([{ request: "r-1" }]);
+    expect(created).toEqual([{ request: "r-1" }]);
     expect(child.lines).toEqual([
       { level: "warn", fields: { a: 1 }, text: "first" },
       { level: "error", fields: {}, text: "second" },

@@ -1,8 +1,8 @@
-import { GuessLine } from "#agent/credentials/guess-line.ts";
+import { QueuedLoginThrottle } from "#agent/credentials/guess-line.ts";
 import { beforeEach, describe, expect, test } from "vitest";
 
 import { parseBasic } from "#agent/api/auth/basic.ts";
-import { Verifier } from "#agent/api/auth/verifier.ts";
+import { PasswordVerifier } from "#agent/api/auth/verifier.ts";
 import type { Principal } from "#agent/api/ports.ts";
 import { VERIFIED_CREDENTIALS_MAX } from "#shared/lib/limits.ts";
 import type { User } from "#shared/registry/records/user.ts";
@@ -18,7 +18,7 @@ describe("per-connection login cache", () => {
   let clock: FakeClock;
   let passwords: FakePasswords;
   let users: Map<string, User>;
-  let verifier: Verifier;
+  let verifier: PasswordVerifier;
   /** Users committed in the cluster but not yet applied on this agent. */
   let committed: User[];
 
@@ -51,24 +51,24 @@ describe("per-connection login cache", () => {
     const catchUp = async (): Promise<void> => {
       for (const user of committed) users.set(user.name, user);
     };
-    verifier = new Verifier({
+    verifier = new PasswordVerifier({
       clock,
       passwords,
-      guesses: new GuessLine({ clock }),
+      guesses: new QueuedLoginThrottle({ clock }),
       users: () => users,
       catchUp,
     });
     addUser("ann", "secret");
     await check(ANN);
     await check(ANN);
-    expect(verifier.recall(connection, ANN)).toMatchObject({ name: "ann", role: "admin" });
+    expect(verifier.cachedPrincipal(connection, ANN)).toMatchObject({ name: "ann", role: "admin" });
   });
 
   test("misses for another connection or a different header", () => {
-    expect(verifier.recall({}, ANN)).toBeNull();
-    expect(verifier.recall(connection, basic("ann", "secreT").authorization)).toBeNull();
-    expect(verifier.recall(connection, `${ANN} `)).toBeNull();
-    expect(verifier.recall(connection, ANN.slice(0, -1))).toBeNull();
+    expect(verifier.cachedPrincipal({}, ANN)).toBeNull();
+    expect(verifier.cachedPrincipal(connection, basic("ann", "secreT").authorization)).toBeNull();
+    expect(verifier.cachedPrincipal(connection, `${ANN} `)).toBeNull();
+    expect(verifier.cachedPrincipal(connection, ANN.slice(0, -1))).toBeNull();
   });
 
   test("holds only the last login, so users who share a connection are never confused", async () => {
@@ -76,15 +76,15 @@ describe("per-connection login cache", () => {
     const bob = basic("bob", "secret").authorization;
     await check(bob);
     await check(bob);
-    expect(verifier.recall(connection, bob)?.name).toBe("bob");
-    expect(verifier.recall(connection, ANN)).toBeNull();
+    expect(verifier.cachedPrincipal(connection, bob)?.name).toBe("bob");
+    expect(verifier.cachedPrincipal(connection, ANN)).toBeNull();
   });
 
   test("does not cache a wrong password and keeps the previous entry", async () => {
     const wrong = basic("ann", "Secret").authorization;
     for (let i = 0; i < 2; i += 1) await expect(check(wrong)).rejects.toThrow();
-    expect(verifier.recall(connection, wrong)).toBeNull();
-    expect(verifier.recall(connection, ANN)?.name).toBe("ann");
+    expect(verifier.cachedPrincipal(connection, wrong)).toBeNull();
+    expect(verifier.cachedPrincipal(connection, ANN)?.name).toBe("ann");
   });
 
   test("accepts a user or password found by catching up, without counting a failed login", async () => {
@@ -100,35 +100,35 @@ describe("per-connection login cache", () => {
 
   test("is invalidated by a password change", async () => {
     addUser("ann", "new");
-    expect(verifier.recall(connection, ANN)).toBeNull();
+    expect(verifier.cachedPrincipal(connection, ANN)).toBeNull();
     await expect(check(ANN)).rejects.toThrow();
-    expect(verifier.recall(connection, ANN)).toBeNull();
+    expect(verifier.cachedPrincipal(connection, ANN)).toBeNull();
   });
 
   test("is invalidated by deleting the user, even if the name is reused", () => {
     users.delete("ann");
-    expect(verifier.recall(connection, ANN)).toBeNull();
+    expect(verifier.cachedPrincipal(connection, ANN)).toBeNull();
     addUser("ann", "secret");
-    expect(verifier.recall(connection, ANN)).toBeNull();
+    expect(verifier.cachedPrincipal(connection, ANN)).toBeNull();
   });
 
   test("is invalidated by a role change, and the next login has the new role", async () => {
     const user = users.get("ann");
     if (user === undefined) throw new Error("no ann");
     users.set("ann", { ...user, role: "viewer" });
-    expect(verifier.recall(connection, ANN)).toBeNull();
+    expect(verifier.cachedPrincipal(connection, ANN)).toBeNull();
     expect((await check(ANN)).role).toBe("viewer");
-    expect(verifier.recall(connection, ANN)?.role).toBe("viewer");
+    expect(verifier.cachedPrincipal(connection, ANN)?.role).toBe("viewer");
   });
 
   test("expires five minutes after hashing, regardless of use", async () => {
     const { hashes } = passwords;
     await clock.advance(5 * MINUTE_MS - 1);
-    expect(verifier.recall(connection, ANN)?.name).toBe("ann");
+    expect(verifier.cachedPrincipal(connection, ANN)?.name).toBe("ann");
     await check(ANN);
     expect(passwords.hashes).toBe(hashes);
     await clock.advance(1);
-    expect(verifier.recall(connection, ANN)).toBeNull();
+    expect(verifier.cachedPrincipal(connection, ANN)).toBeNull();
     await check(ANN);
     expect(passwords.hashes).toBe(hashes + 1);
   });
@@ -136,10 +136,11 @@ describe("per-connection login cache", () => {
   test("is invalidated by eviction from the global credentials cache", async () => {
     for (let i = 0; i < VERIFIED_CREDENTIALS_MAX; i += 1) {
       addUser(`user-${i}`, "secret");
-      if (i === VERIFIED_CREDENTIALS_MAX - 1) expect(verifier.recall(connection, ANN)).not.toBeNull();
+      if (i === VERIFIED_CREDENTIALS_MAX - 1)
+        expect(verifier.cachedPrincipal(connection, ANN)).not.toBeNull();
       await check(basic(`user-${i}`, "secret").authorization, {});
     }
-    expect(verifier.recall(connection, ANN)).toBeNull();
+    expect(verifier.cachedPrincipal(connection, ANN)).toBeNull();
   });
 
   test("charges the password check to the source address", () => {
@@ -149,21 +150,21 @@ describe("per-connection login cache", () => {
 
 describe("during a distributed brute-force attack on a user", () => {
   let clock: FakeClock;
-  let verifier: Verifier;
+  let verifier: PasswordVerifier;
   let hashes: FakePasswords;
 
   /** Returns a login's immediate outcome: the role, the error kind, or a marker if still pending. */
-  async function soon(password: string, source: string, name = "ann"): Promise<string> {
+  async function tryLogin(password: string, source: string, name = "ann"): Promise<string> {
     const { authorization: header } = basic(name, password);
     const credentials = { username: name, password };
-    const answer = Promise.resolve()
+    const response = Promise.resolve()
       .then(() => verifier.check(credentials, { source, connection: {}, header }))
       .then(
         ({ role }) => role,
         (error: unknown) => (error as { readonly kind: string }).kind,
       );
     const later = clock.advance(0).then(() => "no answer");
-    return Promise.race([answer, later]);
+    return Promise.race([response, later]);
   }
 
   beforeEach(async () => {
@@ -179,31 +180,33 @@ describe("during a distributed brute-force attack on a user", () => {
       displayName: "",
       emailAlerts: false,
     };
-    verifier = new Verifier({
+    verifier = new PasswordVerifier({
       clock,
       passwords: hashes,
-      guesses: new GuessLine({ clock }),
+      guesses: new QueuedLoginThrottle({ clock }),
       users: () => new Map([["ann", ann]]),
       catchUp: async () => undefined,
     });
-    expect(await soon("secret", "home")).toBe("admin");
+    expect(await tryLogin("secret", "home")).toBe("admin");
     for (let n = 0; n < 30; n += 1)
-      expect(await soon(`guess ${n}`, `10.0.0.${n}`, n % 2 === 0 ? "ann" : "Ann")).toBe("unauthenticated");
+      expect(await tryLogin(`guess ${n}`, `10.0.0.${n}`, n % 2 === 0 ? "ann" : "Ann")).toBe(
+        "unauthenticated",
+      );
     // After this failure, further login attempts must wait in the queue.
-    expect(await soon("guess", "10.0.1.1")).toBe("unauthenticated");
+    expect(await tryLogin("guess", "10.0.1.1")).toBe("unauthenticated");
   });
 
   test("delays right and wrong passwords alike from a new address, whatever the username's case", async () => {
     for (const [n, name] of ["ann", "ANN"].entries())
       for (const password of ["secret", "wrong"])
-        expect(await soon(password, `10.0.2.${n} ${password}`, name)).toBe("no answer");
+        expect(await tryLogin(password, `10.0.2.${n} ${password}`, name)).toBe("no answer");
   });
 
   test("admits the user immediately from a known address, even after the cached login expires", async () => {
-    expect(await soon("secret", "home")).toBe("admin");
+    expect(await tryLogin("secret", "home")).toBe("admin");
     await clock.advance(5 * MINUTE_MS);
-    expect(await soon("guess", "10.0.1.2")).toBe("unauthenticated");
-    expect(await soon("secret", "home")).toBe("admin");
+    expect(await tryLogin("guess", "10.0.1.2")).toBe("unauthenticated");
+    expect(await tryLogin("secret", "home")).toBe("admin");
   });
 
   test("admits the user from a new address after the queue delay", async () => {
@@ -212,6 +215,6 @@ describe("during a distributed brute-force attack on a user", () => {
     const late = verifier.check({ username: "ann", password: "secret" }, from);
     await clock.advance(2000);
     expect(await late).toMatchObject({ role: "admin" });
-    expect(await soon("secret", "a café")).toBe("admin");
+    expect(await tryLogin("secret", "a café")).toBe("admin");
   });
 });

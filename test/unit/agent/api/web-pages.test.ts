@@ -2,7 +2,7 @@ import type { IncomingHttpHeaders } from "node:http";
 
 import { expect, test } from "vitest";
 
-import { isForeignHost, isForeignPage } from "#agent/api/web-pages.ts";
+import { isForeignHost, isCrossSite } from "#agent/api/web-pages.ts";
 
 test.each<[string, IncomingHttpHeaders, boolean]>([
   ["a script", { host: "10.0.0.1:9443" }, false],
@@ -22,10 +22,10 @@ test.each<[string, IncomingHttpHeaders, boolean]>([
   ["a page of this site", { "sec-fetch-site": "same-origin", origin: "https://a.example", host: "b" }, false],
   ["a page of a sibling", { "sec-fetch-site": "same-site", origin: "https://b", host: "b" }, true],
 ])("cross-origin check: %s (case %#)", (_what, headers, foreign) => {
-  expect(isForeignPage(headers)).toBe(foreign);
+  expect(isCrossSite(headers)).toBe(foreign);
 });
 
-const OWN = ["node1", "Node1.local", "muster.example"];
+const OWN_HOSTNAMES = ["node1", "Node1.local", "muster.example"];
 const PAGE = { "sec-fetch-site": "same-origin" };
 
 test.each<[string, IncomingHttpHeaders, boolean]>([
@@ -42,5 +42,5 @@ test.each<[string, IncomingHttpHeaders, boolean]>([
   ["the same, over plain HTTP", { host: "node1.evil.example", origin: "http://node1.evil.example" }, true],
   ["what is no name", { host: "a b" }, true],
 ])("Host header check: %s (case %#)", (_what, headers, foreign) => {
-  expect(isForeignHost(headers, OWN)).toBe(foreign);
+  expect(isForeignHost(headers, OWN_HOSTNAMES)).toBe(foreign);
 });

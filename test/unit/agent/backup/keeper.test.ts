@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { packBackup } from "#agent/backup/form.ts";
-import { BackupKeeper } from "#agent/backup/keeper.ts";
+import { BackupScheduler } from "#agent/backup/keeper.ts";
 import type { BackupFile } from "#agent/ports/backup.ts";
 import type { RegistryStatus } from "#agent/ports/registry.ts";
 import type { ClusterIdentity } from "#agent/ports/store.ts";
@@ -56,7 +56,7 @@ let registry: LocalRegistry;
 let log: RecordingLog;
 let identity: ClusterIdentity | null;
 let status: Partial<RegistryStatus>;
-let keepers: BackupKeeper[];
+let schedulers: BackupScheduler[];
 
 beforeEach(async () => {
   clock = new FakeClock();
@@ -65,16 +65,16 @@ beforeEach(async () => {
   log = new RecordingLog();
   identity = IDENTITY;
   status = {};
-  keepers = [];
+  schedulers = [];
   await registry.submit(makeCluster(), { by: "agent" });
 });
 afterEach(() => {
-  for (const keeper of keepers) keeper[Symbol.dispose]();
+  for (const scheduler of schedulers) scheduler[Symbol.dispose]();
   expect(clock.timers).toBe(0);
 });
 
-function keep({ intervalMs = 6 * HOUR, random = 0 } = {}): void {
-  const keeper = new BackupKeeper(
+function startScheduler({ intervalMs = 6 * HOUR, random = 0 } = {}): void {
+  const scheduler = new BackupScheduler(
     {
       backups,
       registry: { state: registry.state, status: () => ({ ...registry.status(), ...status }) },
@@ -85,8 +85,8 @@ function keep({ intervalMs = 6 * HOUR, random = 0 } = {}): void {
     },
     { intervalMs },
   );
-  keepers.push(keeper);
-  keeper.start();
+  schedulers.push(scheduler);
+  scheduler.start();
 }
 
 const change = (): Promise<unknown> =>
@@ -95,7 +95,7 @@ const change = (): Promise<unknown> =>
 describe("takes a backup", () => {
   test("soon after the host has become a member, then every interval", async () => {
     identity = null;
-    keep();
+    startScheduler();
     await clock.advance(12 * HOUR);
     expect(backups.tries).toBe(0);
     identity = IDENTITY;
@@ -112,7 +112,7 @@ describe("takes a backup", () => {
     await backups.save(registry.state, IDENTITY);
     await change();
     clock.jumpWall(4 * HOUR);
-    keep();
+    startScheduler();
     await clock.advance(2 * HOUR - MINUTE);
     expect(backups.saved).toHaveLength(1);
     await clock.advance(2 * MINUTE);
@@ -123,13 +123,13 @@ describe("takes a backup", () => {
     await backups.save(registry.state, IDENTITY);
     await change();
     clock.jumpWall(-10_000 * HOUR);
-    keep();
+    startScheduler();
     await clock.advance(MINUTE);
     expect(backups.saved).toHaveLength(2);
   });
 
   test("promptly after the cluster id or incarnation changes, even at the same index", async () => {
-    keep();
+    startScheduler();
     await clock.advance(MINUTE);
     identity = { ...IDENTITY, clusterId: "cluster-2" };
     await clock.advance(MINUTE);
@@ -140,8 +140,8 @@ describe("takes a backup", () => {
   });
 
   test("with jitter between agents", async () => {
-    keep({ random: 0 });
-    keep({ random: 0.99 });
+    startScheduler({ random: 0 });
+    startScheduler({ random: 0.99 });
     await clock.advance(MINUTE);
     expect(backups.saved).toHaveLength(2);
     const takenAt = backups.saved.map(({ head }) => head.taken_at_ms);
@@ -156,7 +156,7 @@ describe("takes a backup", () => {
 
 describe("skips the backup", () => {
   test("if nothing changed since the last one", async () => {
-    keep();
+    startScheduler();
     await clock.advance(24 * HOUR);
     expect(backups.tries).toBe(1);
     // The last backup is reconfirmed so that an idle day does not look like missed backups.
@@ -167,7 +167,7 @@ describe("skips the backup", () => {
   });
 
   test("of unchanged state only while the last backup still exists", async () => {
-    keep();
+    startScheduler();
     await clock.advance(MINUTE);
     backups.saved.length = 0;
     await clock.advance(6 * HOUR);
@@ -176,20 +176,20 @@ describe("skips the backup", () => {
   });
 
   test("while the registry is halted or quarantined, and resumes once it is healthy", async () => {
-    for (const ill of [{ quarantined: true }, { halted: "its disk is full" }]) {
-      status = ill;
-      keep();
+    for (const unhealthy of [{ quarantined: true }, { halted: "its disk is full" }]) {
+      status = unhealthy;
+      startScheduler();
       await clock.advance(7 * HOUR);
       expect(backups.tries).toBe(0);
     }
     status = {};
-    keepers.pop()?.[Symbol.dispose]();
+    schedulers.pop()?.[Symbol.dispose]();
     await clock.advance(MINUTE);
     expect(backups.tries).toBe(1);
   });
 
   test("with an interval of 0", async () => {
-    keep({ intervalMs: 0 });
+    startScheduler({ intervalMs: 0 });
     await clock.advance(100 * HOUR);
     expect([backups.tries, clock.timers]).toEqual([0, 0]);
   });
@@ -197,7 +197,7 @@ describe("skips the backup", () => {
   test("before the registry has been read", async () => {
     const empty = new LocalRegistry();
     registry.replace(empty.state);
-    keep();
+    startScheduler();
     await clock.advance(7 * HOUR);
     expect(backups.tries).toBe(0);
   });
@@ -206,9 +206,9 @@ describe("skips the backup", () => {
 describe("a backup failure", () => {
   test("is logged and retried before the interval ends", async () => {
     backups.failing = true;
-    keep();
+    startScheduler();
     await clock.advance(MINUTE);
-    expect(log.matching("the backup failed")).toHaveLength(1);
+    expect(log.matching("registry backup failed")).toHaveLength(1);
     await clock.advance(HOUR);
     expect(backups.tries).toBeGreaterThan(3);
     expect(backups.tries).toBeLessThan(10);
@@ -224,10 +224,10 @@ describe("a backup failure", () => {
   test("from hung storage is logged, and no second backup starts", async () => {
     const { promise, resolve } = Promise.withResolvers<void>();
     backups.hanging = promise;
-    keep();
+    startScheduler();
     await clock.advance(20 * HOUR);
     expect(backups.tries).toBe(1);
-    expect(log.matching("the backups hang")).toHaveLength(1);
+    expect(log.matching("backups are hung")).toHaveLength(1);
     resolve();
     await clock.advance(MINUTE);
     expect(backups.saved).toHaveLength(1);
@@ -236,12 +236,12 @@ describe("a backup failure", () => {
 });
 
 test("logs the location of a former cluster's backups once after the host leaves", async () => {
-  keep();
+  startScheduler();
   await clock.advance(7 * HOUR);
   expect(backups.saved).toHaveLength(1);
-  const told = (): number => log.matching("backups of a former one").length;
-  expect(told()).toBe(0);
+  const noticeCount = (): number => log.matching("backups of a former one").length;
+  expect(noticeCount()).toBe(0);
   identity = null;
   await clock.advance(HOUR);
-  expect(told()).toBe(1);
+  expect(noticeCount()).toBe(1);
 });

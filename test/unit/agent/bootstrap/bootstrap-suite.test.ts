@@ -5,19 +5,19 @@ import { join } from "node:path";
 import { epochMs } from "#shared/lib/time.ts";
 import { bootstrapSuite } from "#test/suites/bootstrap.ts";
 import { FakeBootstrap } from "#test/support/fake-bootstrap.ts";
-import { FakeHost, FOUNDER, request } from "./fake-host.ts";
-import { FakeStrangers } from "./fake-strangers.ts";
+import { FakeHost, FIRST_PEER, request } from "./fake-host.ts";
+import { FakeJoinNetwork } from "./fake-strangers.ts";
 
 const CREATE = request({ clusterName: "my.cluster" });
 
 bootstrapSuite("BootstrapDriver", async () => {
   const dir = await mkdtemp(join(tmpdir(), "muster-bootstrap-"));
-  const host = new FakeHost({ peer: FOUNDER, strangers: new FakeStrangers(), dir });
+  const host = new FakeHost({ peer: FIRST_PEER, joinNetwork: new FakeJoinNetwork(), dir });
   await host.driver.resume();
   return {
     bootstrap: host.driver,
     request: CREATE,
-    let: (outcome) => {
+    setOutcome: (outcome) => {
       host.runtime.before = (step) => {
         if (step === "found" && outcome === "fail") throw new Error("the disk is full");
       };
@@ -37,8 +37,8 @@ bootstrapSuite("FakeBootstrap", async () => {
   return {
     bootstrap,
     request: CREATE,
-    let: (wanted) => {
-      outcome = wanted;
+    setOutcome: (desired) => {
+      outcome = desired;
     },
     settled: async () => {
       const { state } = bootstrap;

@@ -1,6 +1,6 @@
 import { Cluster } from "#agent/cluster.ts";
 import { MembershipDriver } from "#agent/membership/driver.ts";
-import { Replica } from "#agent/registry/replica.ts";
+import { RegistryNode } from "#agent/registry/replica.ts";
 import { RaftCore } from "#shared/consensus/core.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import { clusterRuntimeSuite } from "#test/suites/cluster-runtime.ts";
@@ -12,7 +12,7 @@ import { RecordingLog } from "#test/support/recording-log.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
 import { FakeRuntime } from "./fake-host.ts";
 
-const ZONES = (name: string) => ({ type: "zone.create", name }) as const;
+const createZone = (name: string) => ({ type: "zone.create", name }) as const;
 const BY = { by: "agent" } as const;
 
 clusterRuntimeSuite("Cluster over Replica", async () => {
@@ -30,7 +30,7 @@ clusterRuntimeSuite("Cluster over Replica", async () => {
     const transport = mesh.join(peer);
     const deps = { transport, clock, log: new RecordingLog(), random: () => prng.next() };
     const membership = new MembershipDriver(deps, { starts: 1 });
-    const registry = new Replica({
+    const registry = new RegistryNode({
       ...deps,
       stores: openMemoryStores(disk),
       createCore: (options, start) => new RaftCore(options, start),
@@ -43,11 +43,15 @@ clusterRuntimeSuite("Cluster over Replica", async () => {
   return {
     runtime: agent("peer-2", disk),
     identityOnDisk: () => disk.durable.cluster,
-    otherFounds: async (zones) => {
+    createClusterElsewhere: async (zones) => {
       const other = agent("peer-1", new MemoryDisk());
       await wait(other.found({ clusterId: "c1", incarnation: 1, uid: 1, contacts: [] }));
       const member = makeMember(2, { peer: "peer-2" });
-      for (const command of [makeCluster(), { type: "member.add", member } as const, ...zones.map(ZONES)]) {
+      for (const command of [
+        makeCluster(),
+        { type: "member.add", member } as const,
+        ...zones.map(createZone),
+      ]) {
         await wait(other.registry.submit(command, BY));
       }
     },
@@ -61,9 +65,9 @@ clusterRuntimeSuite("FakeRuntime", async () => {
   return {
     runtime,
     identityOnDisk: () => disk.durable.cluster,
-    otherFounds: async (zones) => {
+    createClusterElsewhere: async (zones) => {
       const other = new LocalRegistry();
-      for (const command of [makeCluster(), ...zones.map(ZONES)]) await other.submit(command, BY);
+      for (const command of [makeCluster(), ...zones.map(createZone)]) await other.submit(command, BY);
       runtime.follows = other;
     },
     wait: (promise) => promise,

@@ -4,8 +4,8 @@ import { join } from "node:path";
 
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { FakeHost, FOUNDER, request } from "./fake-host.ts";
-import { FakeStrangers } from "./fake-strangers.ts";
+import { FakeHost, FIRST_PEER, request } from "./fake-host.ts";
+import { FakeJoinNetwork } from "./fake-strangers.ts";
 import { BootstrapDriver } from "#agent/bootstrap/driver.ts";
 import type { BootstrapState } from "#shared/bootstrap/machine.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
@@ -15,7 +15,7 @@ import { LocalRegistry } from "#test/support/local-registry.ts";
 const CREATE = request({ clusterName: "my.cluster" });
 /** Request to recover from this host's own store. */
 const RECOVER = request({ credentials: { username: "", password: "" } });
-const FULL = new AppError("path_error", { path: "/backups", cause: "ENOSPC: no space left on device" });
+const DISK_FULL = new AppError("path_error", { path: "/backups", cause: "ENOSPC: no space left on device" });
 let dir: string;
 let host: FakeHost;
 
@@ -27,17 +27,17 @@ afterEach(() => rm(dir, { recursive: true, force: true }));
 
 /** Returns a host that created a cluster and then lost quorum. */
 async function lostMember(): Promise<FakeHost> {
-  const member = new FakeHost({ peer: FOUNDER, strangers: new FakeStrangers(), dir });
+  const member = new FakeHost({ peer: FIRST_PEER, joinNetwork: new FakeJoinNetwork(), dir });
   await member.driver.resume();
   await member.driver.start("create_cluster", CREATE);
   await member.settled();
-  lead(member, false);
+  setQuorum(member, false);
   member.runtime.steps.length = 0;
   member.states.length = 0;
   return member;
 }
 
-function lead(member: FakeHost, quorum: boolean): void {
+function setQuorum(member: FakeHost, quorum: boolean): void {
   const { registry } = member.runtime;
   if (registry instanceof LocalRegistry) registry.quorum = quorum;
 }
@@ -52,7 +52,7 @@ async function recover(): Promise<BootstrapState> {
 }
 
 /** Pauses the recovery before the given step until the test resumes it. */
-function stickAt(stuck: "recover" | "copy", of = host) {
+function pauseAt(stuck: "recover" | "copy", of = host) {
   const reached = Promise.withResolvers<void>();
   const { promise, resolve } = Promise.withResolvers<void>();
   of.runtime.before = (step) => {
@@ -88,7 +88,7 @@ describe("a member whose cluster has no leader", () => {
     for (const action of ["create_cluster", "join_cluster"] as const) {
       await expect(host.driver.start(action, CREATE)).rejects.toSatisfy(ofKind("already_in_cluster"));
     }
-    lead(host, true);
+    setQuorum(host, true);
     await expect(host.driver.start("recover_cluster", RECOVER)).rejects.toSatisfy(
       ofKind("already_in_cluster"),
     );
@@ -96,7 +96,7 @@ describe("a member whose cluster has no leader", () => {
   });
 
   test("stays a member after a failed recovery, reports the cause and can retry", async () => {
-    host.backups.broken = FULL;
+    host.backups.broken = DISK_FULL;
     const failed = await recover();
     expect(failed).toMatchObject({
       name: "completed",
@@ -119,7 +119,7 @@ describe("a member whose cluster has no leader", () => {
   });
 
   test("stays a member when the agent stops in the middle", async () => {
-    const stuck = stickAt("copy");
+    const stuck = pauseAt("copy");
     await host.driver.start("recover_cluster", RECOVER);
     await stuck.reached;
     const closed = host.driver[Symbol.asyncDispose]();
@@ -133,7 +133,7 @@ describe("a member whose cluster has no leader", () => {
   });
 
   test("stays a member when the recovery times out", async () => {
-    const stuck = stickAt("copy");
+    const stuck = pauseAt("copy");
     await host.driver.start("recover_cluster", RECOVER);
     await stuck.reached;
     await host.clock.advance(121_000);
@@ -185,8 +185,8 @@ describe("a member whose cluster has no leader", () => {
   });
 
   test("applies a concurrent removal after the recovery fails", async () => {
-    const stuck = stickAt("copy");
-    host.backups.broken = FULL;
+    const stuck = pauseAt("copy");
+    host.backups.broken = DISK_FULL;
     await host.driver.start("recover_cluster", RECOVER);
     await stuck.reached;
     const removed = host.driver.removed("fenced");
@@ -197,7 +197,7 @@ describe("a member whose cluster has no leader", () => {
   });
 
   test("ignores a concurrent removal if the recovery succeeds", async () => {
-    const stuck = stickAt("copy");
+    const stuck = pauseAt("copy");
     await host.driver.start("recover_cluster", RECOVER);
     await stuck.reached;
     const removed = host.driver.removed("fenced");
@@ -227,11 +227,11 @@ test("a crash at any write of a recovery leaves a member of the old or the new i
 
 test("recovery from a backup is all-or-nothing with a crash at any write", async () => {
   const { path } = await host.backups.save(host.runtime.registry.state, identityOf(host));
-  const { backups: kept } = host;
+  const { backups: savedBackups } = host;
   const outcomes: unknown[] = [];
   for (let kill = 1; ; kill += 1) {
-    host = new FakeHost({ peer: FOUNDER, strangers: new FakeStrangers(), dir });
-    for (const [name, file] of kept.files) host.backups.files.set(name, file);
+    host = new FakeHost({ peer: FIRST_PEER, joinNetwork: new FakeJoinNetwork(), dir });
+    for (const [name, file] of savedBackups.files) host.backups.files.set(name, file);
     await host.driver.resume();
     const dead = await killedAt(kill, { ...RECOVER, recoveryFilename: path });
     if (!dead) break;
@@ -244,7 +244,7 @@ test("recovery from a backup is all-or-nothing with a crash at any write", async
 });
 
 function identityOf({ disk }: FakeHost) {
-  if (disk.durable.cluster === null) throw new Error("this host is in no cluster");
+  if (disk.durable.cluster === null) throw new Error("this host is not in a cluster");
   return disk.durable.cluster;
 }
 

@@ -4,8 +4,8 @@ import { join } from "node:path";
 
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { FakeHost, FOUNDER, request } from "./fake-host.ts";
-import { FakeStrangers } from "./fake-strangers.ts";
+import { FakeHost, FIRST_PEER, request } from "./fake-host.ts";
+import { FakeJoinNetwork } from "./fake-strangers.ts";
 import { BootstrapDriver } from "#agent/bootstrap/driver.ts";
 import type { BootstrapState } from "#shared/bootstrap/machine.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
@@ -19,7 +19,7 @@ let host: FakeHost;
 
 beforeEach(async () => {
   dir = await mkdtemp(join(tmpdir(), "muster-bootstrap-"));
-  host = new FakeHost({ peer: FOUNDER, strangers: new FakeStrangers(), dir });
+  host = new FakeHost({ peer: FIRST_PEER, joinNetwork: new FakeJoinNetwork(), dir });
   await host.driver.resume();
 });
 afterEach(() => rm(dir, { recursive: true, force: true }));
@@ -37,7 +37,7 @@ describe("creating a cluster", () => {
 
     const { state } = host.runtime.registry as LocalRegistry;
     expect(state.cluster).toMatchObject({ name: "my.cluster", id: host.disk.durable.cluster?.clusterId });
-    expect(state.members.get(FOUNDER)).toMatchObject({ uid: 1, status: "active", addr: "10.0.0.1" });
+    expect(state.members.get(FIRST_PEER)).toMatchObject({ uid: 1, status: "active", addr: "10.0.0.1" });
     expect(state.users.get("admin")?.role).toBe("admin");
     expect(host.disk.durable.bootstrap.name).toBe("completed");
   });
@@ -85,7 +85,7 @@ describe("creating a cluster", () => {
     };
     await host.driver.start("create_cluster", { ...CREATE, maxRetries: 2 });
     for (const tries of [1, 2]) {
-      await until(() => host.log.matching("trying again").length === tries);
+      await until(() => host.log.matching("retrying").length === tries);
       await host.clock.advance(1);
     }
     expect(await host.settled()).toMatchObject({ name: "completed" });
@@ -191,7 +191,7 @@ describe("a failure", () => {
     });
     expect(JSON.stringify(failed)).not.toContain("odd");
     const { details } = (failed as Extract<BootstrapState, { name: "error" }>).failure;
-    expect(host.log.matching("nobody expected")).toMatchObject([
+    expect(host.log.matching("failed unexpectedly")).toMatchObject([
       { fields: { incident: details["incident"] } },
     ]);
     expect(details.message).toContain(String(details["incident"]));
@@ -212,7 +212,7 @@ describe("a failure", () => {
   test("of the rollback is cleaned up before the next attempt", async () => {
     let broken = true;
     host.runtime.before = (step) => {
-      if (broken && step === "forget" && host.disk.seen.cluster !== null) throw new Error("not now");
+      if (broken && step === "forget" && host.disk.visible.cluster !== null) throw new Error("not now");
     };
     const found = host.runtime.found.bind(host.runtime);
     host.runtime.found = async (cluster) => {
@@ -232,7 +232,7 @@ describe("a failure", () => {
 
 describe("timeouts", () => {
   test("an attempt that times out is aborted and rolled back", async () => {
-    const stuck = stickAt("found");
+    const stuck = pauseAt("found");
     await host.driver.start("create_cluster", CREATE);
     await stuck.reached;
     await host.clock.advance(121_000);
@@ -304,7 +304,7 @@ describe("a restart", () => {
 
 test("a create can be retried after a crash at any write", async () => {
   for (let kill = 1; ; kill += 1) {
-    const victim = new FakeHost({ peer: FOUNDER, strangers: new FakeStrangers(), dir });
+    const victim = new FakeHost({ peer: FIRST_PEER, joinNetwork: new FakeJoinNetwork(), dir });
     await victim.driver.resume();
     let writes = 0;
     let dead = false;
@@ -348,7 +348,7 @@ test("a removed host becomes idle with a reason and can create a cluster under a
 
 describe("closing", () => {
   test("aborts and rolls back a running attempt", async () => {
-    const stuck = stickAt("found");
+    const stuck = pauseAt("found");
     await host.driver.start("create_cluster", CREATE);
     await stuck.reached;
     const closed = host.driver[Symbol.asyncDispose]();
@@ -366,24 +366,24 @@ describe("closing", () => {
 });
 
 describe("an outcome that fails to save", () => {
-  let refuses = true;
+  let failSaves = true;
   let driver: BootstrapDriver;
 
   beforeEach(async () => {
-    refuses = true;
+    failSaves = true;
     const { store } = host.deps;
     const save: typeof store.save = (state) =>
-      refuses && state.name === "completed" ? Promise.reject(new Error("EIO")) : store.save(state);
+      failSaves && state.name === "completed" ? Promise.reject(new Error("EIO")) : store.save(state);
     driver = new BootstrapDriver({ ...host.deps, store: { ...store, save } });
     await driver.resume();
     await driver.start("create_cluster", CREATE);
-    await until(() => host.log.matching("could not be saved").length > 0);
+    await until(() => host.log.matching("failed to save").length > 0);
     expect(driver.state.name).toBe("running");
   });
 
   test("is retried until the write succeeds", async () => {
-    await host.clock.until(() => host.log.matching("could not be saved").length > 2, 10_000);
-    refuses = false;
+    await host.clock.until(() => host.log.matching("failed to save").length > 2, 10_000);
+    failSaves = false;
     await host.clock.until(() => driver.state.name !== "running", 2000);
     expect(driver.state).toMatchObject({ name: "completed", action: "create_cluster" });
     expect(host.disk.durable.bootstrap.name).toBe("completed");
@@ -399,7 +399,7 @@ describe("an outcome that fails to save", () => {
 });
 
 /** Pauses the bootstrap attempt before the given step until the test resumes it. */
-function stickAt(stuck: "found" | "forget") {
+function pauseAt(stuck: "found" | "forget") {
   const reached = Promise.withResolvers<void>();
   const { promise, resolve } = Promise.withResolvers<void>();
   host.runtime.before = (step) => {

@@ -1,24 +1,24 @@
-import { GuessLine } from "#agent/credentials/guess-line.ts";
-import type { FakeStrangers } from "./fake-strangers.ts";
-import type { SponsorOptions } from "#agent/bootstrap/admission/sponsor.ts";
+import { QueuedLoginThrottle } from "#agent/credentials/guess-line.ts";
+import type { FakeJoinNetwork } from "./fake-strangers.ts";
+import type { JoinServerOptions } from "#agent/bootstrap/admission/sponsor.ts";
 import type { BootstrapDeps } from "#agent/bootstrap/attempt/deps.ts";
-import { unrecorded } from "#agent/bootstrap/attempt/steps.ts";
+import { runUnrecorded } from "#agent/bootstrap/attempt/steps.ts";
 import type { ResolvePeer } from "#agent/bootstrap/discovery/resolve-peer.ts";
 import { BootstrapDriver } from "#agent/bootstrap/driver.ts";
-import type { KnownSplit } from "#agent/bootstrap/leaving/known-split.ts";
-import { StrangerServer } from "#agent/bootstrap/stranger-server.ts";
+import type { SplitBrainTracker } from "#agent/bootstrap/leaving/known-split.ts";
+import { NonMemberServer } from "#agent/bootstrap/stranger-server.ts";
 import { joinProofs } from "#agent/credentials/join-proofs.ts";
 import { ScryptQueue } from "#agent/credentials/kdf.ts";
 import { ScryptPasswords } from "#agent/credentials/passwords.ts";
 import { ScramSha256 } from "#agent/credentials/scram.ts";
 import type { BackupFile, Backups } from "#agent/ports/backup.ts";
 import type { StoragePaths } from "#agent/ports/inventory.ts";
-import type { ClusterRuntime, HeldCopy, Registry } from "#agent/ports/registry.ts";
+import type { ClusterRuntime, LocalRegistryCopy, Registry } from "#agent/ports/registry.ts";
 import type { ClusterIdentity } from "#agent/ports/store.ts";
-import type { PeerAddresses, PeerEvent, StrangerTransport } from "#agent/ports/transport.ts";
+import type { PeerAddresses, PeerEvent, JoinTransport } from "#agent/ports/transport.ts";
 import type { BootstrapRequest } from "#shared/bootstrap/config.ts";
 import type { BootstrapState } from "#shared/bootstrap/machine.ts";
-import type { BackupHead } from "#shared/contract/backup.ts";
+import type { BackupHeader } from "#shared/contract/backup.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
@@ -32,19 +32,19 @@ import { MemoryDisk, openMemoryStores } from "#test/support/memory-store.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 
 /** Peer id of the only voter in `LocalRegistry`. */
-export const FOUNDER = "12D3KooWLocal";
-const N = 1024;
+export const FIRST_PEER = "12D3KooWLocal";
+const SCRYPT_N = 1024;
 
 const kdf = new ScryptQueue();
-export const passwords = new ScryptPasswords({ kdf }, { n: N });
-export const scram = new ScramSha256({ kdf }, { nMin: N });
+export const passwords = new ScryptPasswords({ kdf }, { n: SCRYPT_N });
+export const scram = new ScramSha256({ kdf }, { nMin: SCRYPT_N });
 export const proofs = joinProofs();
 
 type RuntimeStep = "found" | "follow" | "copy" | "recover" | "forget";
 
 /** Fake of the runtime that bootstrap uses to enter and leave clusters. */
 export class FakeRuntime implements ClusterRuntime {
-  registry: Registry = inNoCluster();
+  registry: Registry = emptyRegistry();
   /** Hook called before each runtime step, so that a test can throw or pause. */
   before: (step: RuntimeStep) => Promise<void> | void = () => undefined;
   /** The registry that this host adopts when it joins a cluster. */
@@ -70,7 +70,7 @@ export class FakeRuntime implements ClusterRuntime {
   }
 
   /** Copies the in-memory state, because `LocalRegistry` never writes to disk. */
-  async copy(): Promise<HeldCopy | null> {
+  async copy(): Promise<LocalRegistryCopy | null> {
     await this.#step("copy");
     const identity = await openMemoryStores(this.#disk).identity.cluster();
     return identity === null ? null : { identity, state: decodeState(encodeState(this.registry.state)) };
@@ -87,7 +87,7 @@ export class FakeRuntime implements ClusterRuntime {
 
   async forget(): Promise<void> {
     await this.#step("forget");
-    this.registry = inNoCluster();
+    this.registry = emptyRegistry();
     await openMemoryStores(this.#disk).forgetCluster();
   }
 
@@ -98,20 +98,20 @@ export class FakeRuntime implements ClusterRuntime {
 }
 
 /** Returns the empty, leaderless registry of a host that is not in a cluster. */
-function inNoCluster(): Registry {
+function emptyRegistry(): Registry {
   const registry = new LocalRegistry();
   registry.quorum = false;
   return registry;
 }
 
 /** Returns a split-brain tracker stub for hosts that never meet another cluster incarnation. */
-export function noSplit(): Pick<KnownSplit, "current" | "givesWay" | "met"> {
-  return { current: null, givesWay: false, met: () => undefined };
+export function noSplit(): Pick<SplitBrainTracker, "current" | "isYielding" | "report"> {
+  return { current: null, isYielding: false, report: () => undefined };
 }
 
 /** In-memory backup store. */
 export class FakeBackups implements Backups {
-  readonly files = new Map<string, { readonly head: BackupHead; readonly state: RegistryState }>();
+  readonly files = new Map<string, { readonly head: BackupHeader; readonly state: RegistryState }>();
   /** If set, `save` throws this error. */
   broken: Error | null = null;
 
@@ -127,14 +127,14 @@ export class FakeBackups implements Backups {
     return { path, head };
   }
 
-  async read(path: string): Promise<{ head: BackupHead; path: string; state: RegistryState }> {
+  async read(path: string): Promise<{ head: BackupHeader; path: string; state: RegistryState }> {
     const file = this.files.get(path);
     if (file === undefined) throw new AppError("path_error", { path, cause: "ENOENT: no such file" });
     return { ...file, state: structuredClone(file.state), path };
   }
 }
 
-function headOf(state: Readonly<RegistryState>, identity: ClusterIdentity): BackupHead {
+function headOf(state: Readonly<RegistryState>, identity: ClusterIdentity): BackupHeader {
   return {
     muster_backup: 1,
     cluster_id: identity.clusterId,
@@ -166,33 +166,33 @@ export class FakeHost {
   /** Members that this host considers alive. */
   readonly alive = new Set<string>();
   /** Members whose agents respond to this host. */
-  readonly answering = new Set<string>();
+  readonly responsivePeers = new Set<string>();
   readonly #peerListeners = new Set<(event: PeerEvent) => void>();
   /** CA certificates passed to peer resolution to verify addresses. */
-  readonly trusted: string[] = [];
+  readonly trustedCas: string[] = [];
   /** Throttles failed authentication attempts by joining hosts. */
-  readonly guesses: GuessLine;
+  readonly guesses: QueuedLoginThrottle;
   listening: string[];
   readonly inventory: FakeInventory;
-  transport: StrangerTransport;
+  transport: JoinTransport;
   driver: BootstrapDriver;
 
   constructor(options: {
     peer: string;
-    strangers: FakeStrangers;
+    joinNetwork: FakeJoinNetwork;
     dir: string;
     clock?: FakeClock;
     address?: string;
   }) {
     this.peer = options.peer;
     this.clock = options.clock ?? new FakeClock();
-    this.guesses = new GuessLine(this);
+    this.guesses = new QueuedLoginThrottle(this);
     const address = options.address ?? "10.0.0.1";
     this.listening = [`/ip4/${address}/tcp/9444`];
     const { dir } = options;
     const paths = { persistent: `${dir}/persist`, ephemeral: `${dir}/tmp`, bigstore: null };
     this.inventory = new FakeInventory(factsOf([hostAddress(address)]), paths);
-    this.transport = options.strangers.transportOf(this.peer, this.listening);
+    this.transport = options.joinNetwork.transportOf(this.peer, this.listening);
     this.driver = this.#boot();
   }
 
@@ -221,7 +221,7 @@ export class FakeHost {
       proofs,
       backups: this.backups,
       resolvePeer: this.#resolvePeer,
-      step: unrecorded,
+      step: runUnrecorded,
       clock: this.clock,
       log: this.log,
       host: {
@@ -241,7 +241,7 @@ export class FakeHost {
   }
 
   /** Starts accepting join requests. */
-  sponsor(options: SponsorOptions = {}): void {
+  sponsor(options: JoinServerOptions = {}): void {
     const { transport, identity, clock, log } = this.deps;
     const { runtime } = this;
     const registry = new Proxy({} as Registry, {
@@ -251,12 +251,12 @@ export class FakeHost {
       },
     });
     const isMember = (): boolean => this.driver.state.name === "completed";
-    const strangers = new StrangerServer(
+    const strangers = new NonMemberServer(
       {
         self: this.peer,
         transport: {
           onJoin: (handler) => transport.onJoin(handler),
-          answers: async (peer) => this.answering.has(peer),
+          isResponsive: async (peer) => this.responsivePeers.has(peer),
           onPeer: (listener) => {
             this.#peerListeners.add(listener);
             return { [Symbol.dispose]: () => void this.#peerListeners.delete(listener) };
@@ -271,7 +271,7 @@ export class FakeHost {
         log,
         isMember,
         isAlive: (peer) => this.alive.has(peer),
-        copies: { answer: () => Promise.reject(new Error("this test asks for no copies")) },
+        copies: { handle: () => Promise.reject(new Error("this test asks for no copies")) },
         split: noSplit(),
       },
       options,
@@ -281,7 +281,7 @@ export class FakeHost {
 
   /** Simulates a member connecting to this host. */
   connect(host: FakeHost): void {
-    this.answering.add(host.peer);
+    this.responsivePeers.add(host.peer);
     const { clusterId, incarnation } = this.disk.durable.cluster ?? { clusterId: "", incarnation: 1 };
     const [clockMs, heardAtMs] = [host.clock.now(), this.clock.now()];
     const hello = {
@@ -310,7 +310,7 @@ export class FakeHost {
   }
 
   readonly #resolvePeer: ResolvePeer = async (address, _port, _signal, { trustedCa = "" } = {}) => {
-    if (trustedCa !== "") this.trusted.push(trustedCa);
+    if (trustedCa !== "") this.trustedCas.push(trustedCa);
     const found = this.agents.get(address);
     if (found instanceof FakeHost) return { peer: found.peer, meshAddrs: found.listening };
     if (found === undefined) throw new Error("the connection was refused");

@@ -1,12 +1,12 @@
-import type { PeerAddresses, StrangerChannel, StrangerTransport, Wire } from "#agent/ports/transport.ts";
+import type { PeerAddresses, NonMemberChannel, JoinTransport, Wire } from "#agent/ports/transport.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
 /** Returned by an interceptor to close the channel instead of delivering the message. */
-export const CUT = Symbol("cut");
+export const DISCONNECT = Symbol("cut");
 
 /** A message in transit, which a test can inspect, modify or drop. */
-export interface Said {
+export interface InterceptedMessage {
   readonly from: MemberId;
   readonly to: MemberId;
   /** Zero-based position of the message on its channel, counting both directions. */
@@ -14,20 +14,20 @@ export interface Said {
   readonly body: Wire;
 }
 
-type Handler = (channel: StrangerChannel) => Promise<void>;
+type Handler = (channel: NonMemberChannel) => Promise<void>;
 
 /** In-process network for the join protocol. */
-export class FakeStrangers {
+export class FakeJoinNetwork {
   readonly handlers = new Map<MemberId, Handler>();
   /** Server-side join handlers that have not finished yet. */
-  readonly busy = new Set<Promise<void>>();
+  readonly runningHandlers = new Set<Promise<void>>();
   /** Returns the body to deliver for a sent message, or `DISCONNECT` to close both ends. */
-  meddle: (said: Said) => Wire | typeof CUT = ({ body }) => body;
+  intercept: (message: InterceptedMessage) => Wire | typeof DISCONNECT = ({ body }) => body;
 
   /** Returns a peer's source address; by default each peer has its own. */
   sourceOf: (peer: MemberId) => string = (peer) => peer;
 
-  transportOf(self: MemberId, listening: readonly string[]): StrangerTransport {
+  transportOf(self: MemberId, listening: readonly string[]): JoinTransport {
     return {
       openJoin: async ({ peer }, signal) => {
         if (signal.aborted) throw new AppError("peer_unreachable", { peer });
@@ -39,29 +39,29 @@ export class FakeStrangers {
   }
 
   /** Opens a channel and starts the receiving peer's handler. */
-  #open(from: MemberId, to: MemberId): StrangerChannel {
+  #open(from: MemberId, to: MemberId): NonMemberChannel {
     const handler = this.handlers.get(to);
     if (handler === undefined) throw new AppError("peer_unreachable", { peer: to });
-    const line = new Line(
+    const pair = new ChannelPair(
       from,
       to,
-      (said) => this.meddle(said),
+      (message) => this.intercept(message),
       (peer) => this.sourceOf(peer),
     );
-    const asked = handler(line.endOf(to))
+    const handling = handler(pair.endOf(to))
       .catch(() => undefined) // Handler errors do not propagate to the client.
-      .finally(() => line.close());
-    this.busy.add(asked);
-    void asked.finally(() => this.busy.delete(asked));
-    return line.endOf(from);
+      .finally(() => pair.close());
+    this.runningHandlers.add(handling);
+    void handling.finally(() => this.runningHandlers.delete(handling));
+    return pair.endOf(from);
   }
 }
 
 /** Both ends of a channel, each with a queue of unread messages. */
-class Line {
+class ChannelPair {
   readonly #ends: Record<MemberId, { readonly unread: Wire[]; wake: () => void }>;
   readonly #pair: readonly [MemberId, MemberId];
-  readonly #meddle: (said: Said) => Wire | typeof CUT;
+  readonly #intercept: (message: InterceptedMessage) => Wire | typeof DISCONNECT;
   readonly #sourceOf: (peer: MemberId) => string;
   #closed = false;
   #count = 0;
@@ -69,24 +69,28 @@ class Line {
   constructor(
     a: MemberId,
     b: MemberId,
-    meddle: (said: Said) => Wire | typeof CUT,
+    intercept: (message: InterceptedMessage) => Wire | typeof DISCONNECT,
     sourceOf: (peer: MemberId) => string,
   ) {
     this.#sourceOf = sourceOf;
     this.#pair = [a, b];
-    this.#meddle = meddle;
+    this.#intercept = intercept;
     this.#ends = { [a]: { unread: [], wake: () => undefined }, [b]: { unread: [], wake: () => undefined } };
   }
 
-  endOf(self: MemberId): StrangerChannel {
+  endOf(self: MemberId): NonMemberChannel {
     const remote = this.#pair[0] === self ? this.#pair[1] : this.#pair[0];
     return {
       remote,
       source: this.#sourceOf(remote),
-      send: async (body) => this.#say(self, remote, body),
+      send: async (body) => this.#send(self, remote, body),
       receive: ({ timeoutMs, signal }) => {
-        const late = AbortSignal.timeout(timeoutMs);
-        return this.#hear(self, remote, signal === undefined ? late : AbortSignal.any([late, signal]));
+        const timeout = AbortSignal.timeout(timeoutMs);
+        return this.#receive(
+          self,
+          remote,
+          signal === undefined ? timeout : AbortSignal.any([timeout, signal]),
+        );
       },
       [Symbol.asyncDispose]: async () => this.close(),
     };
@@ -97,20 +101,20 @@ class Line {
     for (const end of Object.values(this.#ends)) end.wake();
   }
 
-  #say(from: MemberId, to: MemberId, body: Wire): void {
+  #send(from: MemberId, to: MemberId, body: Wire): void {
     if (this.#closed) throw new AppError("peer_unreachable", { peer: to });
     const copy = JSON.parse(JSON.stringify(body)) as Wire;
-    const arrives = this.#meddle({ from, to, count: this.#count, body: copy });
+    const delivered = this.#intercept({ from, to, count: this.#count, body: copy });
     this.#count += 1;
-    if (arrives === CUT) {
+    if (delivered === DISCONNECT) {
       this.close();
       return;
     }
-    this.#ends[to]?.unread.push(arrives);
+    this.#ends[to]?.unread.push(delivered);
     this.#ends[to]?.wake();
   }
 
-  async #hear(self: MemberId, remote: MemberId, signal: AbortSignal): Promise<Wire> {
+  async #receive(self: MemberId, remote: MemberId, signal: AbortSignal): Promise<Wire> {
     const end = this.#ends[self];
     for (;;) {
       const next = end?.unread.shift();

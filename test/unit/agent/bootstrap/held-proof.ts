@@ -1,15 +1,15 @@
 import type { Scram } from "#agent/ports/credentials.ts";
 
 /** SCRAM wrapper for one handshake that delays the client proof until `release` is called. */
-export interface HeldProof {
+export interface PausedScram {
   readonly scram: Scram;
   /** Resolves when the server requests the client proof. */
-  readonly asked: Promise<void>;
+  readonly proofRequested: Promise<void>;
   release(): void;
 }
 
-export function heldProof(scram: Scram): HeldProof {
-  const asked = Promise.withResolvers<void>();
+export function pausedScram(scram: Scram): PausedScram {
+  const proofRequested = Promise.withResolvers<void>();
   const released = Promise.withResolvers<void>();
   const holding: Scram = {
     server: (...args) => scram.server(...args),
@@ -18,12 +18,12 @@ export function heldProof(scram: Scram): HeldProof {
       return {
         first: client.first,
         prove: async (...args) => {
-          asked.resolve();
+          proofRequested.resolve();
           await released.promise;
           return client.prove(...args);
         },
       };
     },
   };
-  return { scram: holding, asked: asked.promise, release: () => released.resolve() };
+  return { scram: holding, proofRequested: proofRequested.promise, release: () => released.resolve() };
 }

@@ -4,8 +4,8 @@ import { join } from "node:path";
 
 import { expect } from "vitest";
 
-import { FakeHost, FOUNDER, proofs, request } from "./fake-host.ts";
-import { FakeStrangers } from "./fake-strangers.ts";
+import { FakeHost, FIRST_PEER, proofs, request } from "./fake-host.ts";
+import { FakeJoinNetwork } from "./fake-strangers.ts";
 import { issueToken } from "#agent/bootstrap/admission/issue-token.ts";
 import type { BootstrapRequest, JoinCredentials } from "#shared/bootstrap/config.ts";
 import type { BootstrapState } from "#shared/bootstrap/machine.ts";
@@ -15,38 +15,38 @@ import type { LocalRegistry } from "#test/support/local-registry.ts";
 export const JOIN = request({ nodes: ["10.0.0.1"] });
 
 /** A single-host cluster that accepts joins, with a factory for joining hosts. */
-export class JoinBed implements AsyncDisposable {
-  readonly strangers = new FakeStrangers();
-  readonly founder: FakeHost;
+export class JoinFixture implements AsyncDisposable {
+  readonly joinNetwork = new FakeJoinNetwork();
+  readonly sponsorHost: FakeHost;
   readonly #dir: string;
 
   private constructor(dir: string) {
     this.#dir = dir;
-    this.founder = new FakeHost({ peer: FOUNDER, strangers: this.strangers, dir });
+    this.sponsorHost = new FakeHost({ peer: FIRST_PEER, joinNetwork: this.joinNetwork, dir });
   }
 
-  static async make(more: Partial<BootstrapRequest> = {}): Promise<JoinBed> {
-    const bed = new JoinBed(await mkdtemp(join(tmpdir(), "muster-join-")));
-    const { founder } = bed;
-    await founder.driver.resume();
-    founder.sponsor();
-    await founder.driver.start("create_cluster", request({ clusterName: "my.cluster", ...more }));
-    expect(await founder.settled()).toMatchObject({ name: "completed" });
+  static async create(more: Partial<BootstrapRequest> = {}): Promise<JoinFixture> {
+    const fixture = new JoinFixture(await mkdtemp(join(tmpdir(), "muster-join-")));
+    const { sponsorHost } = fixture;
+    await sponsorHost.driver.resume();
+    sponsorHost.sponsor();
+    await sponsorHost.driver.start("create_cluster", request({ clusterName: "my.cluster", ...more }));
+    expect(await sponsorHost.settled()).toMatchObject({ name: "completed" });
     // Align the sponsor's clock with the registry's.
-    founder.clock.jumpWall(bed.registry.state.at - founder.clock.now());
-    return bed;
+    sponsorHost.clock.jumpWall(fixture.registry.state.at - sponsorHost.clock.now());
+    return fixture;
   }
 
   get registry(): LocalRegistry {
-    return this.founder.runtime.registry as LocalRegistry;
+    return this.sponsorHost.runtime.registry as LocalRegistry;
   }
 
   /** Creates a non-member host with a synchronized clock that reaches the sponsor at 10.0.0.1. */
-  async newcomer(peer: string, address = "10.0.0.2"): Promise<FakeHost> {
-    const host = new FakeHost({ peer, strangers: this.strangers, dir: this.#dir, address });
-    host.agents.set("10.0.0.1", this.founder);
-    host.runtime.follows = this.founder.runtime.registry;
-    host.clock.jumpWall(this.founder.clock.now() - host.clock.now());
+  async createJoiner(peer: string, address = "10.0.0.2"): Promise<FakeHost> {
+    const host = new FakeHost({ peer, joinNetwork: this.joinNetwork, dir: this.#dir, address });
+    host.agents.set("10.0.0.1", this.sponsorHost);
+    host.runtime.follows = this.sponsorHost.runtime.registry;
+    host.clock.jumpWall(this.sponsorHost.clock.now() - host.clock.now());
     await host.driver.resume();
     return host;
   }
@@ -55,7 +55,7 @@ export class JoinBed implements AsyncDisposable {
   token(ttlMs = 3_600_000): Promise<{ readonly id: string; readonly token: string }> {
     const { registry } = this;
     return issueToken(
-      { registry, tokens: proofs.tokens, self: FOUNDER },
+      { registry, tokens: proofs.tokens, self: FIRST_PEER },
       { ttlMs, note: "" },
       { by: "admin" },
     );
@@ -67,7 +67,7 @@ export class JoinBed implements AsyncDisposable {
 }
 
 /** Starts a join and waits for it to finish. */
-export async function attempt(host: FakeHost, body: BootstrapRequest = JOIN): Promise<BootstrapState> {
+export async function attemptJoin(host: FakeHost, body: BootstrapRequest = JOIN): Promise<BootstrapState> {
   await host.driver.start("join_cluster", body);
   return host.settled();
 }
@@ -81,6 +81,6 @@ export function joinWith(
 }
 
 /** Builds the expected bootstrap `error` state. */
-export function failure(code: string, details: object = {}): object {
+export function errorState(code: string, details: object = {}): object {
   return { name: "error", failure: { code, details } };
 }

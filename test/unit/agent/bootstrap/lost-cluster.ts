@@ -1,13 +1,18 @@
-import { GuessLine } from "#agent/credentials/guess-line.ts";
+import { QueuedLoginThrottle } from "#agent/credentials/guess-line.ts";
 import { mkdir } from "node:fs/promises";
 import { join } from "node:path";
 
-import { FakeStrangers, addressesOf } from "./fake-strangers.ts";
+import { FakeJoinNetwork, addressesOf } from "./fake-strangers.ts";
 import { factsOf, hostAddress, passwords, proofs, scram } from "./fake-host.ts";
-import { BackupFolder } from "#agent/backup/folder.ts";
+import { BackupDirectory } from "#agent/backup/folder.ts";
 import type { BootstrapDriver } from "#agent/bootstrap/driver.ts";
 import { SystemClock } from "#agent/clock/system-clock.ts";
-import { buildBootstrap, buildGroup, comeBack, type Group } from "#agent/member.ts";
+import {
+  buildBootstrap,
+  buildMemberComponents,
+  resumeAfterRestart,
+  type MemberComponents,
+} from "#agent/member.ts";
 import type { Validation } from "#agent/ports/bootstrap.ts";
 import type { ClusterIdentity } from "#agent/ports/store.ts";
 import type { BootstrapRequest } from "#shared/bootstrap/config.ts";
@@ -41,7 +46,7 @@ export interface DiskContents {
 export class LostCluster implements AsyncDisposable {
   readonly clock = new SystemClock();
   readonly mesh = new FakeMesh({ clock: this.clock });
-  readonly strangers = new FakeStrangers();
+  readonly joinNetwork = new FakeJoinNetwork();
   readonly hosts: Host[] = [];
   readonly dir: string;
 
@@ -53,14 +58,14 @@ export class LostCluster implements AsyncDisposable {
   async host(n: number, disk?: DiskContents): Promise<Host> {
     const host = new Host(this, n);
     this.hosts.push(host);
-    if (disk !== undefined) await host.fill(disk);
+    if (disk !== undefined) await host.seedDisk(disk);
     await host.boot();
     return host;
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
     for (const host of this.hosts) await host.kill();
-    await Promise.all(this.strangers.busy);
+    await Promise.all(this.joinNetwork.runningHandlers);
   }
 }
 
@@ -71,9 +76,9 @@ export class Host {
   readonly persistent: string;
   readonly disk = new MemoryDisk();
   readonly log = new RecordingLog();
-  readonly backups: BackupFolder;
+  readonly backups: BackupDirectory;
   readonly inventory: FakeInventory;
-  group!: Group;
+  group!: MemberComponents;
   bootstrap!: BootstrapDriver;
   #disk: AsyncDisposable | null = null;
   readonly #cluster: LostCluster;
@@ -94,14 +99,14 @@ export class Host {
     };
     this.inventory = new FakeInventory(factsOf([hostAddress(this.address)]), paths);
     const { inventory, log } = this;
-    this.backups = new BackupFolder(
+    this.backups = new BackupDirectory(
       { inventory, clock: cluster.clock, log },
       { host: name, softwareVersion: "0.1.0" },
     );
   }
 
   /** Writes a member's identity, log and bootstrap state to the disk. */
-  async fill({ entries, commit, identity = {} }: DiskContents): Promise<void> {
+  async seedDisk({ entries, commit, identity = {} }: DiskContents): Promise<void> {
     const stores = openMemoryStores(this.disk);
     const term = entries.at(-1)?.term ?? 0;
     await stores.identity.savePeer(this.peer);
@@ -130,14 +135,14 @@ export class Host {
 
   /** Starts the agent from what is on the disk. */
   async boot(): Promise<void> {
-    const { clock, mesh, strangers, hosts } = this.#cluster;
+    const { clock, mesh, joinNetwork, hosts } = this.#cluster;
     const { peer, name, address, log } = this;
     const stores = openMemoryStores(this.disk);
     await mkdir(this.persistent, { recursive: true });
     const { starts } = await stores.identity.host();
     const prng = new Prng(this.#n);
     const listening = [`/ip4/${address}/tcp/9444`];
-    const transport = Object.assign(mesh.join(peer), strangers.transportOf(peer, listening));
+    const transport = Object.assign(mesh.join(peer), joinNetwork.transportOf(peer, listening));
     const deps = {
       transport,
       stores,
@@ -147,7 +152,7 @@ export class Host {
       passwords,
       scram,
       proofs,
-      guesses: new GuessLine({ clock }),
+      guesses: new QueuedLoginThrottle({ clock }),
       backups: this.backups,
       part: () => log,
       random: () => prng.next(),
@@ -162,24 +167,24 @@ export class Host {
       },
     };
     // Fast ticks let elections finish well within the time recovery waits for them, even under load.
-    this.group = buildGroup(deps, { starts, raft: { tickMs: 20 } });
+    this.group = buildMemberComponents(deps, { starts, raft: { tickMs: 20 } });
     this.group.membership.start();
     this.#disk = this.group.replica.watchDisk(stores.disk, { reserveBytes: 1000 });
     this.bootstrap = buildBootstrap(deps, this.group, {
       resolvePeer: async (where) => {
-        const found = hosts.find((one) => one.address === where && strangers.handlers.has(one.peer));
+        const found = hosts.find((one) => one.address === where && joinNetwork.handlers.has(one.peer));
         if (found === undefined) throw new Error("the connection was refused");
         return addressesOf(found.peer);
       },
     });
-    await comeBack(deps, this.group, this.bootstrap);
+    await resumeAfterRestart(deps, this.group, this.bootstrap);
   }
 
   /** Simulates `kill -9`. */
   async kill(): Promise<void> {
-    const { mesh, strangers } = this.#cluster;
+    const { mesh, joinNetwork } = this.#cluster;
     mesh.leave(this.peer);
-    strangers.handlers.delete(this.peer);
+    joinNetwork.handlers.delete(this.peer);
     await this.bootstrap[Symbol.asyncDispose]();
     await this.#disk?.[Symbol.asyncDispose]();
     await this.group.replica.stop();
@@ -207,7 +212,7 @@ export class Host {
     return state;
   }
 
-  rehearse(request: BootstrapRequest): Promise<Validation> {
+  dryRun(request: BootstrapRequest): Promise<Validation> {
     return this.bootstrap.validate("recover_cluster", request, AbortSignal.timeout(20_000));
   }
 }
@@ -216,7 +221,7 @@ export class Host {
  * Builds the log of a seven-member cluster with an administrator and one zone, all in term 1. Entries added by `more`
  * get `term`.
  */
-export async function history(
+export async function buildClusterLog(
   more: (log: RegistryLog) => void = () => undefined,
   { term = 1 }: { readonly term?: number } = {},
 ): Promise<Entry[]> {

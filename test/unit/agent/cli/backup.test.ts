@@ -19,7 +19,7 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { packBackup } from "#agent/backup/form.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
-import { inspectBackup, inspectedText } from "#agent/cli/backup-inspect.ts";
+import { inspectBackup, formatBackupSummary } from "#agent/cli/backup-inspect.ts";
 import { saveBackup } from "#agent/cli/backup-save.ts";
 import type { Target } from "#agent/cli/client.ts";
 import { epochMs } from "#shared/lib/time.ts";
@@ -35,7 +35,7 @@ let server: Server;
 let target: Target;
 let urls: string[];
 /** The fake agent's response to a backup request. */
-let sends: { status: number; body: string | Buffer; digest?: string; breaksOff?: true };
+let backupResponse: { status: number; body: string | Buffer; digest?: string; breaksOff?: true };
 
 function state(): RegistryState {
   const log = new RegistryLog();
@@ -68,10 +68,10 @@ const digestOf = (body: string | Buffer): string =>
 beforeEach(async () => {
   dir = mkdtempSync(join(tmpdir(), "muster-cli-backup-"));
   urls = [];
-  sends = { status: 200, body: await packed() };
+  backupResponse = { status: 200, body: await packed() };
   server = createServer((request, response) => {
     urls.push(request.url ?? "");
-    const { status, body, digest = digestOf(body), breaksOff } = sends;
+    const { status, body, digest = digestOf(body), breaksOff } = backupResponse;
     response.writeHead(status, { "repr-digest": digest, "content-length": Buffer.byteLength(body) });
     if (breaksOff === undefined) return void response.end(body);
     response.write(body.slice(0, 100), () => response.destroy());
@@ -91,7 +91,7 @@ const file = (name = "one.backup"): string => join(dir, name);
 describe("saving a backup", () => {
   test("writes the response unchanged to an owner-only file", async () => {
     const head = await saveBackup(target, file(), { newest: false });
-    expect(readFileSync(file(), "utf8")).toBe(sends.body);
+    expect(readFileSync(file(), "utf8")).toBe(backupResponse.body);
     expect(statSync(file()).mode & 0o777).toBe(0o600);
     expect(head).toMatchObject({ cluster_name: "test", host: "host-1" });
     await saveBackup(target, file("two.backup"), { newest: true });
@@ -100,7 +100,7 @@ describe("saving a backup", () => {
 
   test("fsyncs the file before returning", async () => {
     const synced = await syncsDuring(() => saveBackup(target, file(), { newest: false }));
-    expect(synced).toEqual([{ path: file(), holds: Buffer.byteLength(sends.body) }]);
+    expect(synced).toEqual([{ path: file(), holds: Buffer.byteLength(backupResponse.body) }]);
   });
 
   test("rejects an existing file before sending a request", async () => {
@@ -116,18 +116,18 @@ describe("saving a backup", () => {
 
   test("leaves no file after an error, truncated or corrupt response", async () => {
     const save = () => saveBackup(target, file(), { newest: false });
-    sends = {
+    backupResponse = {
       status: 403,
       body: '{"error":{"code":"forbidden","message":"this needs the right to write","facts":{}}}',
     };
     await expect(save()).rejects.toThrow("this needs the right to write");
-    sends = { status: 401, body: "{}" };
+    backupResponse = { status: 401, body: "{}" };
     await expect(save()).rejects.toThrow(/wants credentials: give --user/);
-    sends = { status: 200, body: await packed(), breaksOff: true };
+    backupResponse = { status: 200, body: await packed(), breaksOff: true };
     await expect(save()).rejects.toThrow(/gives no answer/);
-    sends = { status: 200, body: await packed(), digest: digestOf("something else") };
+    backupResponse = { status: 200, body: await packed(), digest: digestOf("something else") };
     await expect(save()).rejects.toThrow("what came is not what the agent sent");
-    sends = { status: 200, body: (await packed()).replace('"hall"', '"hull"') };
+    backupResponse = { status: 200, body: (await packed()).replace('"hall"', '"hull"') };
     await expect(save()).rejects.toThrow("what the agent sent is damaged: its checksum is wrong");
     expect(readdirSync(dir)).toEqual([]);
   });
@@ -160,14 +160,14 @@ describe("inspecting a backup", () => {
         counts: { zones: 1, nodes: 1, tokens: 0 },
       },
     });
-    const text = inspectedText(found);
+    const text = formatBackupSummary(found);
     expect(text).toContain("condition         whole, its checksum is right\n");
     expect(text).toMatch(/^taken +2026-11-21T19:30:00Z on host-1, muster 1\.2\.3$/m);
     expect(text).toMatch(/^2 +tnt2\.public\.i +10\.0\.0\.2 +- +failed$/m);
     expect(text).toMatch(/^eve +viewer$/m);
-    for (const shown of [text, JSON.stringify(found)]) {
+    for (const output of [text, JSON.stringify(found)]) {
       for (const secret of [LOGIN, VERIFIER.salt, VERIFIER.stored_key, VERIFIER.server_key]) {
-        expect(shown).not.toContain(secret);
+        expect(output).not.toContain(secret);
       }
     }
   });
@@ -179,10 +179,10 @@ describe("inspecting a backup", () => {
       null,
       "is damaged: its checksum is wrong; use another backup",
     ]);
-    expect(inspectedText(changed)).toMatch(
+    expect(formatBackupSummary(changed)).toMatch(
       /^condition +MUST NOT BE USED: it is damaged: its checksum is wrong/m,
     );
-    expect(inspectedText(changed)).toMatch(/^cluster +test \(cluster-1\)$/m);
+    expect(formatBackupSummary(changed)).toMatch(/^cluster +test \(cluster-1\)$/m);
     writeFileSync(file(), (await packed("host-1")).replace('"host-1"', '"host-2"'));
     expect((await inspectBackup(file())).problem).toMatch(/checksum is wrong/);
     writeFileSync(file(), await packed());

@@ -6,9 +6,9 @@ import { join } from "node:path";
 
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
-import { call, demand, NoAnswer, succeed, type Target } from "#agent/cli/client.ts";
+import { call, callAndParse, CliError, callOrThrow, type Target } from "#agent/cli/client.ts";
 import { listMembers, membersTable } from "#agent/cli/members.ts";
-import { HTTP_ANSWER_BYTES_MAX } from "#shared/lib/limits.ts";
+import { HTTP_RESPONSE_BYTES_MAX } from "#shared/lib/limits.ts";
 
 const dir = mkdtempSync(join(tmpdir(), "muster-cli-"));
 const MEMBER = {
@@ -34,9 +34,9 @@ const MEMBER = {
 };
 
 /** Creates a fake agent with canned responses for some paths; other paths echo the request. */
-function handler(): Server {
+function createFakeAgent(): Server {
   return createServer((request, response) => {
-    const answers: Record<string, [number, string]> = {
+    const responses: Record<string, [number, string]> = {
       "/muster/v1/members": [200, JSON.stringify({ members: [{ ...MEMBER, from_a_newer_version: true }] })],
       "/refused": [409, '{"error":{"code":"change_refused","message":"cannot do that: why","facts":{}}}'],
       "/secret": [401, "{}"],
@@ -48,13 +48,13 @@ function handler(): Server {
     request.on("end", () => {
       const { method, headers } = request;
       const echo = { method, auth: headers.authorization ?? null, body: Buffer.concat(chunks).toString() };
-      const [status, text] = answers[request.url ?? ""] ?? [200, JSON.stringify(echo)];
+      const [status, text] = responses[request.url ?? ""] ?? [200, JSON.stringify(echo)];
       response.writeHead(status).end(text);
     });
   });
 }
 
-const servers = [handler(), handler()] as const;
+const servers = [createFakeAgent(), createFakeAgent()] as const;
 let overTcp: Target;
 const overUnix: Target = { url: `unix:${join(dir, "muster.sock")}`, credentials: null, insecure: false };
 
@@ -86,13 +86,13 @@ describe("a call", () => {
   });
 
   test("rejects an oversized response", async () => {
-    const piece = Buffer.alloc(1024 * 1024);
+    const block = Buffer.alloc(1024 * 1024);
     let sent = 0;
     const endless = createServer((_request, response) => {
       const more = (): void => {
-        while (!response.destroyed && sent < 2 * HTTP_ANSWER_BYTES_MAX) {
-          sent += piece.length;
-          if (!response.write(piece)) return void response.once("drain", more);
+        while (!response.destroyed && sent < 2 * HTTP_RESPONSE_BYTES_MAX) {
+          sent += block.length;
+          if (!response.write(block)) return void response.once("drain", more);
         }
         response.end();
       };
@@ -119,21 +119,21 @@ describe("a call", () => {
     const mute = createNetServer((socket) => socket.destroy());
     await new Promise<void>((up) => mute.listen(0, "127.0.0.1", up));
     const url = `http://127.0.0.1:${(mute.address() as AddressInfo).port}`;
-    await expect(call({ ...overTcp, url }, "GET", "/")).rejects.toBeInstanceOf(NoAnswer);
+    await expect(call({ ...overTcp, url }, "GET", "/")).rejects.toBeInstanceOf(CliError);
     mute.close();
   });
 });
 
 describe("a call that must succeed", () => {
   test("explains authentication failures and includes the agent's error", async () => {
-    await expect(succeed(overTcp, "GET", "/secret")).rejects.toThrow(
+    await expect(callOrThrow(overTcp, "GET", "/secret")).rejects.toThrow(
       /wants credentials: give --user and --password-file/,
     );
     const credentials = { username: "me", password: "wrong" };
-    await expect(succeed({ ...overTcp, credentials }, "GET", "/secret")).rejects.toThrow(
+    await expect(callOrThrow({ ...overTcp, credentials }, "GET", "/secret")).rejects.toThrow(
       "does not accept these credentials",
     );
-    await expect(succeed(overTcp, "GET", "/broken")).rejects.toThrow(
+    await expect(callOrThrow(overTcp, "GET", "/broken")).rejects.toThrow(
       /answered 503 to GET \/broken: .*no majority/,
     );
   });
@@ -141,11 +141,13 @@ describe("a call that must succeed", () => {
 
 describe("a call with a parsed response", () => {
   test("throws the agent's error message unchanged", async () => {
-    await expect(demand(overTcp, "POST", "/refused", () => ({}))).rejects.toThrow(/^cannot do that: why$/);
+    await expect(callAndParse(overTcp, "POST", "/refused", () => ({}))).rejects.toThrow(
+      /^cannot do that: why$/,
+    );
   });
 
   test("sends the method and body and returns the parsed result", async () => {
-    const echo = await demand(overUnix, "PATCH", "/any", (body) => body, { a: 1 });
+    const echo = await callAndParse(overUnix, "PATCH", "/any", (body) => body, { a: 1 });
     expect(echo).toMatchObject({ method: "PATCH", body: '{"a":1}' });
   });
 });

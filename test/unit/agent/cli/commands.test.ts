@@ -12,13 +12,13 @@ import { Command } from "commander";
 import { afterAll, beforeAll, beforeEach, describe, expect, test, vi } from "vitest";
 
 import { bootstrapCommands } from "#agent/cli/bootstrap-commands.ts";
-import { NoAnswer } from "#agent/cli/client.ts";
-import { issue } from "#test/support/certificates.ts";
+import { CliError } from "#agent/cli/client.ts";
+import { issueTestCertificate } from "#test/support/certificates.ts";
 
 // Checks each command's request and output against a fake agent that accepts everything. Spawning is slow, so only
 // process-level behaviour is tested in a child process.
 
-interface Asked {
+interface RecordedRequest {
   readonly line: string;
   readonly login: string | null;
   readonly body: unknown;
@@ -28,7 +28,7 @@ const MUSTER = new URL("../../../../agent/muster.js", import.meta.url).pathname;
 const dir = mkdtempSync(join(tmpdir(), "muster-cli-commands-"));
 let server: Server;
 let url: string;
-let asked: Asked[];
+let requests: RecordedRequest[];
 let outcome: object;
 
 beforeAll(async () => {
@@ -36,13 +36,13 @@ beforeAll(async () => {
   writeFileSync(join(dir, "token"), "mt1.\r\nabc\r\n");
   writeFileSync(join(dir, "empty"), "\n");
   writeFileSync(join(dir, "blanks"), " geheim  \r\n   \r\n");
-  server = createServer((request, response) => void answer(request, response));
+  server = createServer((request, response) => void handleRequest(request, response));
   server.listen(0, "127.0.0.1");
   await once(server, "listening");
   url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
 });
 beforeEach(() => {
-  asked = [];
+  requests = [];
   outcome = { state: "completed", steps: [{ name: "preflight", state: "done" }] };
 });
 afterAll(() => {
@@ -50,11 +50,11 @@ afterAll(() => {
   rmSync(dir, { recursive: true });
 });
 
-async function answer(request: IncomingMessage, response: ServerResponse): Promise<void> {
+async function handleRequest(request: IncomingMessage, response: ServerResponse): Promise<void> {
   const sent = await text(request);
   const { method, headers } = request;
   const login = headers.authorization?.replace("Basic ", "") ?? null;
-  asked.push({
+  requests.push({
     line: `${method} ${request.url}`,
     login: login === null ? null : Buffer.from(login, "base64").toString(),
     body: sent === "" ? null : JSON.parse(sent),
@@ -67,15 +67,15 @@ async function muster(argv: readonly string[], at = url): Promise<{ out: string;
   const program = new Command();
   bootstrapCommands(program);
   let out = "";
-  const write = vi.spyOn(process.stdout, "write").mockImplementation((said) => {
-    out += String(said);
+  const write = vi.spyOn(process.stdout, "write").mockImplementation((chunk) => {
+    out += String(chunk);
     return true;
   });
   try {
     await program.parseAsync([...argv, "--url", at], { from: "user" });
     return { out, err: null };
   } catch (error) {
-    if (!(error instanceof NoAnswer)) throw error;
+    if (!(error instanceof CliError)) throw error;
     return { out, err: error.message };
   } finally {
     write.mockRestore();
@@ -165,29 +165,32 @@ describe("the request that a command makes", () => {
     ],
   ])("%s", async (_what, argv, action, body) => {
     expect(await muster(argv)).toEqual({ err: null, out: "preflight done\nthis host is in the cluster\n" });
-    expect(asked.map(({ line }) => line)).toEqual([
+    expect(requests.map(({ line }) => line)).toEqual([
       `POST /v1/bootstrap/${action}`,
       "GET /v1/bootstrap?wait=1s&state=initiated",
     ]);
-    expect(asked[0]?.body).toEqual(body);
+    expect(requests[0]?.body).toEqual(body);
   });
 
   test("authenticates as `--user`, falling back to `--admin`", async () => {
     await muster(["join", "h", ...ADMIN, "--user", "u", "--password-file", file("password")]);
-    expect(asked.map(({ login }) => login)).toEqual(["u:geheim ä", "u:geheim ä"]);
-    asked = [];
+    expect(requests.map(({ login }) => login)).toEqual(["u:geheim ä", "u:geheim ä"]);
+    requests = [];
     // A host ignores credentials until it joins a cluster, and requires them afterwards.
     await muster(["join", "h", ...ADMIN]);
-    expect(asked.map(({ login }) => login)).toEqual(["me@example.com:geheim ä", "me@example.com:geheim ä"]);
-    asked = [];
+    expect(requests.map(({ login }) => login)).toEqual([
+      "me@example.com:geheim ä",
+      "me@example.com:geheim ä",
+    ]);
+    requests = [];
     await muster(["join", "--token-file", file("token")]);
-    expect(asked.map(({ login }) => login)).toEqual([null, null]);
+    expect(requests.map(({ login }) => login)).toEqual([null, null]);
   });
 
   test("strips the line ending from a password but keeps surrounding spaces", async () => {
     await muster(["join", "h", "--admin", "me", "--admin-password-file", file("blanks")]);
-    expect(asked[0]?.body).toMatchObject({ credentials: { password: " geheim  " } });
-    expect(asked.map(({ login }) => login)).toEqual(["me: geheim  ", "me: geheim  "]);
+    expect(requests[0]?.body).toMatchObject({ credentials: { password: " geheim  " } });
+    expect(requests.map(({ login }) => login)).toEqual(["me: geheim  ", "me: geheim  "]);
   });
 });
 
@@ -206,19 +209,19 @@ describe("an agent with an untrusted certificate", () => {
       "gives no answer: its certificate is of an authority that is not trusted here (--ca FILE trusts it, --insecure any)",
     ],
   ])("%s: gets no request without `--insecure`", async (_whose, byAuthority, refusal) => {
-    const issuer = byAuthority ? { issuer: await issue({ name: "somebody", ca: true }) } : {};
-    const { certificate, key } = await issue({ name: "localhost", ...issuer });
+    const issuer = byAuthority ? { issuer: await issueTestCertificate({ name: "somebody", ca: true }) } : {};
+    const { certificate, key } = await issueTestCertificate({ name: "localhost", ...issuer });
     const agent = createTlsServer({ cert: certificate, key }, (request, response) => {
-      void answer(request, response);
+      void handleRequest(request, response);
     });
     agent.listen(0, "127.0.0.1");
     await once(agent, "listening");
     try {
       const at = `https://127.0.0.1:${(agent.address() as AddressInfo).port}`;
       expect(await muster(["bootstrap", ...LOGIN], at)).toEqual({ out: "", err: `${at} ${refusal}` });
-      expect(asked).toEqual([]);
+      expect(requests).toEqual([]);
       expect(await muster(["bootstrap", ...LOGIN, "--insecure"], at)).toMatchObject({ err: null });
-      expect(asked.map(({ login }) => login)).toEqual(["me:geheim ä"]);
+      expect(requests.map(({ login }) => login)).toEqual(["me:geheim ä"]);
     } finally {
       agent.close();
     }
@@ -235,7 +238,7 @@ describe("output", () => {
     const sentence = "access_denied: the cluster refused the credentials";
     const plain = await musterProcess(["join", "--token-file", "-"], "mt1.xyz\n");
     expect(plain).toEqual({ code: 1, out: "", err: `muster: ${sentence}\n` });
-    expect(asked[0]?.body).toMatchObject({ credentials: { token: "mt1.xyz" } });
+    expect(requests[0]?.body).toMatchObject({ credentials: { token: "mt1.xyz" } });
     const json = await muster(["join", "h", ...ADMIN, "--json"]);
     expect([json.err, JSON.parse(json.out)]).toEqual([sentence, { bootstrap_status: outcome }]);
   });
@@ -256,7 +259,7 @@ describe("output", () => {
     [["join", "--token-file", file("nowhere")], `${file("nowhere")} cannot be read: there is no such file`],
     [["recover", "--user", "u"], "--user and --password-file go together"],
   ])("%j fails without a request: %s", async (argv, sentence) => {
-    expect([await muster(argv), asked]).toEqual([{ out: "", err: sentence }, []]);
+    expect([await muster(argv), requests]).toEqual([{ out: "", err: sentence }, []]);
   });
 });
 
@@ -267,6 +270,6 @@ test("connection options may precede a subcommand that supports them", async () 
     return text(child.stderr);
   };
   await run("--url", url, ...login, "recover");
-  expect(asked[0]).toMatchObject({ line: "POST /v1/bootstrap/recover_cluster", login: "me:geheim ä" });
+  expect(requests[0]).toMatchObject({ line: "POST /v1/bootstrap/recover_cluster", login: "me:geheim ä" });
   expect(await run("--url", url, "dev")).toBe("error: unknown option '--url'\n");
 });

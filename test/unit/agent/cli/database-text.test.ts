@@ -1,16 +1,16 @@
 import { expect, test } from "vitest";
 
-import { databaseText } from "#agent/cli/database-text.ts";
+import { formatDatabase } from "#agent/cli/database-text.ts";
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
 
-type Copy = DatabaseAccess["nodes"][number];
+type DatabaseNode = DatabaseAccess["nodes"][number];
 
 const NOW = Date.UTC(2026, 0, 2, 3);
 const MIB = 2 ** 20;
 
-function copy(n: number, more: Partial<Copy>): Copy {
-  const place = { uuid: `u${n}`, host: `db${n}`, address: `10.0.0.${n}:20000` };
-  const well = {
+function makeNode(n: number, more: Partial<DatabaseNode>): DatabaseNode {
+  const location = { uuid: `u${n}`, host: `db${n}`, address: `10.0.0.${n}:20000` };
+  const healthy = {
     takes_writes: false,
     state: "follows",
     lag: 0,
@@ -18,17 +18,17 @@ function copy(n: number, more: Partial<Copy>): Copy {
     error: null,
     warning: null,
   } as const;
-  return { ...place, ...well, data_bytes: 3 * MIB, version: "7.0.15", installed: null, ...more };
+  return { ...location, ...healthy, data_bytes: 3 * MIB, version: "7.0.15", installed: null, ...more };
 }
 
-function shown(more: Partial<DatabaseAccess>): readonly string[] {
+function render(more: Partial<DatabaseAccess>): readonly string[] {
   const access: DatabaseAccess = {
     name: "shop",
     replicaset: "s",
     engine: "redis",
     promise: "fast",
     copies: 2,
-    nodes: [copy(1, { takes_writes: true, state: "writes", lag: null }), copy(2, {})],
+    nodes: [makeNode(1, { takes_writes: true, state: "writes", lag: null }), makeNode(2, {})],
     unit: "bytes",
     at_risk: 0,
     backup: { newest_ms: NOW - 3 * 3_600_000, error: null, late: false },
@@ -41,11 +41,11 @@ function shown(more: Partial<DatabaseAccess>): readonly string[] {
     sentinels: [],
     ...more,
   };
-  return databaseText(access, NOW).split("\n");
+  return formatDatabase(access, NOW).split("\n");
 }
 
 test("prints a healthy database as a short aligned summary", () => {
-  expect(shown({})).toEqual([
+  expect(render({})).toEqual([
     "database     shop: redis, 2 copies, fast",
     "writes       go to db1",
     "at risk      nothing: another copy has all data, but for the last moment",
@@ -64,10 +64,10 @@ test("prints a healthy database as a short aligned summary", () => {
 });
 
 test("highlights the problems of an unhealthy database", () => {
-  const lines = shown({
+  const lines = render({
     nodes: [
-      copy(1, { state: "silent", lag: null, version: null, data_bytes: null }),
-      copy(2, { lag: 5 * MIB, error: "its disk is full" }),
+      makeNode(1, { state: "silent", lag: null, version: null, data_bytes: null }),
+      makeNode(2, { lag: 5 * MIB, error: "its disk is full" }),
     ],
     at_risk: null,
     backup: { newest_ms: null, error: "the bucket does not answer", late: true },

@@ -7,13 +7,13 @@ import { join } from "node:path";
 
 import { afterAll, describe, expect, test } from "vitest";
 
-import { RunRecord } from "#agent/cli/dev/children.ts";
+import { DevPidFile } from "#agent/cli/dev/children.ts";
 import {
   checkPorts,
-  DevRefused,
-  layOut,
+  DevClusterError,
+  planDevAgents,
   loadCredentials,
-  prepare,
+  prepareDevAgent,
   type DevAgent,
 } from "#agent/cli/dev/layout.ts";
 import { readConfig } from "#agent/config/read.ts";
@@ -22,13 +22,13 @@ import { freePorts } from "#test/support/free-port.ts";
 const root = mkdtempSync(join(tmpdir(), "muster-dev-"));
 afterAll(() => rmSync(root, { recursive: true }));
 
-function folder(name: string): string {
+function directory(name: string): string {
   return join(root, name);
 }
 
 describe("layout", () => {
   test("each agent has its own address and directory, and the same two ports", () => {
-    const agents = layOut({ dir: folder("a"), agents: 3, basePort: 9443 });
+    const agents = planDevAgents({ dir: directory("a"), agents: 3, basePort: 9443 });
     expect(agents.map(({ name, url, meshPort }) => [name, url, meshPort])).toEqual([
       ["muster-1", "https://127.0.0.1:9443", 9444],
       ["muster-2", "https://127.0.0.2:9443", 9444],
@@ -38,10 +38,10 @@ describe("layout", () => {
   });
 
   test("writes a valid config, even in a directory too deep for a unix socket", async () => {
-    for (const dir of [folder("b"), folder(`b/${"deep/".repeat(30)}`)]) {
-      const [agent] = layOut({ dir, agents: 1, basePort: 9443 }) as [DevAgent];
-      await prepare(agent);
-      await prepare(agent); // Simulate a second start.
+    for (const dir of [directory("b"), directory(`b/${"deep/".repeat(30)}`)]) {
+      const [agent] = planDevAgents({ dir, agents: 1, basePort: 9443 }) as [DevAgent];
+      await prepareDevAgent(agent);
+      await prepareDevAgent(agent); // Simulate a second start.
       const outcome = readConfig(["--config", agent.configFile], {});
       expect(outcome).toMatchObject({
         type: "run",
@@ -54,75 +54,75 @@ describe("layout", () => {
     const port = await freePorts("127.0.0.1", 2);
     await using server = createServer().listen(port, "127.0.0.2");
     await once(server, "listening");
-    const agents = layOut({ dir: folder("c"), agents: 2, basePort: port });
+    const agents = planDevAgents({ dir: directory("c"), agents: 2, basePort: port });
     await expect(checkPorts(agents)).rejects.toThrow(`127.0.0.2:${port} is in use by another process`);
   });
 });
 
 describe("credentials", () => {
   test("are generated once, persisted and owner-only", async () => {
-    const made = await loadCredentials(folder("d"));
-    expect(made.password.length).toBeGreaterThanOrEqual(16);
-    const file = join(folder("d"), "credentials.json");
+    const created = await loadCredentials(directory("d"));
+    expect(created.password.length).toBeGreaterThanOrEqual(16);
+    const file = join(directory("d"), "credentials.json");
     expect(statSync(file).mode & 0o777).toBe(0o600);
     chmodSync(file, 0o644);
-    expect(await loadCredentials(folder("d"))).toEqual(made);
+    expect(await loadCredentials(directory("d"))).toEqual(created);
     expect(statSync(file).mode & 0o777).toBe(0o600);
-    expect(await loadCredentials(folder("e"))).not.toEqual(made);
+    expect(await loadCredentials(directory("e"))).not.toEqual(created);
   });
 
   test("a corrupt file is rejected, not regenerated, since the cluster uses the old credentials", async () => {
-    await loadCredentials(folder("f"));
-    const file = join(folder("f"), "credentials.json");
+    await loadCredentials(directory("f"));
+    const file = join(directory("f"), "credentials.json");
     writeFileSync(file, '{"username": "adm');
-    await expect(loadCredentials(folder("f"))).rejects.toBeInstanceOf(DevRefused);
+    await expect(loadCredentials(directory("f"))).rejects.toBeInstanceOf(DevClusterError);
     expect(readFileSync(file, "utf8")).toBe('{"username": "adm');
   });
 });
 
 describe("cleanup after a previous run", () => {
   /** Spawns a process that idles until killed, with `words` on its command line. */
-  async function bystander(words: string): Promise<ReturnType<typeof spawn>> {
+  async function spawnIdleProcess(words: string): Promise<ReturnType<typeof spawn>> {
     const child = spawn(process.execPath, ["-e", "console.log(); setInterval(() => {}, 1000)", "--", words]);
     // Wait for output: a process's command line may not be visible right after spawning.
     await once(child.stdout, "data");
     return child;
   }
 
-  async function recorded(dir: string, parent: number, agents: readonly number[]): Promise<RunRecord> {
+  async function writeRunRecord(dir: string, parent: number, agents: readonly number[]): Promise<DevPidFile> {
     await loadCredentials(dir); // Creates the directory.
     writeFileSync(join(dir, "running.json"), JSON.stringify({ parent, agents }));
-    return new RunRecord(dir);
+    return new DevPidFile(dir);
   }
 
   test("stops leftover agents but not a process that reused a pid", async () => {
-    const dir = folder("g");
-    const [ours, stranger] = [
-      await bystander(`--config ${dir}/muster-1/muster.json`),
-      await bystander("something else"),
+    const dir = directory("g");
+    const [ours, unrelated] = [
+      await spawnIdleProcess(`--config ${dir}/muster-1/muster.json`),
+      await spawnIdleProcess("something else"),
     ];
     const ended = once(ours, "exit");
     const gone = 2 ** 22; // Above the highest possible pid.
-    const told: string[] = [];
-    const record = await recorded(dir, gone, [ours.pid ?? 0, stranger.pid ?? 0, gone]);
-    await record.takeOver((line) => told.push(line));
+    const messages: string[] = [];
+    const record = await writeRunRecord(dir, gone, [ours.pid ?? 0, unrelated.pid ?? 0, gone]);
+    await record.takeOver((line) => messages.push(line));
     expect((await ended)[1]).toBe("SIGTERM");
-    expect(told).toEqual([`stopping agent ${ours.pid}, left over from an earlier run`]);
-    expect(stranger.exitCode ?? stranger.signalCode).toBeNull();
-    stranger.kill();
+    expect(messages).toEqual([`stopping agent ${ours.pid}, left over from an earlier run`]);
+    expect(unrelated.exitCode ?? unrelated.signalCode).toBeNull();
+    unrelated.kill();
     await record.takeOver(() => expect.unreachable()); // No leftover agents remain.
   });
 
   test("fails if that run is still active", async () => {
-    const other = await bystander("muster.js dev");
-    const record = await recorded(folder("h"), other.pid ?? 0, []);
+    const other = await spawnIdleProcess("muster.js dev");
+    const record = await writeRunRecord(directory("h"), other.pid ?? 0, []);
     await expect(record.takeOver(() => undefined)).rejects.toThrow(/already runs a cluster/);
     other.kill();
   });
 
   test("ignores a truncated run record", async () => {
-    await loadCredentials(folder("i"));
-    writeFileSync(join(folder("i"), "running.json"), '{"parent":');
-    await new RunRecord(folder("i")).takeOver(() => expect.unreachable());
+    await loadCredentials(directory("i"));
+    writeFileSync(join(directory("i"), "running.json"), '{"parent":');
+    await new DevPidFile(directory("i")).takeOver(() => expect.unreachable());
   });
 });

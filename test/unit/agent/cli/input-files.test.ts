@@ -7,7 +7,7 @@ import { beforeEach, expect, test, vi } from "vitest";
 
 import { readPublicKeys, readUserData } from "#agent/cli/guest-files.ts";
 import { readText } from "#agent/cli/text-file.ts";
-import { readWeights } from "#agent/cli/weights-file.ts";
+import { parseZoneWeights } from "#agent/cli/weights-file.ts";
 
 const KEY = "ssh-ed25519 AAAAC3Nz ann";
 let file: string;
@@ -60,7 +60,7 @@ test("a weight with an ambiguous separator is refused", () => {
     { id: 1, name: "a" },
     { id: 2, name: "b" },
   ];
-  const weight = (table: string) => readWeights(table, zones)["1"]?.["2"];
+  const weight = (table: string) => parseZoneWeights(table, zones)["1"]?.["2"];
   for (const table of [',b\na,"1,500"', ";b\na;1.500"])
     expect(() => weight(table)).toThrow("write 1500 or 1.5000");
   expect([",b\na,1.500", ";b\na;1,5", ";b\na;1.5000"].map(weight)).toEqual([1.5, 1.5, 1.5]);

@@ -37,13 +37,13 @@ const error = {
 const ENDED = { ...JOB, status: "error", index: 15, ended_at_ms: 1_800_000_001_000 };
 
 let server: Server;
-let asked: string[];
+let requests: string[];
 let printed: string;
 /** Step timings in the job response; older agents omit them. */
 let times: readonly object[] | undefined;
 beforeEach(async () => {
   times = undefined;
-  asked = [];
+  requests = [];
   printed = "";
   vi.spyOn(process.stdout, "write").mockImplementation((text) => {
     printed += String(text);
@@ -51,7 +51,7 @@ beforeEach(async () => {
   });
   server = createServer((request, response) => {
     const { method = "", url = "" } = request;
-    asked.push(`${method} ${url}`);
+    requests.push(`${method} ${url}`);
     const isOver = url.includes("index=13");
     const next = { ...JOB, ...(url.includes("index=12") ? { index: 13 } : {}), times };
     const ended = { ...ENDED, operations: [{ ...JOB.operations[0], status: "error", error }] };
@@ -115,11 +115,11 @@ test("`jobs wait` long-polls until the job ends and exits with 1 on failure", as
   const text = (await muster("wait", "7")).join("\n");
   expect(text).toMatch(/^GROUP_ADD +error +the node group a already exists$/m);
   const path = "/muster/v1/jobs/7";
-  expect(asked).toEqual([`GET ${path}`, `GET ${path}?index=12&wait=20s`, `GET ${path}?index=13&wait=20s`]);
+  expect(requests).toEqual([`GET ${path}`, `GET ${path}?index=12&wait=20s`, `GET ${path}?index=13&wait=20s`]);
   expect(process.exitCode).toBe(1);
 });
 
 test("`jobs cancel` cancels the job", async () => {
   expect(await muster("cancel", "7")).toEqual(["job 7: running"]);
-  expect(asked).toEqual(["DELETE /muster/v1/jobs/7"]);
+  expect(requests).toEqual(["DELETE /muster/v1/jobs/7"]);
 });

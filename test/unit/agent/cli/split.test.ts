@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import { yieldedTable } from "#agent/cli/cluster.ts";
+import { yieldResultTable } from "#agent/cli/cluster.ts";
 
 test("prints the backups and lost changes of the side that yielded after a split", () => {
   const only_here = { entries: 4, records: ["zones/hall 3", "users/eve"], more: 2 };
@@ -8,8 +8,8 @@ test("prints the backups and lost changes of the side that yielded after a split
     { host: "one", backup: "/persist/backups/a", only_here: { ...only_here, entries: 3 } },
     { host: "two", backup: "/persist/backups/b", only_here },
   ];
-  const said = yieldedTable({ cluster: "my.cluster", incarnation: 2, hosts, not_reached: ["three"] });
-  expect(said.split("\n")).toEqual([
+  const output = yieldResultTable({ cluster: "my.cluster", incarnation: 2, hosts, not_reached: ["three"] });
+  expect(output.split("\n")).toEqual([
     expect.stringMatching(/^HOST +BACKUP$/),
     expect.stringMatching(/^one +\/persist\/backups\/a$/),
     expect.stringMatching(/^two +\/persist\/backups\/b$/),

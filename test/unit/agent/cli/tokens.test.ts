@@ -4,7 +4,7 @@ import type { AddressInfo } from "node:net";
 
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 
-import { seconds, tokenCommands } from "#agent/cli/tokens.ts";
+import { parseTtlSeconds, tokenCommands } from "#agent/cli/tokens.ts";
 
 const TOKEN = { id: "t1", token: "muster1.abc", expires_at_ms: 1_800_000_000_000 };
 const LISTED = {
@@ -18,11 +18,11 @@ const LISTED = {
 };
 
 let server: Server;
-let asked: string[];
+let requests: string[];
 let printed: string;
 let note: string;
 beforeEach(async () => {
-  asked = [];
+  requests = [];
   printed = "";
   note = "rack 7";
   vi.spyOn(process.stdout, "write").mockImplementation((text) => {
@@ -33,7 +33,7 @@ beforeEach(async () => {
     const chunks: Buffer[] = [];
     request.on("data", (chunk: Buffer) => chunks.push(chunk));
     request.on("end", () => {
-      asked.push(`${request.method} ${request.url} ${Buffer.concat(chunks).toString()}`.trimEnd());
+      requests.push(`${request.method} ${request.url} ${Buffer.concat(chunks).toString()}`.trimEnd());
       if (request.method === "DELETE") response.writeHead(204).end();
       else
         response.end(JSON.stringify(request.method === "POST" ? TOKEN : { tokens: [{ ...LISTED, note }] }));
@@ -58,12 +58,12 @@ async function muster(...args: readonly string[]): Promise<string> {
 
 test("create prints the token and nothing else", async () => {
   expect(await muster("create")).toBe(TOKEN.token);
-  expect(asked).toEqual(["POST /muster/v1/tokens {}"]);
+  expect(requests).toEqual(["POST /muster/v1/tokens {}"]);
 });
 
 test("create sends `--ttl` and `--note`", async () => {
   expect(JSON.parse(await muster("create", "--ttl", "12h", "--note", "rack 7", "--json"))).toEqual(TOKEN);
-  expect(asked).toEqual(['POST /muster/v1/tokens {"ttl_s":43200,"note":"rack 7"}']);
+  expect(requests).toEqual(['POST /muster/v1/tokens {"ttl_s":43200,"note":"rack 7"}']);
 });
 
 test("list shows each token's state", async () => {
@@ -81,7 +81,7 @@ test("list escapes terminal control characters", async () => {
 
 test("revoke deletes the token", async () => {
   expect(await muster("revoke", "t/1")).toBe("the token t/1 is revoked");
-  expect(asked).toEqual(["DELETE /muster/v1/tokens/t%2F1"]);
+  expect(requests).toEqual(["DELETE /muster/v1/tokens/t%2F1"]);
 });
 
 describe("TTL parsing", () => {
@@ -90,12 +90,12 @@ describe("TTL parsing", () => {
     ["30m", 1800],
     ["12h", 43_200],
     ["30d", 2_592_000],
-  ])("accepts %s", (text, value) => expect(seconds(text)).toBe(value));
+  ])("accepts %s", (text, value) => expect(parseTtlSeconds(text)).toBe(value));
 
   test.each(["", "0s", "5", "1w", "-1h", "1.5h", "500ms", "1500ms", "31d", "99999999999s", "h"])(
     "rejects %j",
     (text) => {
-      expect(() => seconds(text)).toThrow(InvalidArgumentError);
+      expect(() => parseTtlSeconds(text)).toThrow(InvalidArgumentError);
     },
   );
 });

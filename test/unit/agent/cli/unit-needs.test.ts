@@ -1,37 +1,37 @@
 import { expect, test } from "vitest";
 
-import { missingLines, type UnitRights, type UnitWishes } from "#agent/cli/unit-needs.ts";
+import { missingDropInLines, type UnitPermissions, type UnitRequirements } from "#agent/cli/unit-needs.ts";
 
-const UNIT: UnitRights = {
+const UNIT: UnitPermissions = {
   readWritePaths: [],
-  stateFolders: ["/var/lib/muster"],
+  stateDirectories: ["/var/lib/muster"],
   capabilities: [],
   protectHome: true,
   credentials: [],
   killMode: "process",
 };
-const DEFAULTS: UnitWishes = {
-  folders: ["/var/lib/muster"],
+const DEFAULTS: UnitRequirements = {
+  directories: ["/var/lib/muster"],
   ports: [9443, 9444],
   credentials: [],
   startsPrograms: false,
 };
 const BIND = ["AmbientCapabilities=CAP_NET_BIND_SERVICE", "CapabilityBoundingSet=CAP_NET_BIND_SERVICE"];
 
-test.each<[string, Partial<UnitWishes>, Partial<UnitRights>, readonly string[]]>([
+test.each<[string, Partial<UnitRequirements>, Partial<UnitPermissions>, readonly string[]]>([
   ["the defaults", {}, {}, []],
-  ["a folder elsewhere", { folders: ["/srv/muster"] }, {}, ["ReadWritePaths=/srv/muster"]],
+  ["a folder elsewhere", { directories: ["/srv/muster"] }, {}, ["ReadWritePaths=/srv/muster"]],
   [
     "a folder whose name begins alike",
-    { folders: ["/var/lib/muster2"] },
+    { directories: ["/var/lib/muster2"] },
     {},
     ["ReadWritePaths=/var/lib/muster2"],
   ],
-  ["a folder that is open", { folders: ["/srv/muster/db"] }, { readWritePaths: ["/srv/"] }, []],
-  ["a folder in a home", { folders: ["/root"] }, {}, ["ReadWritePaths=/root", "ProtectHome=no"]],
+  ["a folder that is open", { directories: ["/srv/muster/db"] }, { readWritePaths: ["/srv/"] }, []],
+  ["a folder in a home", { directories: ["/root"] }, {}, ["ReadWritePaths=/root", "ProtectHome=no"]],
   [
     "a folder in a folder",
-    { folders: ["/srv/muster/persist", "/srv/muster", "/srv/muster"] },
+    { directories: ["/srv/muster/persist", "/srv/muster", "/srv/muster"] },
     {},
     ["ReadWritePaths=/srv/muster"],
   ],
@@ -50,6 +50,6 @@ test.each<[string, Partial<UnitWishes>, Partial<UnitRights>, readonly string[]]>
     { killMode: "control-group" },
     ["KillMode=process"],
   ],
-])("lists the missing systemd unit lines for %s", (_what, wishes, rights, lines) => {
-  expect(missingLines({ ...DEFAULTS, ...wishes }, { ...UNIT, ...rights })).toEqual(lines);
+])("lists the missing systemd unit lines for %s", (_what, requirements, permissions, lines) => {
+  expect(missingDropInLines({ ...DEFAULTS, ...requirements }, { ...UNIT, ...permissions })).toEqual(lines);
 });

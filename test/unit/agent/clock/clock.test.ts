@@ -2,7 +2,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import { describe, expect, test, vi } from "vitest";
 
-import { Metronome } from "#agent/clock/metronome.ts";
+import { Ticker } from "#agent/clock/metronome.ts";
 import { SystemClock } from "#agent/clock/system-clock.ts";
 import { clockSuite } from "#test/suites/clock.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
@@ -44,15 +44,15 @@ describe("system clock intervals", () => {
     using _real = { [Symbol.dispose]: () => vi.useRealTimers() };
     vi.useFakeTimers({ now: 17, toFake: ["setTimeout", "clearTimeout", "setImmediate", "performance"] });
     const wakeUps = new Map<number, string>();
-    const metronome = new Metronome({ nowMs: () => performance.now() });
+    const ticker = new Ticker({ nowMs: () => performance.now() });
     const note = (name: string) => (): void => {
       const now = performance.now();
       wakeUps.set(now, (wakeUps.get(now) ?? "") + name);
     };
-    using _often = metronome.every(100, note("a"));
+    using _often = ticker.every(100, note("a"));
     vi.advanceTimersByTime(33);
-    using _aswell = metronome.every(100, note("b"));
-    using _seldom = metronome.every(500, note("c"));
+    using _aswell = ticker.every(100, note("b"));
+    using _seldom = ticker.every(500, note("c"));
     vi.advanceTimersByTime(1000);
     expect(wakeUps.size).toBe(10);
     expect([...wakeUps.values()].join(" ")).toMatch(/^(a |ab )(ab ){2,4}abc (ab ){4}abc( ab)*$/);
@@ -62,9 +62,9 @@ describe("system clock intervals", () => {
     let now = 0;
     using _real = { [Symbol.dispose]: () => vi.useRealTimers() };
     vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "setImmediate"] });
-    const metronome = new Metronome({ nowMs: () => now });
+    const ticker = new Ticker({ nowMs: () => now });
     let calls = 0;
-    using _ticks = metronome.every(10, () => (calls += 1));
+    using _ticks = ticker.every(10, () => (calls += 1));
     const pass = (ms: number): void => {
       vi.runOnlyPendingTimers(); // Runs the `setImmediate` that arms the timer.
       now += ms;
@@ -79,24 +79,24 @@ describe("system clock intervals", () => {
   test("coalesce within their slack when deferred, preferring whole seconds, and resume when woken", () => {
     using _real = { [Symbol.dispose]: () => vi.useRealTimers() };
     vi.useFakeTimers({ now: 17, toFake: ["setTimeout", "clearTimeout", "setImmediate", "performance"] });
-    const metronome = new Metronome({ nowMs: () => performance.now() });
+    const ticker = new Ticker({ nowMs: () => performance.now() });
     const began = performance.now();
     const first = new Map<string, number>();
     const note = (name: string) => (): void => {
       if (!first.has(name)) first.set(name, performance.now());
     };
-    using a = metronome.every(100, note("a"));
-    using b = metronome.every(100, note("b"));
-    using c = metronome.every(100, note("c"));
-    using d = metronome.every(100, note("d"));
-    a.rest(1340, 400);
-    b.rest(1890, 1000);
-    c.rest(620, 250);
-    d.rest(5000);
+    using a = ticker.every(100, note("a"));
+    using b = ticker.every(100, note("b"));
+    using c = ticker.every(100, note("c"));
+    using d = ticker.every(100, note("d"));
+    a.pause(1340, 400);
+    b.pause(1890, 1000);
+    c.pause(620, 250);
+    d.pause(5000);
     vi.advanceTimersByTime(1600 - (performance.now() - began));
     const timer = 1; // Timers are set 1 ms late so that they never fire early.
     expect(Object.fromEntries(first)).toEqual({ a: 1000 + timer, b: 1000 + timer, c: 500 + timer });
-    d.rouse();
+    d.resume();
     vi.advanceTimersByTime(100 + timer);
     expect(first.get("d")).toBeLessThanOrEqual(1700 + timer);
   });

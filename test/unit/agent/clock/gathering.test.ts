@@ -1,79 +1,79 @@
 import { beforeEach, expect, test } from "vitest";
 
-import { Gathering } from "#agent/clock/gathering.ts";
+import { Debouncer } from "#agent/clock/gathering.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 
 let clock: FakeClock;
-let acts: number[];
-const act = (): void => void acts.push(clock.monotonicMs());
+let callTimesMs: number[];
+const callback = (): void => void callTimesMs.push(clock.monotonicMs());
 
 beforeEach(() => {
   clock = new FakeClock();
-  acts = [];
+  callTimesMs = [];
 });
 
 test("fires once per burst, `afterMs` after the first change", async () => {
-  using gathering = new Gathering({ clock }, act, { afterMs: 100 });
-  gathering.add();
+  using debouncer = new Debouncer({ clock }, callback, { afterMs: 100 });
+  debouncer.schedule();
   await clock.advance(60);
-  gathering.add();
+  debouncer.schedule();
   await clock.advance(1000);
-  expect(acts).toEqual([100]);
-  gathering.add();
+  expect(callTimesMs).toEqual([100]);
+  debouncer.schedule();
   await clock.advance(1000);
-  expect(acts).toEqual([100, 1160]);
+  expect(callTimesMs).toEqual([100, 1160]);
 });
 
 test("with `everyMs`, fires immediately after a quiet period and batches later changes", async () => {
-  using gathering = new Gathering({ clock }, act, { everyMs: 250 });
-  gathering.add();
-  expect(acts).toEqual([0]);
-  gathering.add();
+  using debouncer = new Debouncer({ clock }, callback, { everyMs: 250 });
+  debouncer.schedule();
+  expect(callTimesMs).toEqual([0]);
+  debouncer.schedule();
   await clock.advance(100);
-  gathering.add();
+  debouncer.schedule();
   await clock.advance(1000);
-  expect(acts).toEqual([0, 250]);
+  expect(callTimesMs).toEqual([0, 250]);
 });
 
 test("respects both `afterMs` and `everyMs`", async () => {
-  using gathering = new Gathering({ clock }, act, { afterMs: 20, everyMs: 100 });
-  gathering.add();
+  using debouncer = new Debouncer({ clock }, callback, { afterMs: 20, everyMs: 100 });
+  debouncer.schedule();
   await clock.advance(30);
-  gathering.add();
+  debouncer.schedule();
   await clock.advance(1000);
-  expect(acts).toEqual([20, 120]);
+  expect(callTimesMs).toEqual([20, 120]);
 });
 
 test("uses the earliest requested delay and never fires synchronously for one", async () => {
-  using gathering = new Gathering({ clock }, act);
-  gathering.add(500);
-  gathering.add(200);
-  gathering.add(300);
+  using debouncer = new Debouncer({ clock }, callback);
+  debouncer.schedule(500);
+  debouncer.schedule(200);
+  debouncer.schedule(300);
   await clock.advance(1000);
-  expect(acts).toEqual([200]);
-  gathering.add(0);
-  expect(acts).toEqual([200]);
+  expect(callTimesMs).toEqual([200]);
+  debouncer.schedule(0);
+  expect(callTimesMs).toEqual([200]);
   await clock.advance(0);
-  expect(acts).toEqual([200, 1000]);
+  expect(callTimesMs).toEqual([200, 1000]);
 });
 
 test("firing immediately clears the pending call", async () => {
-  using gathering = new Gathering({ clock }, act, { afterMs: 100 });
-  gathering.add();
-  gathering.now();
+  using debouncer = new Debouncer({ clock }, callback, { afterMs: 100 });
+  debouncer.schedule();
+  debouncer.runNow();
   await clock.advance(1000);
-  expect(acts).toEqual([0]);
+  expect(callTimesMs).toEqual([0]);
 });
 
 test("does not fire after being canceled or disposed", async () => {
-  const gathering = new Gathering({ clock }, act, { afterMs: 100 });
-  gathering.add();
-  gathering.drop();
+  const debouncer = new Debouncer({ clock }, callback, { afterMs: 100 });
+  debouncer.schedule();
+  debouncer.cancel();
   await clock.advance(1000);
-  gathering.add();
-  gathering[Symbol.dispose]();
-  gathering.add();
+  debouncer.schedule();
+  debouncer[Symbol.dispose]();
+  debouncer.schedule();
   expect(clock.timers).toBe(0);
   await clock.advance(1000);
-  expect(acts).toEqual([]);
+  expect(callTimesMs).toEqual([]);
 });

@@ -2,15 +2,15 @@ import { expect, test } from "vitest";
 
 import { openMemoryStores } from "#test/support/memory-store.ts";
 
-import { BY, LivingBed, zonesOf, type Agent } from "./living-bed.ts";
+import { BY, ClusterHarness, zonesOf, type Agent } from "./living-bed.ts";
 
 test("the last member dissolves its cluster only with force, leaving just a backup", async () => {
-  const bed = new LivingBed();
-  const [agent] = (await bed.voters(1)) as [Agent];
-  await expect(bed.wait(agent.departure.leave(BY))).rejects.toThrow("muster leave --force");
-  await bed.write(agent, "still taken");
+  const harness = new ClusterHarness();
+  const [agent] = (await harness.startVoters(1)) as [Agent];
+  await expect(harness.wait(agent.departure.leave(BY))).rejects.toThrow("muster leave --force");
+  await harness.write(agent, "still taken");
 
-  await bed.wait(agent.departure.leave({ ...BY, force: true }));
+  await harness.wait(agent.departure.leave({ ...BY, force: true }));
   const { state } = agent.bootstrap;
   expect(state.name === "idle" ? state.reason : state.name).toContain("gave its cluster up");
   const [backup] = agent.backups.files.values();
@@ -22,10 +22,10 @@ test("the last member dissolves its cluster only with force, leaving just a back
 });
 
 test("the cluster keeps running if the backup fails", async () => {
-  const bed = new LivingBed();
-  const [agent] = (await bed.voters(1)) as [Agent];
+  const harness = new ClusterHarness();
+  const [agent] = (await harness.startVoters(1)) as [Agent];
   agent.backups.broken = new Error("no room");
-  await expect(bed.wait(agent.departure.leave({ ...BY, force: true }))).rejects.toThrow("no room");
-  await bed.write(agent, "after");
+  await expect(harness.wait(agent.departure.leave({ ...BY, force: true }))).rejects.toThrow("no room");
+  await harness.write(agent, "after");
   expect([agent.bootstrap.state.name, zonesOf(agent)]).toEqual(["completed", ["before", "after"]]);
 });

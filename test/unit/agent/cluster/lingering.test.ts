@@ -5,13 +5,13 @@ import type { PeerAddresses } from "#agent/ports/transport.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 import { FakeMembership } from "#test/support/fake-membership.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
-import { ownedRegistry } from "./owned-registry.ts";
+import { stubRegistry } from "./owned-registry.ts";
 
 const BY = { by: "agent" } as const;
 const IDENTITY = { clusterId: "c", incarnation: 1, uid: 1, contacts: [] };
 
 async function clusterOfThree() {
-  const local = ownedRegistry();
+  const local = stubRegistry();
   const self = makeMember(1);
   await local.submit(makeCluster(self), BY);
   for (const n of [2, 3]) await local.submit({ type: "member.add", member: makeMember(n) }, BY);
@@ -25,7 +25,7 @@ async function clusterOfThree() {
       self: self.peer,
       setCluster: () => undefined,
       setMembers: (members: readonly PeerAddresses[]) => void linked.push(members.map(({ peer }) => peer)),
-      doubt: () => undefined,
+      dropIfUnresponsive: () => undefined,
     },
     membership: Object.assign(new FakeMembership(self.peer), {
       setMembers: (members: readonly { peer: string }[]) => void probed.push(members.map(({ peer }) => peer)),

@@ -1,16 +1,16 @@
 import { Departure } from "#agent/bootstrap/leaving/departure.ts";
-import { KnownSplit } from "#agent/bootstrap/leaving/known-split.ts";
-import { StrangerServer } from "#agent/bootstrap/stranger-server.ts";
+import { SplitBrainTracker } from "#agent/bootstrap/leaving/known-split.ts";
+import { NonMemberServer } from "#agent/bootstrap/stranger-server.ts";
 import { Cluster } from "#agent/cluster.ts";
-import { GuessLine } from "#agent/credentials/guess-line.ts";
+import { QueuedLoginThrottle } from "#agent/credentials/guess-line.ts";
 import { MembershipDriver } from "#agent/membership/driver.ts";
-import type { StrangerTransport } from "#agent/ports/transport.ts";
-import { Replica } from "#agent/registry/replica.ts";
+import type { JoinTransport } from "#agent/ports/transport.ts";
+import { RegistryNode } from "#agent/registry/replica.ts";
 import { RaftCore } from "#shared/consensus/core.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import { epochMs } from "#shared/lib/time.ts";
-import { recovered } from "#shared/registry/recovery.ts";
+import { recoverState } from "#shared/registry/recovery.ts";
 import { FakeBootstrap } from "#test/support/fake-bootstrap.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 import { FakeMesh, type FakeTransport } from "#test/support/fake-mesh.ts";
@@ -18,16 +18,16 @@ import { MemoryDisk, openMemoryStores } from "#test/support/memory-store.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
 import { FakeBackups, proofs, scram } from "#test/unit/agent/bootstrap/fake-host.ts";
-import { FakeStrangers } from "#test/unit/agent/bootstrap/fake-strangers.ts";
+import { FakeJoinNetwork } from "#test/unit/agent/bootstrap/fake-strangers.ts";
 
 export const BY = { by: "admin" } as const;
 const identity = (uid: number) => ({ clusterId: "c1", incarnation: 1, uid, contacts: [] });
 
 /** Runs members with real consensus and leave logic, but fake bootstrap, on a partitionable network. */
-export class LivingBed {
+export class ClusterHarness {
   readonly clock = new FakeClock();
   readonly mesh = new FakeMesh({ clock: this.clock });
-  readonly #strangers = new FakeStrangers();
+  readonly #joinNetwork = new FakeJoinNetwork();
   readonly #prng = new Prng(3);
 
   /** Creates an agent on `disk`, replacing any previous agent of that host. */
@@ -39,7 +39,7 @@ export class LivingBed {
     const stores = openMemoryStores(disk);
     const deps = { self: peer, transport, clock, log, random: () => this.#prng.next() };
     const membership = new MembershipDriver(deps, { starts: 1 });
-    const replica = new Replica({
+    const replica = new RegistryNode({
       ...deps,
       stores,
       createCore: (options, start) => new RaftCore(options, start),
@@ -47,7 +47,7 @@ export class LivingBed {
       session: 1,
     });
     const cluster = new Cluster({ registry: replica, transport, membership, clock });
-    const split = new KnownSplit({ ...deps, registry: replica, identity: () => cluster.identity });
+    const split = new SplitBrainTracker({ ...deps, registry: replica, identity: () => cluster.identity });
     const at = { startedAt: epochMs(0), endedAt: epochMs(0) };
     const bootstrap = new FakeBootstrap({ at: epochMs(0) });
     bootstrap.state = { name: "completed", action: "join_cluster", attempt: 1, ...at };
@@ -58,14 +58,14 @@ export class LivingBed {
     const backups = new FakeBackups();
     const member = { ...deps, registry: replica, identity: stores.identity, split };
     split.start();
-    new StrangerServer({
+    new NonMemberServer({
       ...member,
       scram,
       proofs,
-      guesses: new GuessLine({ clock }),
+      guesses: new QueuedLoginThrottle({ clock }),
       isMember: () => bootstrap.state.name === "completed",
       isAlive: () => true,
-      copies: { answer: () => Promise.reject(new Error("nobody asks for copies here")) },
+      copies: { handle: () => Promise.reject(new Error("nobody asks for copies here")) },
     }).start();
     const departure = new Departure({
       ...member,
@@ -103,7 +103,7 @@ export class LivingBed {
   }
 
   /** Starts `count` voters and waits until all have replicated a zone named "before". */
-  async voters(count: number): Promise<Agent[]> {
+  async startVoters(count: number): Promise<Agent[]> {
     const agents = Array.from({ length: count }, (_, i) => this.agent(i + 1));
     const [first, ...others] = agents as [Agent, ...Agent[]];
     await this.wait(first.cluster.found(identity(1)));
@@ -132,27 +132,27 @@ export class LivingBed {
     if (copy === null) throw new Error("nothing is held");
     const at = this.clock.now();
     const incarnation = copy.identity.incarnation + 1;
-    const state = recovered(copy.state, { member: makeMember(n), uid: null, at, incarnation });
+    const state = recoverState(copy.state, { member: makeMember(n), uid: null, at, incarnation });
     const recoveries = [{ incarnation: copy.identity.incarnation, index: copy.state.index, at }];
     await this.wait(
       cluster.recover({ ...copy.identity, incarnation, lineage: `of ${n}`, recoveries }, state),
     );
   }
 
-  #transportOf(node: FakeTransport): FakeTransport & StrangerTransport {
-    const strangers = this.#strangers.transportOf(node.self, []);
+  #transportOf(node: FakeTransport): FakeTransport & JoinTransport {
+    const joinTransport = this.#joinNetwork.transportOf(node.self, []);
     const { mesh } = this;
-    return Object.assign(node, strangers, {
-      openJoin: (...[target, signal]: Parameters<StrangerTransport["openJoin"]>) => {
+    return Object.assign(node, joinTransport, {
+      openJoin: (...[target, signal]: Parameters<JoinTransport["openJoin"]>) => {
         const { peer } = target;
         if (!mesh.open(node.self, peer)) return Promise.reject(new AppError("peer_unreachable", { peer }));
-        return strangers.openJoin(target, signal);
+        return joinTransport.openJoin(target, signal);
       },
     });
   }
 }
 
-export type Agent = ReturnType<LivingBed["agent"]>;
+export type Agent = ReturnType<ClusterHarness["agent"]>;
 
 export const zonesOf = ({ replica }: Agent): string[] =>
   [...replica.state.zones.values()].map(({ name }) => name);

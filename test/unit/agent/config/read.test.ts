@@ -67,7 +67,7 @@ describe("defaults", () => {
       services: [],
       instances: {
         systems: [],
-        folder: "/var/lib/muster/persist/instances",
+        directory: "/var/lib/muster/persist/instances",
         homeMb: 0,
         volumeGroup: null,
         exports: "/var/lib/muster/persist/exports",
@@ -75,7 +75,7 @@ describe("defaults", () => {
       },
       balancer: null,
       database: {
-        patienceMs: 30_000,
+        busyTimeoutMs: 30_000,
         endWithAgent: false,
         backups: {
           place: "/var/lib/muster/persist/databases",
@@ -269,8 +269,8 @@ describe("validation names the setting and its source", () => {
       { MUSTER_API_LISTEN: "" },
       /^MUSTER_API_LISTEN: needs at least one listener$/,
     ],
-  ])("%s", (_, argv, env, sentence) => {
-    expect(problems(argv, env)).toEqual([expect.stringMatching(sentence)]);
+  ])("%s", (_, argv, env, message) => {
+    expect(problems(argv, env)).toEqual([expect.stringMatching(message)]);
   });
 
   test("rejects unknown keys in the file, including nested ones", () => {
@@ -306,8 +306,8 @@ describe("validation names the setting and its source", () => {
       Buffer.from(`\uFEFF${name}`, "utf16le").swap16(),
       utf16,
     ]) {
-      const settled = JSON.parse(printed(["--config", file(bytes), "--print-config"])) as unknown;
-      expect(settled).toMatchObject({ name: "h9", backup: { interval_h: 3 } });
+      const resolved = JSON.parse(printed(["--config", file(bytes), "--print-config"])) as unknown;
+      expect(resolved).toMatchObject({ name: "h9", backup: { interval_h: 3 } });
     }
     const legacy = file(Buffer.from(text, "latin1"));
     expect(problems(["--config", legacy])).toEqual([
@@ -327,8 +327,8 @@ describe("validation names the setting and its source", () => {
       '{"log": {"level": " INFO "}, "backup": {"interval_h": "3"}, "mesh_seeds": ["a.example:1",],}',
     );
     const plain = file({ log: { level: "info" }, backup: { interval_h: 3 }, mesh_seeds: ["a.example:1"] });
-    const settled = [typed, plain].map((path) => printed(["--config", path, "--print-config"]));
-    expect(settled[0]).toBe(settled[1]);
+    const resolved = [typed, plain].map((path) => printed(["--config", path, "--print-config"]));
+    expect(resolved[0]).toBe(resolved[1]);
     expect(printed(["--config", file("\n"), "--print-config"])).toBe(
       printed(["--config", file({}), "--print-config"]),
     );
@@ -336,15 +336,15 @@ describe("validation names the setting and its source", () => {
 
   test("treats null and empty values as unset", () => {
     const path = file({ name: null, mesh_beacon: null });
-    const settled = JSON.parse(
+    const resolved = JSON.parse(
       printed(["--config", path, "--print-config"], { MUSTER_DATA_DIR: "" }),
     ) as unknown;
-    expect(settled).toMatchObject({ name: hostname(), mesh_beacon: "on", data_dir: "/var/lib/muster" });
+    expect(resolved).toMatchObject({ name: hostname(), mesh_beacon: "on", data_dir: "/var/lib/muster" });
   });
 });
 
 test("ignores `MUSTER_*` service variables injected by container platforms", () => {
-  const surroundings = {
+  const platformEnv = {
     MUSTER_PORT: "tcp://10.0.0.1:9443",
     MUSTER_SERVICE_HOST: "10.0.0.1",
     MUSTER_SERVICE_PORT: "9443",
@@ -356,7 +356,7 @@ test("ignores `MUSTER_*` service variables injected by container platforms", () 
     MUSTER_NAME: "/web/muster",
     MUSTER_ENV_PATH: "/bin",
   };
-  expect(config([], surroundings)).toEqual(config([]));
+  expect(config([], platformEnv)).toEqual(config([]));
   expect(problems([], { MUSTER_PORT: "9443" })).toHaveLength(1);
   expect(config([], { MUSTER_NAME: "h1.example." }).name).toBe("h1.example");
 });
@@ -409,19 +409,19 @@ describe("conflicting settings", () => {
       "--raft-heartbeat-ms: must be a multiple of raft.tick_ms (100)",
     ],
     ["scrypt cost", ["--password-scrypt-n", "20000"], "--password-scrypt-n: must be a power of two"],
-  ])("%s", (_, argv, sentence) => {
-    expect(problems(argv)).toEqual([sentence]);
+  ])("%s", (_, argv, message) => {
+    expect(problems(argv)).toEqual([message]);
   });
 
   test("IPv4 and IPv6 wildcards can coexist, and [::] alone covers both", () => {
-    const places = (...argv: string[]): readonly string[] => {
+    const listenAddresses = (...argv: string[]): readonly string[] => {
       const { mesh, api } = config(["--api-listen", "https://127.0.0.1:1", ...argv]);
       return [...mesh.listen, ...api.listen].map((at) => ("address" in at ? `${at.address} ${at.port}` : ""));
     };
     const both = ["0.0.0.0 7", ":: 7", "127.0.0.1 1"];
-    expect(places("--mesh-listen", "0.0.0.0:7", "--mesh-listen", "[::]:7")).toEqual(both);
-    expect(places("--mesh-listen", "[::]:7").toSorted()).toEqual(both.toSorted());
-    expect(places("--mesh-listen", "[::]:1")).toEqual([":: 1", "127.0.0.1 1"]);
+    expect(listenAddresses("--mesh-listen", "0.0.0.0:7", "--mesh-listen", "[::]:7")).toEqual(both);
+    expect(listenAddresses("--mesh-listen", "[::]:7").toSorted()).toEqual(both.toSorted());
+    expect(listenAddresses("--mesh-listen", "[::]:1")).toEqual([":: 1", "127.0.0.1 1"]);
     const { api } = config(["--api-listen", "https://[0::]:8"]);
     expect(api.listen.map((at) => ("address" in at ? at.address : ""))).toEqual(["0::", "0.0.0.0"]);
   });
@@ -434,12 +434,12 @@ describe("conflicting settings", () => {
 
 describe("an object store for backups of databases", () => {
   const at = (endpoint: string) => ["--database-backup-s3-endpoint", endpoint];
-  const place = at("https://s3.example.com");
+  const endpointFlags = at("https://s3.example.com");
   const rest = ["--database-backup-s3-bucket", "ours", "--database-backup-s3-key-file", "/srv/key"];
 
   test("is off by default and has a default region and prefix", () => {
     expect(config([]).database.backups.bucket).toBeUndefined();
-    expect(config([...place, ...rest]).database.backups.bucket).toEqual({
+    expect(config([...endpointFlags, ...rest]).database.backups.bucket).toEqual({
       endpoint: new URL("https://s3.example.com"),
       region: "us-east-1",
       bucket: "ours",
@@ -450,7 +450,7 @@ describe("an object store for backups of databases", () => {
   });
 
   test("requires a bucket, a key file and a URL without path or credentials", () => {
-    expect(problems(place)).toEqual([
+    expect(problems(endpointFlags)).toEqual([
       expect.stringMatching(/backup_s3_bucket.* is needed for backups in an object store/),
       expect.stringMatching(/backup_s3_key_file.* is needed/),
     ]);
@@ -504,8 +504,8 @@ describe("engines", () => {
     const text = JSON.stringify([TARANTOOL, REDIS]);
     expect(config([], { MUSTER_ENGINES: text }).engines).toEqual(read);
     expect(config(["--engines", text]).engines).toEqual(read);
-    const shown = printed(["--config", file({}), "--engines", text, "--print-config"]);
-    expect(readConfig(["--config", file(shown)], {})).toMatchObject({ config: { engines: read } });
+    const output = printed(["--config", file({}), "--engines", text, "--print-config"]);
+    expect(readConfig(["--config", file(output)], {})).toMatchObject({ config: { engines: read } });
   });
 
   test("accept credential files for an unmanaged Redis", () => {
@@ -669,7 +669,7 @@ describe("systems", () => {
         { ...WEB, kind: "process", user: "www-data" },
         { name: "none", kind: "fake", command: null, user: null },
       ],
-      folder: "/srv/instances",
+      directory: "/srv/instances",
       homeMb: 0,
       volumeGroup: null,
       exports: "/srv/exports",

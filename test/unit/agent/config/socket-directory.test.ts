@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 
 import { socketDirectory } from "#agent/config/socket-directory.ts";
 
-const folderOf = (dataDir: string, ...paths: string[]) =>
+const directoryOf = (dataDir: string, ...paths: string[]) =>
   socketDirectory({
     dataDir,
     api: {
@@ -15,8 +15,8 @@ const folderOf = (dataDir: string, ...paths: string[]) =>
   });
 
 test("returns the directory of a host-wide socket", () => {
-  expect(folderOf("/var/lib/muster", "/run/muster/muster.sock")).toBe("/run/muster");
-  expect(folderOf("/var/lib/muster", "/var/lib/muster-socket/s")).toBe("/var/lib/muster-socket");
+  expect(directoryOf("/var/lib/muster", "/run/muster/muster.sock")).toBe("/run/muster");
+  expect(directoryOf("/var/lib/muster", "/var/lib/muster-socket/s")).toBe("/var/lib/muster-socket");
 });
 
 test.each([
@@ -29,9 +29,9 @@ test.each([
     ["/srv/muster-dev/agent-1/muster.sock"],
   ],
 ])("returns undefined with %s", (_what, dataDir, paths) => {
-  expect(folderOf(dataDir, ...paths)).toBeUndefined();
+  expect(directoryOf(dataDir, ...paths)).toBeUndefined();
 });
 
 test("picks the first socket outside the agent's own directory", () => {
-  expect(folderOf("/data", "/data/s", "/run/a/s", "/run/b/s")).toBe("/run/a");
+  expect(directoryOf("/data", "/data/s", "/run/a/s", "/run/b/s")).toBe("/run/a");
 });

@@ -1,26 +1,26 @@
 import { describe, expect, test } from "vitest";
 
 import { X509Certificates } from "#agent/credentials/certificates.ts";
-import { issue, type Issued } from "#test/support/certificates.ts";
+import { issueTestCertificate, type IssuedCertificate } from "#test/support/certificates.ts";
 
 const certificates = new X509Certificates();
 const BINDING = ["muster join", "joiner", "sponsor"];
 
-const root = await issue({ name: "root", ca: true, from: -10, to: 10 });
-const between = await issue({ name: "between", ca: true, issuer: root, from: -5, to: 5 });
-const admin = await issue({ name: "admin@example.com", issuer: between });
+const root = await issueTestCertificate({ name: "root", ca: true, from: -10, to: 10 });
+const intermediate = await issueTestCertificate({ name: "between", ca: true, issuer: root, from: -5, to: 5 });
+const admin = await issueTestCertificate({ name: "admin@example.com", issuer: intermediate });
 
-const holderOf = (one: Issued, more: readonly Issued[] = []) =>
+const holderOf = (one: IssuedCertificate, more: readonly IssuedCertificate[] = []) =>
   certificates.holder({
     certificate: [one, ...more].map(({ certificate }) => certificate).join("some text\n"),
     key: one.key,
   });
 
 /** Verifies a certificate and its intermediates against the trusted CAs and returns its common name. */
-function shown(
-  one: Issued,
-  more: readonly Issued[] = [],
-  trusted: readonly Issued[] = [root],
+function verifyChain(
+  one: IssuedCertificate,
+  more: readonly IssuedCertificate[] = [],
+  trusted: readonly IssuedCertificate[] = [root],
   binding: readonly string[] = BINDING,
 ): Promise<string> {
   const { chain, sign } = holderOf(one, more);
@@ -32,154 +32,174 @@ const denied = (message: RegExp) =>
   expect.objectContaining({ kind: "access_denied", message: expect.stringMatching(message) });
 
 describe("accepts a chain to a trusted CA", () => {
-  test("through an intermediate", () => expect(shown(admin, [between])).resolves.toBe("admin@example.com"));
-  test("directly", () => expect(shown(admin, [], [between])).resolves.toBe("admin@example.com"));
+  test("through an intermediate", () =>
+    expect(verifyChain(admin, [intermediate])).resolves.toBe("admin@example.com"));
+  test("directly", () => expect(verifyChain(admin, [], [intermediate])).resolves.toBe("admin@example.com"));
   test("with unrelated certificates included", async () => {
-    const other = await issue({ name: "other", ca: true });
-    await expect(shown(admin, [other, between], [other, root])).resolves.toBe("admin@example.com");
+    const other = await issueTestCertificate({ name: "other", ca: true });
+    await expect(verifyChain(admin, [other, intermediate], [other, root])).resolves.toBe("admin@example.com");
   });
   test("with RSA leaf and CA keys", async () => {
-    const rsaRoot = await issue({ name: "rsa root", ca: true, keys: "rsa" });
-    const rsa = await issue({ name: "admin", issuer: rsaRoot, keys: "rsa" });
-    await expect(shown(rsa, [], [rsaRoot])).resolves.toBe("admin");
+    const rsaRoot = await issueTestCertificate({ name: "rsa root", ca: true, keys: "rsa" });
+    const rsa = await issueTestCertificate({ name: "admin", issuer: rsaRoot, keys: "rsa" });
+    await expect(verifyChain(rsa, [], [rsaRoot])).resolves.toBe("admin");
   });
   test("with `clientAuth` key usage", async () => {
-    const client = await issue({ name: "admin", issuer: root, uses: ["clientAuth"] });
-    await expect(shown(client)).resolves.toBe("admin");
+    const client = await issueTestCertificate({ name: "admin", issuer: root, uses: ["clientAuth"] });
+    await expect(verifyChain(client)).resolves.toBe("admin");
   });
 });
 
 describe("enforces CA constraints as OpenSSL does", () => {
   test("path length", async () => {
-    const last = await issue({ name: "last", ca: true, issuer: root, pathLength: 0 });
-    const below = await issue({ name: "below", ca: true, issuer: last });
-    await expect(shown(await issue({ name: "admin", issuer: last }), [last])).resolves.toBe("admin");
-    await expect(shown(await issue({ name: "admin", issuer: below }), [below, last])).rejects.toThrow(
-      denied(/pathlen/),
-    );
+    const last = await issueTestCertificate({ name: "last", ca: true, issuer: root, pathLength: 0 });
+    const below = await issueTestCertificate({ name: "below", ca: true, issuer: last });
+    await expect(
+      verifyChain(await issueTestCertificate({ name: "admin", issuer: last }), [last]),
+    ).resolves.toBe("admin");
+    await expect(
+      verifyChain(await issueTestCertificate({ name: "admin", issuer: below }), [below, last]),
+    ).rejects.toThrow(denied(/pathlen/));
   });
 
   test("name constraints", async () => {
-    const team = await issue({ name: "team", ca: true, issuer: root, permits: "O=team" });
-    const member = await issue({ name: "x", subject: "O=team, CN=admin", issuer: team });
-    await expect(shown(member, [team])).resolves.toBe("admin");
-    await expect(shown(await issue({ name: "admin", issuer: team }), [team])).rejects.toThrow(
-      denied(/name constraint/),
-    );
+    const team = await issueTestCertificate({ name: "team", ca: true, issuer: root, permits: "O=team" });
+    const member = await issueTestCertificate({ name: "x", subject: "O=team, CN=admin", issuer: team });
+    await expect(verifyChain(member, [team])).resolves.toBe("admin");
+    await expect(
+      verifyChain(await issueTestCertificate({ name: "admin", issuer: team }), [team]),
+    ).rejects.toThrow(denied(/name constraint/));
   });
 
   test("extended key usage", async () => {
-    const servers = await issue({ name: "servers", ca: true, issuer: root, uses: ["serverAuth"] });
-    await expect(shown(await issue({ name: "admin", issuer: servers }), [servers])).rejects.toThrow(
-      denied(/not meant for clients/),
-    );
+    const servers = await issueTestCertificate({
+      name: "servers",
+      ca: true,
+      issuer: root,
+      uses: ["serverAuth"],
+    });
+    await expect(
+      verifyChain(await issueTestCertificate({ name: "admin", issuer: servers }), [servers]),
+    ).rejects.toThrow(denied(/not meant for clients/));
   });
 
   test("path length of the trust anchor itself", async () => {
-    const last = await issue({ name: "last", ca: true, issuer: root, pathLength: 0 });
-    const below = await issue({ name: "below", ca: true, issuer: last });
-    await expect(shown(await issue({ name: "admin", issuer: below }), [below], [last])).rejects.toThrow(
-      denied(/pathlen/),
-    );
+    const last = await issueTestCertificate({ name: "last", ca: true, issuer: root, pathLength: 0 });
+    const below = await issueTestCertificate({ name: "below", ca: true, issuer: last });
+    await expect(
+      verifyChain(await issueTestCertificate({ name: "admin", issuer: below }), [below], [last]),
+    ).rejects.toThrow(denied(/pathlen/));
   });
 });
 
 describe("denies access for", () => {
   test.each<[string, () => Promise<string>, RegExp]>([
-    ["a chain with a gap", () => shown(admin), /no authority that the cluster trusts/],
+    ["a chain with a gap", () => verifyChain(admin), /no authority that the cluster trusts/],
     [
       "another authority of the same name",
       async () => {
-        const twin = await issue({ name: "root", ca: true });
-        return shown(await issue({ name: "admin", issuer: twin }));
+        const impostor = await issueTestCertificate({ name: "root", ca: true });
+        return verifyChain(await issueTestCertificate({ name: "admin", issuer: impostor }));
       },
       /no authority/,
     ],
-    ["a certificate that signs itself", async () => shown(await issue({ name: "admin" })), /no authority/],
+    [
+      "a certificate that signs itself",
+      async () => verifyChain(await issueTestCertificate({ name: "admin" })),
+      /no authority/,
+    ],
     [
       "an issuer that is no authority",
       async () => {
-        const user = await issue({ name: "user", issuer: root });
-        return shown(await issue({ name: "admin", issuer: user }), [user]);
+        const user = await issueTestCertificate({ name: "user", issuer: root });
+        return verifyChain(await issueTestCertificate({ name: "admin", issuer: user }), [user]);
       },
       /no authority/,
     ],
     [
       "an issuer that may sign, and yet is no authority",
       async () => {
-        const user = await issue({ name: "user", issuer: root, signs: true });
-        return shown(await issue({ name: "admin", issuer: user }), [user]);
+        const user = await issueTestCertificate({ name: "user", issuer: root, signs: true });
+        return verifyChain(await issueTestCertificate({ name: "admin", issuer: user }), [user]);
       },
       /no authority/,
     ],
     [
       "a trusted certificate that is no authority",
       async () => {
-        const user = await issue({ name: "user" });
-        return shown(await issue({ name: "admin", issuer: user }), [], [user]);
+        const user = await issueTestCertificate({ name: "user" });
+        return verifyChain(await issueTestCertificate({ name: "admin", issuer: user }), [], [user]);
       },
       /no authority/,
     ],
     [
       "a certificate that has ended",
-      async () => shown(await issue({ name: "admin", issuer: root, from: -2, to: -1 })),
+      async () => verifyChain(await issueTestCertificate({ name: "admin", issuer: root, from: -2, to: -1 })),
       /is valid from .* only/,
     ],
     [
       "a certificate that has not begun",
-      async () => shown(await issue({ name: "admin", issuer: root, from: 1, to: 2 })),
+      async () => verifyChain(await issueTestCertificate({ name: "admin", issuer: root, from: 1, to: 2 })),
       /is valid from .* only/,
     ],
     [
       "one in between that has ended",
       async () => {
-        const ended = await issue({ name: "ended", ca: true, issuer: root, from: -3, to: -2 });
-        return shown(await issue({ name: "admin", issuer: ended }), [ended]);
+        const expired = await issueTestCertificate({
+          name: "ended",
+          ca: true,
+          issuer: root,
+          from: -3,
+          to: -2,
+        });
+        return verifyChain(await issueTestCertificate({ name: "admin", issuer: expired }), [expired]);
       },
       /not valid any more/,
     ],
     [
       "an authority that has ended",
       async () => {
-        const ended = await issue({ name: "ended", ca: true, from: -3, to: -2 });
-        return shown(await issue({ name: "admin", issuer: ended }), [], [ended]);
+        const expired = await issueTestCertificate({ name: "ended", ca: true, from: -3, to: -2 });
+        return verifyChain(await issueTestCertificate({ name: "admin", issuer: expired }), [], [expired]);
       },
       /authority of the certificate is not valid any more/,
     ],
     [
       "a server's certificate",
-      async () => shown(await issue({ name: "admin", issuer: root, uses: ["serverAuth"] })),
+      async () =>
+        verifyChain(await issueTestCertificate({ name: "admin", issuer: root, uses: ["serverAuth"] })),
       /not meant for clients/,
     ],
     [
       "two common names",
-      async () => shown(await issue({ name: "x", subject: "CN=admin, CN=other", issuer: root })),
+      async () =>
+        verifyChain(await issueTestCertificate({ name: "x", subject: "CN=admin, CN=other", issuer: root })),
       /no common name, or several/,
     ],
     [
       "no common name",
-      async () => shown(await issue({ name: "x", subject: "O=admin", issuer: root })),
+      async () => verifyChain(await issueTestCertificate({ name: "x", subject: "O=admin", issuer: root })),
       /no common name, or several/,
     ],
     [
       "a signature for another conversation",
-      () => shown(admin, [between], [root], ["muster join", "joiner", "other"]),
+      () => verifyChain(admin, [intermediate], [root], ["muster join", "joiner", "other"]),
       /does not have the key/,
     ],
     [
       "a signature that is easily forged",
-      async () => shown(await issue({ name: "admin", issuer: root, digest: "SHA-1" })),
+      async () => verifyChain(await issueTestCertificate({ name: "admin", issuer: root, digest: "SHA-1" })),
       /can be forged/,
     ],
     [
       "an authority with a weak key",
       async () => {
-        const weak = await issue({ name: "weak", ca: true, keys: "rsa1024" });
-        return shown(await issue({ name: "admin", issuer: weak }), [], [weak]);
+        const weak = await issueTestCertificate({ name: "weak", ca: true, keys: "rsa1024" });
+        return verifyChain(await issueTestCertificate({ name: "admin", issuer: weak }), [], [weak]);
       },
       /no authority/,
     ],
-    ["nobody trusted", () => shown(admin, [between], []), /no authority/],
+    ["nobody trusted", () => verifyChain(admin, [intermediate], []), /no authority/],
   ])("%s", async (_what, attempt, message) => {
     await expect(Promise.resolve().then(attempt)).rejects.toThrow(denied(message));
   });
@@ -200,15 +220,15 @@ describe("denies access for", () => {
   test.each(["", "nonsense", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----"])(
     "the unparsable certificate %j",
     async (chain) => {
-      const shownAs = { chain, signature: "", binding: BINDING, trustedCa: root.certificate };
-      await expect(certificates.holderOf(shownAs)).rejects.toThrow(denied(/cannot be read/));
+      const presented = { chain, signature: "", binding: BINDING, trustedCa: root.certificate };
+      await expect(certificates.holderOf(presented)).rejects.toThrow(denied(/cannot be read/));
     },
   );
 
   test("a chain that is too long", async () => {
     const chain = admin.certificate.repeat(6);
-    const shownAs = { chain, signature: "", binding: BINDING, trustedCa: root.certificate };
-    await expect(certificates.holderOf(shownAs)).rejects.toThrow(denied(/cannot be read/));
+    const presented = { chain, signature: "", binding: BINDING, trustedCa: root.certificate };
+    await expect(certificates.holderOf(presented)).rejects.toThrow(denied(/cannot be read/));
   });
 });
 
@@ -227,13 +247,13 @@ describe("rejects invalid joiner credentials", () => {
   });
 
   test("a weak key", async () => {
-    const weak = await issue({ name: "admin", issuer: root, keys: "rsa1024" });
+    const weak = await issueTestCertificate({ name: "admin", issuer: root, keys: "rsa1024" });
     expect(() => holderOf(weak)).toThrow(unusable("credentials.client_key"));
   });
 
   test("an unparsable trusted CA", () => {
-    expect(() => certificates.demandAuthorities("nonsense")).toThrow(unusable("credentials.trusted_ca"));
-    expect(() => certificates.demandAuthorities(root.certificate)).not.toThrow();
+    expect(() => certificates.requireAuthorities("nonsense")).toThrow(unusable("credentials.trusted_ca"));
+    expect(() => certificates.requireAuthorities(root.certificate)).not.toThrow();
   });
 });
 

@@ -7,19 +7,19 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 import { GanetiUsers } from "#agent/credentials/ganeti-users.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 
-let folder: string;
+let directory: string;
 let path: string;
 let log: RecordingLog;
 let users: GanetiUsers;
 beforeEach(() => {
-  folder = mkdtempSync(join(tmpdir(), "muster-users-"));
-  path = join(folder, "users");
+  directory = mkdtempSync(join(tmpdir(), "muster-users-"));
+  path = join(directory, "users");
   log = new RecordingLog();
   users = new GanetiUsers({ log }, { path });
 });
-afterEach(() => rmSync(folder, { recursive: true }));
+afterEach(() => rmSync(directory, { recursive: true }));
 
-async function right(username: string, password: string): Promise<string | null> {
+async function permissionOf(username: string, password: string): Promise<string | null> {
   return (await users.find({ username, password }))?.may ?? null;
 }
 
@@ -47,17 +47,17 @@ test.each([
   ],
 ])("parses the documentation example %s", async (_how, save) => {
   writeFileSync(path, save(EXAMPLE));
-  expect(await right("jack", "abc123")).toBe("look");
-  expect(await right("fred", "foo555")).toBe("look");
-  expect(await right("autocreator", "xyz789")).toBe("write");
-  expect(await right("autocreator", "xyz78")).toBeNull();
-  expect(await right("nobody", "")).toBeNull();
+  expect(await permissionOf("jack", "abc123")).toBe("look");
+  expect(await permissionOf("fred", "foo555")).toBe("look");
+  expect(await permissionOf("autocreator", "xyz789")).toBe("write");
+  expect(await permissionOf("autocreator", "xyz78")).toBeNull();
+  expect(await permissionOf("nobody", "")).toBeNull();
 });
 
 test("normalizes Unicode in usernames and passwords", async () => {
   writeFileSync(path, "jürgen geheim-ä write\n".normalize("NFD"));
-  expect(await right("jürgen".normalize("NFC"), "geheim-ä".normalize("NFC"))).toBe("write");
-  expect(await right("jürgen".normalize("NFD"), "geheim-ä".normalize("NFD"))).toBe("write");
+  expect(await permissionOf("jürgen".normalize("NFC"), "geheim-ä".normalize("NFC"))).toBe("write");
+  expect(await permissionOf("jürgen".normalize("NFD"), "geheim-ä".normalize("NFD"))).toBe("write");
 });
 
 test("an HA1 hash is valid only for its user and realm", async () => {
@@ -66,26 +66,26 @@ test("an HA1 hash is valid only for its user and realm", async () => {
     path,
     "jack {ha1}54C12257EE9BE413F2F3182435514AAE read\nfred {ha1}54c12257ee9be413f2f3182435514aae\n",
   );
-  expect(await right("jack", "abc123")).toBe("ask");
-  expect(await right("jack", "54C12257EE9BE413F2F3182435514AAE")).toBeNull();
-  expect(await right("fred", "abc123")).toBeNull();
+  expect(await permissionOf("jack", "abc123")).toBe("ask");
+  expect(await permissionOf("jack", "54C12257EE9BE413F2F3182435514AAE")).toBeNull();
+  expect(await permissionOf("fred", "abc123")).toBeNull();
 });
 
 test("picks up file changes immediately and treats a missing file as empty", async () => {
-  expect(await right("jack", "one")).toBeNull();
+  expect(await permissionOf("jack", "one")).toBeNull();
   writeFileSync(path, "jack one write");
-  expect(await right("jack", "one")).toBe("write");
+  expect(await permissionOf("jack", "one")).toBe("write");
   writeFileSync(`${path}.new`, "jack two read");
   renameSync(`${path}.new`, path);
-  expect([await right("jack", "one"), await right("jack", "two")]).toEqual([null, "ask"]);
+  expect([await permissionOf("jack", "one"), await permissionOf("jack", "two")]).toEqual([null, "ask"]);
   rmSync(path);
-  expect(await right("jack", "two")).toBeNull();
+  expect(await permissionOf("jack", "two")).toBeNull();
 });
 
 test("logs invalid lines by number, without their contents", async () => {
   writeFileSync(path, "jack\nfred {sha}secret1\n\nann {HA1}secret2\neve {secret3\nbob fine\n");
-  expect(await right("bob", "fine")).toBe("look");
-  expect(await right("fred", "{sha}secret1")).toBeNull();
+  expect(await permissionOf("bob", "fine")).toBe("look");
+  expect(await permissionOf("fred", "{sha}secret1")).toBeNull();
   const text = JSON.stringify(log);
   for (const line of [1, 2, 4, 5]) expect(text).toContain(`line ${line}: `);
   expect(text).not.toMatch(/secret\d/);

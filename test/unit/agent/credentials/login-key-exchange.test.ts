@@ -56,11 +56,12 @@ async function start(peer: string): Promise<Host> {
   return { dir, files, exchange, transport };
 }
 
-const use = (id: string) => registry.submit({ type: "login_key.use", id, instead_of: null, as_of: 0 }, BY);
+const activateKey = (id: string) =>
+  registry.submit({ type: "login_key.use", id, instead_of: null, as_of: 0 }, BY);
 
 test("a new key is persisted by all reported holders and fetched by hosts that start later", async () => {
   const [one, two] = [await start("peer-1"), await start("peer-2")];
-  const { id, holders } = await one.exchange.spread(["peer-1", "peer-2", "peer-3"]);
+  const { id, holders } = await one.exchange.distribute(["peer-1", "peer-2", "peer-3"]);
   expect([...holders]).toEqual(["peer-1", "peer-2"]);
   for (const { dir } of [one, two]) {
     expect(await readdir(dir)).toEqual([`${id}.key`]);
@@ -70,55 +71,55 @@ test("a new key is persisted by all reported holders and fetched by hosts that s
     expect(again.keys.get(id)?.id).toBe(id);
   }
   // Retries distribute the same key until it is activated.
-  expect((await one.exchange.spread([])).id).toBe(id);
-  await use(id);
+  expect((await one.exchange.distribute([])).id).toBe(id);
+  await activateKey(id);
   const three = await start("peer-3");
   await vi.waitFor(() => expect(three.files.keys.has(id)).toBe(true), LONG);
-  expect((await one.exchange.spread([])).id).not.toBe(id);
+  expect((await one.exchange.distribute([])).id).not.toBe(id);
 });
 
 test("never reuses a key distributed before a member's removal, or a formerly active key", async () => {
   const one = await start("peer-1");
-  const { id } = await one.exchange.spread(["peer-1", "peer-2"]);
+  const { id } = await one.exchange.distribute(["peer-1", "peer-2"]);
   await registry.submit({ type: "member.remove", peer: "peer-2" }, BY);
-  const { id: second } = await one.exchange.spread(["peer-1"]);
+  const { id: second } = await one.exchange.distribute(["peer-1"]);
   expect(second).not.toBe(id);
-  await use(second);
+  await activateKey(second);
   await registry.submit({ type: "login_key.use", id: "of-another-leader", instead_of: second, as_of: 0 }, BY);
-  expect((await one.exchange.spread(["peer-1"])).id).not.toBe(second);
+  expect((await one.exchange.distribute(["peer-1"])).id).not.toBe(second);
 });
 
 test("handles key activation and member removal that arrive in a snapshot", async () => {
   const [one, two] = [await start("peer-1"), await start("peer-2")];
-  const { id } = await one.exchange.spread([]);
-  registry.leap({ type: "login_key.use", id, instead_of: null, as_of: 0 });
+  const { id } = await one.exchange.distribute([]);
+  registry.applyAsSnapshot({ type: "login_key.use", id, instead_of: null, as_of: 0 });
   await vi.waitFor(() => expect(two.files.keys.has(id)).toBe(true), LONG);
-  const next = await one.exchange.spread(["peer-2"]);
-  registry.leap({ type: "member.remove", peer: "peer-2" });
-  expect((await one.exchange.spread([])).id).not.toBe(next.id);
+  const next = await one.exchange.distribute(["peer-2"]);
+  registry.applyAsSnapshot({ type: "member.remove", peer: "peer-2" });
+  expect((await one.exchange.distribute([])).id).not.toBe(next.id);
 });
 
 test("serves requests from members only", async () => {
   const one = await start("peer-1");
-  const { id } = await one.exchange.spread([]);
-  const ask = (from: FakeTransport, method: string, body: object) =>
+  const { id } = await one.exchange.distribute([]);
+  const request = (from: FakeTransport, method: string, body: object) =>
     from.request("peer-1", "control", method, { ...body }, { timeoutMs: 10_000 });
-  const stranger = mesh.join("stranger");
-  await expect(ask(stranger, "login-keys.get", { id })).rejects.toMatchObject({ kind: "forbidden" });
-  const key = LoginKey.draw().secret.toString("base64url");
-  await expect(ask(stranger, "login-keys.keep", { key })).rejects.toMatchObject({ kind: "forbidden" });
+  const nonMember = mesh.join("stranger");
+  await expect(request(nonMember, "login-keys.get", { id })).rejects.toMatchObject({ kind: "forbidden" });
+  const key = LoginKey.generate().secret.toString("base64url");
+  await expect(request(nonMember, "login-keys.keep", { key })).rejects.toMatchObject({ kind: "forbidden" });
   expect(one.files.keys.size).toBe(1);
   const member = mesh.join("peer-2");
-  expect(await ask(member, "login-keys.get", { id })).toEqual({ key: expect.any(String) });
-  expect(await ask(member, "login-keys.get", { id: "unknown" })).toEqual({ key: null });
-  await expect(ask(member, "login-keys.keep", { key: "short" })).rejects.toMatchObject({
+  expect(await request(member, "login-keys.get", { id })).toEqual({ key: expect.any(String) });
+  expect(await request(member, "login-keys.get", { id: "unknown" })).toEqual({ key: null });
+  await expect(request(member, "login-keys.keep", { key: "short" })).rejects.toMatchObject({
     kind: "peer_refused",
   });
 });
 
 test("marks a key lost once all members lack it, until its file is restored", async () => {
-  const key = LoginKey.draw();
-  await use(key.id);
+  const key = LoginKey.generate();
+  await activateKey(key.id);
   const one = await start("peer-1");
   await start("peer-2");
   expect(one.exchange.isLost(key.id)).toBe(false);
@@ -129,7 +130,7 @@ test("marks a key lost once all members lack it, until its file is restored", as
   const file = join(root, "kept.key");
   await writeFile(file, Buffer.from(text, "utf16le"));
   await cp(file, join(one.dir, "kept.key"), { recursive: true });
-  one.exchange.want("another one");
+  one.exchange.requestKey("another one");
   await vi.waitFor(() => expect(one.files.keys.has(key.id)).toBe(true), LONG);
   expect(one.exchange.isLost(key.id)).toBe(false);
 });

@@ -2,49 +2,52 @@ import { expect, test } from "vitest";
 
 import { keyIdOf, LoginKey } from "#agent/credentials/login-key.ts";
 
-const PLACE = { node: "uuid-1", field: "user" } as const;
+const CONTEXT = { node: "uuid-1", field: "user" } as const;
 const key = new LoginKey(Buffer.alloc(32, 7));
 
 test.each(["user1:pass1", "", "password alone", "ä🔑:\u0000\ud800\n", `long:${"x".repeat(2000)}`])(
   "round-trips the login %j",
   (login) => {
-    const sealed = key.seal(login, PLACE);
-    expect(sealed).toMatch(/^[\w.-]+$/);
-    expect(keyIdOf(sealed)).toBe(key.id);
-    expect(key.open(sealed, PLACE)).toBe(login);
+    const ciphertext = key.encrypt(login, CONTEXT);
+    expect(ciphertext).toMatch(/^[\w.-]+$/);
+    expect(keyIdOf(ciphertext)).toBe(key.id);
+    expect(key.decrypt(ciphertext, CONTEXT)).toBe(login);
   },
 );
 
 test("encryption is deterministic per key, node, field and login", () => {
-  const sealed = key.seal("user1:pass1", PLACE);
-  expect(new LoginKey(key.secret).seal("user1:pass1", PLACE)).toBe(sealed);
+  const ciphertext = key.encrypt("user1:pass1", CONTEXT);
+  expect(new LoginKey(key.secret).encrypt("user1:pass1", CONTEXT)).toBe(ciphertext);
   const others = [
-    key.seal("user1:pass2", PLACE),
-    key.seal("user1:pass1", { ...PLACE, node: "uuid-2" }),
-    key.seal("user1:pass1", { ...PLACE, field: "replUser" }),
-    LoginKey.draw().seal("user1:pass1", PLACE),
+    key.encrypt("user1:pass2", CONTEXT),
+    key.encrypt("user1:pass1", { ...CONTEXT, node: "uuid-2" }),
+    key.encrypt("user1:pass1", { ...CONTEXT, field: "replUser" }),
+    LoginKey.generate().encrypt("user1:pass1", CONTEXT),
   ];
   const data = (text: string) => text.split(".")[2]?.slice(0, 16);
-  expect(new Set([sealed, ...others].map(data)).size).toBe(5);
+  expect(new Set([ciphertext, ...others].map(data)).size).toBe(5);
 });
 
 test("decryption fails with another key, node or field, or a modified ciphertext", () => {
-  const sealed = key.seal("user1:pass1", PLACE);
-  expect(key.open(sealed, { ...PLACE, node: "uuid-2" })).toBeNull();
-  expect(key.open(sealed, { ...PLACE, field: "replUser" })).toBeNull();
-  expect(LoginKey.draw().open(sealed, PLACE)).toBeNull();
-  const start = sealed.lastIndexOf(".") + 1;
-  for (let at = start; at < sealed.length; at += 1) {
-    const other = sealed[at] === "A" ? "Z" : "A";
-    expect(key.open(sealed.slice(0, at) + other + sealed.slice(at + 1), PLACE), `${at}`).toBeNull();
+  const ciphertext = key.encrypt("user1:pass1", CONTEXT);
+  expect(key.decrypt(ciphertext, { ...CONTEXT, node: "uuid-2" })).toBeNull();
+  expect(key.decrypt(ciphertext, { ...CONTEXT, field: "replUser" })).toBeNull();
+  expect(LoginKey.generate().decrypt(ciphertext, CONTEXT)).toBeNull();
+  const start = ciphertext.lastIndexOf(".") + 1;
+  for (let at = start; at < ciphertext.length; at += 1) {
+    const other = ciphertext[at] === "A" ? "Z" : "A";
+    expect(
+      key.decrypt(ciphertext.slice(0, at) + other + ciphertext.slice(at + 1), CONTEXT),
+      `${at}`,
+    ).toBeNull();
   }
-  for (const text of ["", "1", `2${sealed.slice(1)}`, sealed.slice(0, -30), `1.${key.id}.`]) {
-    expect(key.open(text, PLACE), text).toBeNull();
+  for (const text of ["", "1", `2${ciphertext.slice(1)}`, ciphertext.slice(0, -30), `1.${key.id}.`]) {
+    expect(key.decrypt(text, CONTEXT), text).toBeNull();
   }
 });
 
 test("the ciphertext format is stable", () => {
-  expect(key.seal("user1:pass1", PLACE)).toBe(
+  expect(key.encrypt("user1:pass1", CONTEXT)).toBe(
     "1.KE5dODBi4Lg9UQ3z.9S-PoZj-JEBr8D-Z08qvI0jF3KBGKCpq1DZyNMk30NTjVwOHq8Sn8Ik",
   );
 });

@@ -7,26 +7,26 @@ import { FakePasswords } from "#test/support/fake-passwords.ts";
 
 const scrypt = (n = 1024): ScryptPasswords => new ScryptPasswords({ kdf: new ScryptQueue() }, { n });
 /** Derives verifiers on a separate instance, so that the instance under test has nothing cached. */
-const elsewhere = scrypt();
+const otherAgent = scrypt();
 
 passwordsSuite("ScryptPasswords", scrypt);
 passwordsSuite("ScryptPasswords with another agent's verifiers", () => {
   const here = scrypt();
   return {
-    derive: (password) => elsewhere.derive(password),
+    derive: (password) => otherAgent.derive(password),
     verify: (...args) => here.verify(...args),
   };
 });
 passwordsSuite("FakePasswords", () => new FakePasswords());
 
 test("checks a verifier at the cost stored in it", async () => {
-  const dearer = await scrypt(2048).derive("correct horse");
-  expect(dearer).toMatchObject({ kdf: "scrypt", n: 2048, r: 8, p: 1 });
-  expect(await scrypt().verify("correct horse", dearer)).toBe(true);
+  const costlier = await scrypt(2048).derive("correct horse");
+  expect(costlier).toMatchObject({ kdf: "scrypt", n: 2048, r: 8, p: 1 });
+  expect(await scrypt().verify("correct horse", costlier)).toBe(true);
 });
 
 describe("a recently derived password", () => {
-  async function made() {
+  async function derivePassword() {
     const kdf = new ScryptQueue();
     const here = new ScryptPasswords({ kdf }, { n: 1024 });
     const verifier = await here.derive("caf\u00e9 au lait");
@@ -34,7 +34,7 @@ describe("a recently derived password", () => {
   }
 
   test("is not rehashed for the first login, in either Unicode normal form", async () => {
-    const { here, verifier, hashes } = await made();
+    const { here, verifier, hashes } = await derivePassword();
     expect(await here.verify("cafe\u0301 au lait", verifier)).toBe(true);
     expect(hashes).not.toHaveBeenCalled();
     expect(await here.verify("caf\u00e9 au lait", verifier)).toBe(true);
@@ -42,28 +42,28 @@ describe("a recently derived password", () => {
   });
 
   test("another password is hashed, and refused", async () => {
-    const { here, verifier, hashes } = await made();
+    const { here, verifier, hashes } = await derivePassword();
     expect(await here.verify("cafe au lait", verifier)).toBe(false);
     expect(hashes).toHaveBeenCalledTimes(1);
   });
 
   test("the same password of another user, or at another cost, is hashed", async () => {
-    const { here, verifier, hashes } = await made();
-    const dearer = new ScryptPasswords({ kdf: new ScryptQueue() }, { n: 2048 });
-    expect(await here.verify("caf\u00e9 au lait", await elsewhere.derive("something else"))).toBe(false);
+    const { here, verifier, hashes } = await derivePassword();
+    const costlier = new ScryptPasswords({ kdf: new ScryptQueue() }, { n: 2048 });
+    expect(await here.verify("caf\u00e9 au lait", await otherAgent.derive("something else"))).toBe(false);
     expect(await here.verify("caf\u00e9 au lait", { ...verifier, n: 2048 })).toBe(false);
-    expect(await here.verify("caf\u00e9 au lait", await dearer.derive("caf\u00e9 au lait"))).toBe(true);
+    expect(await here.verify("caf\u00e9 au lait", await costlier.derive("caf\u00e9 au lait"))).toBe(true);
     expect(hashes).toHaveBeenCalledTimes(3);
   });
 
   test("is rejected if the stored key has changed", async () => {
-    const { here, verifier } = await made();
-    const { stored_key } = await elsewhere.derive("another one");
+    const { here, verifier } = await derivePassword();
+    const { stored_key } = await otherAgent.derive("another one");
     expect(await here.verify("caf\u00e9 au lait", { ...verifier, stored_key })).toBe(false);
   });
 
   test("is evicted from the cache by newer ones", async () => {
-    const { here, verifier, hashes } = await made();
+    const { here, verifier, hashes } = await derivePassword();
     for (let i = 0; i < 8; i += 1) await here.derive(`another ${i}`);
     hashes.mockClear();
     expect(await here.verify("caf\u00e9 au lait", verifier)).toBe(true);

@@ -5,7 +5,7 @@ import { describe, expect, test, vi } from "vitest";
 import { ScryptQueue } from "#agent/credentials/kdf.ts";
 import { clientKeyOf, hmac, serverKeyOf, storedKeyOf } from "#agent/credentials/keys.ts";
 import { ScryptPasswords } from "#agent/credentials/passwords.ts";
-import { provableN, ScramSha256 } from "#agent/credentials/scram.ts";
+import { clampScryptN, ScramSha256 } from "#agent/credentials/scram.ts";
 import type { ScramChallenge } from "#agent/ports/credentials.ts";
 import { isKind } from "#shared/errors/app-error.ts";
 
@@ -104,8 +104,8 @@ test("rejects a replayed proof", async () => {
 
 test("the client rejects a server that lacks the verifier", async () => {
   const client = scram.client({ username: "admin", password: "correct horse" });
-  const liar = await passwords.derive("a guess");
-  const { challenge } = scram.server(client.first, liar, liar);
+  const impostorVerifier = await passwords.derive("a guess");
+  const { challenge } = scram.server(client.first, impostorVerifier, impostorVerifier);
   const { proof, confirmedBy } = await client.prove(challenge, BINDING);
   // An impostor server can return any signature, such as one from a guessed password or the client's own proof.
   const own = await scram.client({ username: "admin", password: "a guess" }).prove(challenge, BINDING);
@@ -160,24 +160,24 @@ test.each([
 ])("the client rejects the challenge cost: %s", async (_what, cost) => {
   const strict = new ScramSha256({ kdf });
   const client = strict.client({ username: "admin", password: "correct horse" });
-  const asked = client.prove({ nonce: "n", salt: verifier.salt, ...cost }, BINDING);
-  await expect(asked).rejects.toSatisfy((error) => isKind(error, "access_denied"));
+  const proving = client.prove({ nonce: "n", salt: verifier.salt, ...cost }, BINDING);
+  await expect(proving).rejects.toSatisfy((error) => isKind(error, "access_denied"));
 });
 
 test("clamps any configured cost to one that default clients accept", async () => {
   /** Skips the expensive key derivation. */
-  const free = { derive: async () => Buffer.alloc(32) } as unknown as ScryptQueue;
-  const client = new ScramSha256({ kdf: free }).client({ username: "admin", password: "correct horse" });
+  const stubKdf = { derive: async () => Buffer.alloc(32) } as unknown as ScryptQueue;
+  const client = new ScramSha256({ kdf: stubKdf }).client({ username: "admin", password: "correct horse" });
   const prove = (n: number) => client.prove({ nonce: "n", salt: verifier.salt, n, r: 8, p: 1 }, BINDING);
-  for (let n = 1024; n <= 1_048_576; n *= 2) await prove(provableN(n));
+  for (let n = 1024; n <= 1_048_576; n *= 2) await prove(clampScryptN(n));
   for (const n of [8192, 524_288]) await expect(prove(n)).rejects.toThrow("unfit cost");
-  expect([16_384, 32_768, 262_144].map(provableN)).toEqual([16_384, 32_768, 262_144]);
+  expect([16_384, 32_768, 262_144].map(clampScryptN)).toEqual([16_384, 32_768, 262_144]);
 });
 
 test("a default client accepts a default verifier", async () => {
-  const made = await new ScryptPasswords({ kdf }).derive("correct horse");
+  const defaultVerifier = await new ScryptPasswords({ kdf }).derive("correct horse");
   const client = new ScramSha256({ kdf }).client({ username: "admin", password: "correct horse" });
-  const server = scram.server(client.first, made, made);
+  const server = scram.server(client.first, defaultVerifier, defaultVerifier);
   const { proof } = await client.prove(server.challenge, BINDING);
   expect(server.check(proof, BINDING)).not.toBeNull();
 });

@@ -1,7 +1,7 @@
 import { beforeEach, describe, expect, test } from "vitest";
 
 import { LoginKey } from "#agent/credentials/login-key.ts";
-import { SealedLogins } from "#agent/credentials/sealed-logins.ts";
+import { LoginEncryption } from "#agent/credentials/sealed-logins.ts";
 import type { SubmitOptions } from "#agent/ports/registry.ts";
 import type { CommandOf } from "#shared/registry/commands.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
@@ -15,16 +15,16 @@ let clock: FakeClock;
 let registry: LocalRegistry;
 let keys: Map<string, LoginKey>;
 let added: () => void;
-let wanted: string[];
-let logins: SealedLogins;
-const key = LoginKey.draw();
+let requestedKeys: string[];
+let logins: LoginEncryption;
+const key = LoginKey.generate();
 
 beforeEach(async () => {
   clock = new FakeClock();
   registry = new LocalRegistry({ clock });
   keys = new Map([[key.id, key]]);
-  wanted = [];
-  logins = new SealedLogins({
+  requestedKeys = [];
+  logins = new LoginEncryption({
     registry,
     files: {
       keys,
@@ -33,15 +33,15 @@ beforeEach(async () => {
         return new DisposableStack();
       },
     },
-    exchange: { isLost: (id) => id === "lost", want: (id) => wanted.push(id) },
+    exchange: { isLost: (id) => id === "lost", requestKey: (id) => requestedKeys.push(id) },
     clock,
   });
   await registry.submit(makeCluster(makeMember(1, { software_version: "0.2.0" })), BY);
   await registry.submit({ type: "zone.create", name: "zone" }, BY);
 });
 
-const raise = () => registry.submit({ type: "level.raise", to: 2 }, BY);
-const use = (one = key, instead_of: string | null = null) =>
+const raiseLevel = () => registry.submit({ type: "level.raise", to: 2 }, BY);
+const activateKey = (one = key, instead_of: string | null = null) =>
   registry.submit({ type: "login_key.use", id: one.id, instead_of, as_of: 0 }, BY);
 const REGISTER: CommandOf<"node.register"> = {
   type: "node.register",
@@ -59,8 +59,8 @@ const node = () => {
 
 describe("a command with logins", () => {
   test("is stored encrypted and decrypts to the original", async () => {
-    await raise();
-    await use();
+    await raiseLevel();
+    await activateKey();
     await logins.submit(REGISTER, BY);
     expect(JSON.stringify(registry.state.nodes.get("uuid-1"))).not.toContain("secret");
     expect(logins.open(node())).toMatchObject({ user: LOGINS.user, replUser: LOGINS.repl_user });
@@ -69,17 +69,17 @@ describe("a command with logins", () => {
 
   test("is encrypted inside a transaction", async () => {
     registry.state.level = 4;
-    await use();
+    await activateKey();
     await logins.submit({ type: "replicaset.transact", commands: [REGISTER] }, BY);
     expect(JSON.stringify(node())).not.toContain("secret");
   });
 
   test("waits for the cluster's first key", async () => {
     const submitted = logins.submit(REGISTER, BY);
-    await raise();
+    await raiseLevel();
     await clock.advance(1000);
     expect(registry.state.nodes.size).toBe(0);
-    await use();
+    await activateKey();
     await submitted;
     expect(node().user).toHaveProperty("sealed");
   });
@@ -87,7 +87,7 @@ describe("a command with logins", () => {
   test("proceeds when the key is activated by a snapshot", async () => {
     const submitted = logins.submit(REGISTER, BY);
     await clock.advance(1000);
-    registry.leap(
+    registry.applyAsSnapshot(
       { type: "level.raise", to: 2 },
       { type: "login_key.use", id: key.id, instead_of: null, as_of: 0 },
     );
@@ -96,8 +96,8 @@ describe("a command with logins", () => {
   });
 
   test("waits for a key to be fetched from other members", async () => {
-    await raise();
-    await use();
+    await raiseLevel();
+    await activateKey();
     keys.clear();
     const submitted = logins.submit(REGISTER, BY);
     await clock.advance(1000);
@@ -108,7 +108,7 @@ describe("a command with logins", () => {
   });
 
   test("is rejected and not stored if no key arrives in time", async () => {
-    await raise();
+    await raiseLevel();
     const submitted = expect(logins.submit(REGISTER, BY)).rejects.toMatchObject({
       kind: "logins_unavailable",
     });
@@ -129,14 +129,14 @@ test("an idempotent retry returns the original result across encryption key chan
   const once = { ...BY, key: "k" };
   const first = await logins.submit(REGISTER, once);
   await registry.submit({ type: "member.update", peer: "peer-2", software_version: "0.2.0" }, BY);
-  await raise();
-  await use();
+  await raiseLevel();
+  await activateKey();
   expect(await logins.submit(REGISTER, once)).toEqual(first);
   const change = { type: "node.update", uuid: "uuid-1", user: "shop:other" } as const;
   const second = await logins.submit(change, { ...BY, key: "other" });
-  const newer = LoginKey.draw();
+  const newer = LoginKey.generate();
   keys.set(newer.id, newer);
-  await use(newer, key.id);
+  await activateKey(newer, key.id);
   expect(await logins.submit(change, { ...BY, key: "other" })).toEqual(second);
   const another = logins.submit({ ...change, user: "shop:third" }, { ...BY, key: "other" });
   await expect(another).rejects.toMatchObject({ kind: "idempotency_key_reused" });
@@ -145,15 +145,15 @@ test("an idempotent retry returns the original result across encryption key chan
 
 describe("an encrypted login", () => {
   beforeEach(async () => {
-    await raise();
-    await use();
+    await raiseLevel();
+    await activateKey();
     await logins.submit(REGISTER, BY);
   });
 
   test("with a missing key is reported and becomes readable once the key is fetched", () => {
     keys.clear();
     expect(() => logins.open(node())).toThrow(/asks the other members/);
-    expect(wanted).toEqual([key.id]);
+    expect(requestedKeys).toEqual([key.id]);
     expect(logins.status()).toMatchObject({ unreadable: ["tnt1.public.i:tnt1"] });
     keys.set(key.id, key);
     expect(logins.open(node()).user).toBe(LOGINS.user);
@@ -172,9 +172,9 @@ describe("an encrypted login", () => {
 });
 
 test("a login encrypted in advance decrypts only for its target node", async () => {
-  await raise();
-  await use();
-  const user = await logins.seal("default:secret", "db");
+  await raiseLevel();
+  await activateKey();
+  const user = await logins.encrypt("default:secret", "db");
   expect(JSON.stringify(user)).not.toContain("secret");
   const on = (uuid: string) => () =>
     logins.open({ uuid, user, zoneId: 1, uri: "", cfg: {}, hostname: "", name: "" }).user;

@@ -7,7 +7,7 @@ const tokens = new RandomTokenSecrets();
 const BINDING = ["muster join", "joiner", "sponsor", "cluster", "hello", "challenge"];
 
 test("a secret has 256 random bits, and the stored keys yield neither it nor a proof", () => {
-  const [one, two] = [tokens.draw(), tokens.draw()];
+  const [one, two] = [tokens.generate(), tokens.generate()];
   expect(Buffer.from(one.secret, "base64url")).toHaveLength(32);
   expect(one.secret).not.toBe(two.secret);
   expect(one.id).not.toBe(two.id);
@@ -18,12 +18,12 @@ test("a secret has 256 random bits, and the stored keys yield neither it nor a p
 });
 
 test("token ids never start with a dash", () => {
-  const ids = Array.from({ length: 2000 }, () => tokens.draw().id);
+  const ids = Array.from({ length: 2000 }, () => tokens.generate().id);
   expect(ids.filter((id) => !/^\w[\w-]{11}$/.test(id))).toEqual([]);
 });
 
 test("the secret authenticates both sides", () => {
-  const { secret, keys } = tokens.draw();
+  const { secret, keys } = tokens.generate();
   const { proof, confirmedBy } = tokens.prove(secret, BINDING);
   const signature = tokens.check(keys, proof, BINDING);
   expect(confirmedBy(signature ?? "")).toBe(true);
@@ -32,8 +32,8 @@ test("the secret authenticates both sides", () => {
 });
 
 test("rejects a wrong secret, an unknown token and malformed proofs", () => {
-  const { keys } = tokens.draw();
-  const { proof } = tokens.prove(tokens.draw().secret, BINDING);
+  const { keys } = tokens.generate();
+  const { proof } = tokens.prove(tokens.generate().secret, BINDING);
   expect(tokens.check(keys, proof, BINDING)).toBeNull();
   expect(tokens.check(null, proof, BINDING)).toBeNull();
   for (const nonsense of ["", "AAAA", "A".repeat(44), "not base64 at all"]) {
@@ -43,7 +43,7 @@ test("rejects a wrong secret, an unknown token and malformed proofs", () => {
 });
 
 test.each(BINDING.map((_, i) => i))("changing binding item %i invalidates the proof", (at) => {
-  const { secret, keys } = tokens.draw();
+  const { secret, keys } = tokens.generate();
   const other = BINDING.with(at, "other");
   const { proof, confirmedBy } = tokens.prove(secret, BINDING);
   expect(tokens.check(keys, proof, other)).toBeNull();

@@ -5,8 +5,8 @@ import { join } from "node:path";
 
 import { afterEach, beforeEach, expect, test } from "vitest";
 
-import { backupPathFaults } from "#agent/cli/backup-path.ts";
-import { FolderStore } from "#agent/databases/backups/folder-store.ts";
+import { checkBackupPath } from "#agent/cli/backup-path.ts";
+import { DirectoryStore } from "#agent/databases/backups/folder-store.ts";
 import { BackupDirectory } from "#agent/files/backup-directory.ts";
 
 let [root, dataDir, share, path] = ["", "", "", ""];
@@ -25,40 +25,40 @@ test("a share in fstab has to be mounted, also behind a link", async () => {
   await symlink(share, join(root, "link"));
   const directory = new BackupDirectory({ path: join(root, "link", "backups"), dataDir, fstab });
   await writeFile(fstab, `/dev/a / ext4 defaults\n#${line}nas:/other ${root}/the nfs defaults\n`);
-  expect(await directory.fault()).toBeNull();
+  expect(await directory.checkWritable()).toBeNull();
   await writeFile(fstab, line);
-  expect(await directory.fault()).toContain(`${share} is not mounted`);
+  expect(await directory.checkWritable()).toContain(`${share} is not mounted`);
   expect(await readdir(share)).toEqual([]);
 });
 
 test("a share that was mounted before has to be mounted, until its record is deleted", async ({ skip }) => {
   if (spawnSync("mount", ["-t", "tmpfs", "tmpfs", share]).status !== 0) skip();
-  const use = () => new FolderStore({ folder: path, dataDir }).lacksFor(1);
+  const use = () => new DirectoryStore({ directory: path, dataDir }).missingBytesFor(1);
   await use()
     .then(use)
     .finally(() => spawnSync("umount", [share]));
   await expect(use()).rejects.toThrow(`${share} is not mounted`);
   expect(await readdir(share)).toEqual([]);
-  const [advice = ""] = await backupPathFaults(path, dataDir);
+  const [advice = ""] = await checkBackupPath(path, dataDir);
   await rm(/delete (\S+)/.exec(advice)?.[1] ?? "");
   await use();
 });
 
 test("a file in place of the directory is reported", async () => {
   await writeFile(path, "");
-  expect(await new BackupDirectory({ path, dataDir }).fault()).toContain("ENOTDIR");
-  expect(await backupPathFaults(path, dataDir)).toEqual([expect.stringContaining("ENOTDIR")]);
+  expect(await new BackupDirectory({ path, dataDir }).checkWritable()).toContain("ENOTDIR");
+  expect(await checkBackupPath(path, dataDir)).toEqual([expect.stringContaining("ENOTDIR")]);
 });
 
 test.runIf(process.getuid?.() === 0)(
   "root checks the directory with the permissions of the agent's user",
   async () => {
-    const nobody = 65_534;
+    const unprivilegedId = 65_534;
     for (const directory of [root, share]) await chmod(directory, 0o755);
-    await chown(dataDir, nobody, nobody);
-    expect(await backupPathFaults(path, dataDir)).toEqual([expect.stringContaining("EACCES")]);
-    await chown(share, nobody, nobody);
-    expect(await backupPathFaults(path, dataDir)).toEqual([]);
+    await chown(dataDir, unprivilegedId, unprivilegedId);
+    expect(await checkBackupPath(path, dataDir)).toEqual([expect.stringContaining("EACCES")]);
+    await chown(share, unprivilegedId, unprivilegedId);
+    expect(await checkBackupPath(path, dataDir)).toEqual([]);
     expect(await readdir(share)).toEqual([]);
   },
 );
@@ -68,6 +68,6 @@ test("a sweep deletes only its own unfinished backups", async () => {
     await mkdir(join(share, name));
     await utimes(join(share, name), 1, 1);
   }
-  await new FolderStore({ folder: share, dataDir }).sweep((id) => id === "ours");
+  await new DirectoryStore({ directory: share, dataDir }).sweep((id) => id === "ours");
   expect(await readdir(share)).toEqual(["ours", "theirs.unfinished"]);
 });

@@ -5,20 +5,20 @@ import type { Wire } from "#agent/ports/transport.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 
 test("distinguishes a host without backups from one that is unreachable or fails to list them", async () => {
-  const answers = new Map<string, Wire>([
+  const responses = new Map<string, Wire>([
     ["empty", { backups: [] }],
     ["strange", { backups: 7 }],
   ]);
   const request = async (peer: string): Promise<Wire> =>
-    answers.get(peer) ?? Promise.reject(new AppError("peer_unreachable", { peer }));
+    responses.get(peer) ?? Promise.reject(new AppError("peer_unreachable", { peer }));
   const backups = new MeshDatabaseBackups({
     transport: { self: "own", request, onRequest: () => undefined },
   });
   using _ = backups.serve({
     list: () => Promise.reject(new Error("EIO")),
     source: backups.sourceAt("empty"),
-    told: () => new Map(),
-    tellsOthers: () => true,
+    statuses: () => new Map(),
+    listsForPeers: () => true,
   });
   const { silent } = await backups.survey(["own", "empty", "strange", "gone"]);
   expect(silent.toSorted()).toEqual(["gone", "own", "strange"]);

@@ -2,8 +2,8 @@ import { setImmediate } from "node:timers/promises";
 
 import { expect, test } from "vitest";
 
-import { anywhere } from "#test/support/locate.ts";
-import { BackupKeeper } from "#agent/databases/backups/keeper.ts";
+import { permissiveLocator } from "#test/support/locate.ts";
+import { BackupScheduler } from "#agent/databases/backups/keeper.ts";
 import type { BackupStore } from "#agent/databases/backups/store.ts";
 import type { EngineReport, EngineStatus } from "#shared/model/engines.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
@@ -13,9 +13,9 @@ import { SET, withReplicaSet } from "#test/support/replica-set.ts";
 
 test("shutdown does not wait for a hung backup store", async () => {
   const clock = new FakeClock();
-  const asked = Promise.withResolvers<void>();
+  const listCalled = Promise.withResolvers<void>();
   const list = () => {
-    asked.resolve();
+    listCalled.resolve();
     return new Promise<never>(() => {});
   };
   const deps = {
@@ -30,17 +30,17 @@ test("shutdown does not wait for a hung backup store", async () => {
     uuid: "a",
     name: "a",
     kind: "redis",
-    locate: anywhere,
+    locate: permissiveLocator,
     managed: true,
     agentDir: "/srv",
     workDir: "/srv",
     engine: {} as never,
   } as const;
-  const keeper = new BackupKeeper(deps, [source], { intervalMs: 1000, keepMs: 1 });
-  keeper.start();
-  await asked.promise;
+  const scheduler = new BackupScheduler(deps, [source], { intervalMs: 1000, keepMs: 1 });
+  scheduler.start();
+  await listCalled.promise;
   let isOver = false;
-  void keeper[Symbol.asyncDispose]().then(() => (isOver = true));
+  void scheduler[Symbol.asyncDispose]().then(() => (isOver = true));
   await clock.advance(1000);
   expect(isOver).toBe(true);
 });
@@ -59,10 +59,10 @@ test("a backup on a replica waits for the primary's position at request time", a
   } as const;
   expect((await registry.submit(grant, { by: "test" })).result.ok).toBe(true);
   const at = (changes: number) => ({ position: `{"1":${changes}}` }) as EngineReport;
-  let has = 4;
+  let replicaChanges = 4;
   const engine = {
-    report: async () => at(has),
-    dump: () => Promise.reject(new Error(`written with ${has} changes`)),
+    report: async () => at(replicaChanges),
+    dump: () => Promise.reject(new Error(`written with ${replicaChanges} changes`)),
   } as never;
   const statusOf = async () => ({ report: at(5) }) as EngineStatus;
   const store = { place: "/mnt", list: async () => [] } as unknown as BackupStore;
@@ -71,25 +71,25 @@ test("a backup on a replica waits for the primary's position at request time", a
     uuid: "b",
     name: "b",
     kind: "tarantool",
-    locate: anywhere,
+    locate: permissiveLocator,
     managed: true,
     agentDir: "/",
     workDir: "/",
     engine,
   } as const;
-  await using keeper = new BackupKeeper(deps, [source], { intervalMs: 0, keepMs: 1 });
+  await using scheduler = new BackupScheduler(deps, [source], { intervalMs: 0, keepMs: 1 });
   /** Runs a backup and returns its error. Yields between ticks because fake time does not wait for disk I/O. */
-  const told = async (looks: (n: number) => void = () => {}): Promise<string> => {
-    const over: string[] = [];
-    void keeper.take("b", null, new AbortController().signal).catch((error) => over.push(String(error)));
-    for (let n = 0; over.length === 0; n += 1) {
-      looks(n);
+  const backupError = async (onTick: (n: number) => void = () => {}): Promise<string> => {
+    const errors: string[] = [];
+    void scheduler.take("b", null, new AbortController().signal).catch((error) => errors.push(String(error)));
+    for (let n = 0; errors.length === 0; n += 1) {
+      onTick(n);
       await clock.advance(1000);
       await setImmediate();
     }
-    return over[0] ?? "";
+    return errors[0] ?? "";
   };
-  expect(await told((n) => (has = n < 5 ? 4 : 6))).toContain("written with 6 changes");
-  has = 4;
-  expect(await told()).toContain("does not get the data of its master");
+  expect(await backupError((n) => (replicaChanges = n < 5 ? 4 : 6))).toContain("written with 6 changes");
+  replicaChanges = 4;
+  expect(await backupError()).toContain("does not get the data of its master");
 });

@@ -4,14 +4,14 @@ import { join } from "node:path";
 
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 
-import { BackupKeeper } from "#agent/databases/backups/keeper.ts";
-import { withFiles, type BackupStore } from "#agent/databases/backups/store.ts";
+import { BackupScheduler } from "#agent/databases/backups/keeper.ts";
+import { completeManifest, type BackupStore } from "#agent/databases/backups/store.ts";
 import { DRIVERS } from "#agent/databases/engines/kinds.ts";
 import { newBackupId } from "#shared/databases/backup-ids.ts";
 import type { DatabaseBackup } from "#shared/model/database-backups.ts";
 import type { EngineReport, EngineStatus } from "#shared/model/engines.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
-import { anywhere } from "#test/support/locate.ts";
+import { permissiveLocator } from "#test/support/locate.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 import { SET, withReplicaSet } from "#test/support/replica-set.ts";
 
@@ -28,7 +28,7 @@ async function setUp({ intervalMs = DAY, nodes = ["a"], capacity = Infinity } = 
   onTestFinished(() => rm(directory, { recursive: true }));
   await writeFile(join(directory, "1.snap"), "x");
   // Verifying a dump needs the engine's binary.
-  const verify = vi.spyOn(DRIVERS.tarantool, "open").mockResolvedValue();
+  const verify = vi.spyOn(DRIVERS.tarantool, "verifyDump").mockResolvedValue();
   onTestFinished(() => verify.mockRestore());
   const registry = withReplicaSet(nodes);
   registry.must({ type: "master.grant", replicaset: SET, term: 0, node: "a", position: null, version: 1 });
@@ -36,25 +36,25 @@ async function setUp({ intervalMs = DAY, nodes = ["a"], capacity = Infinity } = 
 
   const stored = new Map<string, DatabaseBackup>();
   const store: BackupStore = {
-    place: "memory",
+    location: "memory",
     list: async () => [...stored.values()],
-    save: async ({ about }) => {
-      const backup = withFiles(about, [{ name: "1.snap", bytes: 1, sha256: "" }]);
+    save: async ({ manifest }) => {
+      const backup = completeManifest(manifest, [{ name: "1.snap", bytes: 1, sha256: "" }]);
       stored.set(backup.id, backup);
       return backup;
     },
     remove: async (id) => void stored.delete(id),
     // Each backup takes one byte.
-    lacksFor: async (bytes) => Math.max(0, stored.size + bytes - capacity),
+    missingBytesFor: async (bytes) => Math.max(0, stored.size + bytes - capacity),
     sweep: async () => {},
-    piece: () => expect.unreachable(),
+    readChunk: () => expect.unreachable(),
   };
-  const dump = { folder: directory, files: ["1.snap"], position: "{}", version: "2.11.0", memoryBytes: 1 };
+  const dump = { directory, files: ["1.snap"], position: "{}", version: "2.11.0", memoryBytes: 1 };
   const source = {
     uuid: "a",
     name: "a",
     kind: "tarantool",
-    locate: anywhere,
+    locate: permissiveLocator,
     managed: true,
     agentDir: directory,
     workDir: directory,
@@ -64,7 +64,7 @@ async function setUp({ intervalMs = DAY, nodes = ["a"], capacity = Infinity } = 
   const remote: { ownMs: number | null } = { ownMs: null };
   const statusOf = async () => ({ report: REPORT, error: null, backup: remote }) as EngineStatus;
   const deps = { registry, self: "peer-1", clock, log: new RecordingLog(), store, statusOf };
-  const scheduler = new BackupKeeper(deps, [source], { intervalMs, keepMs: 7 * DAY });
+  const scheduler = new BackupScheduler(deps, [source], { intervalMs, keepMs: 7 * DAY });
   onTestFinished(() => scheduler[Symbol.asyncDispose]());
 
   const storedTimes = () => [...stored.values()].map(({ at }) => at - START);

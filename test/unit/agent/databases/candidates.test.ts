@@ -1,12 +1,12 @@
 import { describe, expect, test } from "vitest";
 
-import { HeirWatch } from "#agent/databases/heir-watch.ts";
-import { handOver } from "#agent/databases/switching.ts";
-import { nextStep, RELIEVED_AFTER_MS } from "#shared/databases/masters.ts";
-import { appliedSeats } from "#shared/databases/seats.ts";
+import { InSyncMonitor } from "#agent/databases/heir-watch.ts";
+import { switchOver } from "#agent/databases/switching.ts";
+import { nextStep, DRAIN_AFTER_MS } from "#shared/databases/masters.ts";
+import { appliedSetMembers } from "#shared/databases/seats.ts";
 import type { SetView } from "#shared/databases/set-view.ts";
 import type { EngineReport } from "#shared/model/engines.ts";
-import type { Master } from "#shared/registry/records/master.ts";
+import type { Primary } from "#shared/registry/records/master.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 import { LocalRegistry } from "#test/support/local-registry.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
@@ -54,16 +54,16 @@ function clusterWith({ report = {}, priority = 100, zone = 1, isDrained }: Repli
   const clock = new FakeClock();
   const registry = new LocalRegistry({ clock });
   registry.replace(log.state);
-  const master: Master = { ...(log.state.masters.get(SET) as Master), begun: true };
+  const master: Primary = { ...(log.state.masters.get(SET) as Primary), begun: true };
   const view: SetView = {
-    ...appliedSeats(log.state, SET),
+    ...appliedSetMembers(log.state, SET),
     replicaset: SET,
     version: 2,
     master,
-    freeMs: 60_000,
+    vacantMs: 60_000,
     idleMs: 0,
-    lastsMs: RELIEVED_AFTER_MS,
-    isLapsed: false,
+    recordAgeMs: DRAIN_AFTER_MS,
+    isLeaseExpired: false,
     isUp: () => true,
     isDown: () => false,
     isPending: () => false,
@@ -73,7 +73,9 @@ function clusterWith({ report = {}, priority = 100, zone = 1, isDrained }: Repli
   };
   const drained = {
     ...view,
-    seats: view.seats.map((seat) => (seat.node === "a" ? { ...seat, inService: false } : seat)),
+    setMembers: view.setMembers.map((setMember) =>
+      setMember.node === "a" ? { ...setMember, inService: false } : setMember,
+    ),
   };
   const agent = {
     clock,
@@ -97,21 +99,21 @@ describe.each(ROWS)("candidate selection with a replica that %s", (_, replica, c
   });
 
   test("when a configuration version names it as primary", () => {
-    const step = nextStep({ ...clusterWith(replica).view, version: 3, wish: "b" });
+    const step = nextStep({ ...clusterWith(replica).view, version: 3, configuredPrimary: "b" });
     expect(step?.type === "master.release").toBe(followsVersion);
   });
 
   test("when the primary's agent stops", async () => {
     const { agent } = clusterWith(replica);
-    const deps = { ...agent, engine: agent, self: "peer-1", log: new RecordingLog(), refuses: () => {} };
-    await using watch = new HeirWatch(deps, { uuid: "a" });
-    expect(await watch.next()).toBe(chosen);
+    const deps = { ...agent, engine: agent, self: "peer-1", log: new RecordingLog(), onWriteError: () => {} };
+    await using monitor = new InSyncMonitor(deps, { uuid: "a" });
+    expect(await monitor.bestCandidate()).toBe(chosen);
   });
 
   test("in a switchover", async () => {
     const { agent } = clusterWith(replica);
     const over = new AbortController();
-    const done = handOver({ replicaset: SET, node: "a", to: ["b", "c"] }, over.signal, {
+    const done = switchOver({ replicaset: SET, node: "a", to: ["b", "c"] }, over.signal, {
       ...agent,
       neighbours: agent,
     });

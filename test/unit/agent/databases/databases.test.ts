@@ -4,11 +4,11 @@ import { join } from "node:path";
 
 import { expect, test } from "vitest";
 
-import { MeshConsents } from "#agent/databases/consents.ts";
+import { FailsafeLeaseRpc } from "#agent/databases/consents.ts";
 import { MeshEngineReports } from "#agent/databases/reports.ts";
 import { Databases } from "#agent/databases/databases.ts";
 import type { Command } from "#shared/registry/commands.ts";
-import { LeaseOffice } from "#agent/supervision/lease.ts";
+import { LeaseManager } from "#agent/supervision/lease.ts";
 import { uptimeMs } from "#agent/supervision/uptime.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 import { FakeMesh } from "#test/support/fake-mesh.ts";
@@ -30,10 +30,13 @@ test("rejects two databases with the same uuid on one host and names both", asyn
   });
   const clock = new FakeClock();
   const transport = new FakeMesh({ clock }).join("peer-1");
-  const asks = { reports: new MeshEngineReports({ transport }), consents: new MeshConsents({ transport }) };
+  const meshClients = {
+    reports: new MeshEngineReports({ transport }),
+    failsafeLeases: new FailsafeLeaseRpc({ transport }),
+  };
   const registry = new LocalRegistry();
-  const office = new LeaseOffice({ registry, uptimeMs });
-  const deps = { registry, office, self: "peer-1", ...asks, clock, log: new RecordingLog() };
+  const leaseManager = new LeaseManager({ registry, uptimeMs });
+  const deps = { registry, leaseManager, self: "peer-1", ...meshClients, clock, log: new RecordingLog() };
   await expect(Databases.open(deps, { dataDir, engines })).rejects.toThrow(
     /^engines: tnt1 and tnt2 have the same uuid: .*empty the copy/,
   );
@@ -66,9 +69,12 @@ test.each(["a change", "a snapshot"])(
     const registry = new LocalRegistry();
     registry.replace(withReplicaSet(["a", "b", "c"]).state);
     const transport = new FakeMesh({ clock }).join("peer-9");
-    const asks = { reports: new MeshEngineReports({ transport }), consents: new MeshConsents({ transport }) };
-    const office = new LeaseOffice({ registry, uptimeMs });
-    const deps = { registry, office, self: "peer-9", ...asks, clock, log: new RecordingLog() };
+    const meshClients = {
+      reports: new MeshEngineReports({ transport }),
+      failsafeLeases: new FailsafeLeaseRpc({ transport }),
+    };
+    const leaseManager = new LeaseManager({ registry, uptimeMs });
+    const deps = { registry, leaseManager, self: "peer-9", ...meshClients, clock, log: new RecordingLog() };
     await using databases = await Databases.open(deps, { dataDir, engines });
     const [cache, queue] = databases.declared;
     await databases.start();
@@ -78,7 +84,7 @@ test.each(["a change", "a snapshot"])(
     expect(databases.declared).toEqual([cache, queue]);
     const known = { uuid: "from-before", name: "cache", engine: "tarantool" } as const;
     const update: Command = { type: "member.update", peer: "peer-9", engines: [known] };
-    if (how === "a snapshot") registry.leap(update);
+    if (how === "a snapshot") registry.applyAsSnapshot(update);
     else await registry.submit(update, { by: "agent" });
     expect(databases.declared).toEqual([known, queue]);
     await inherited;

@@ -19,9 +19,11 @@ function fencing(managed: boolean) {
     command: null,
     managed,
   };
-  const over = vi.fn<() => void>();
-  const done = fence({ clock, supervisor: { kill } as unknown as Supervisor }, setting, LEASE_MS).then(over);
-  return { clock, kill, over, done };
+  const onFenced = vi.fn<() => void>();
+  const done = fence({ clock, supervisor: { kill } as unknown as Supervisor }, setting, LEASE_MS).then(
+    onFenced,
+  );
+  return { clock, kill, over: onFenced, done };
 }
 
 test("fences a managed database by killing it", async () => {
@@ -31,10 +33,10 @@ test("fences a managed database by killing it", async () => {
 });
 
 test("fences an unmanaged database by waiting for its lease to expire", async () => {
-  const { clock, kill, over } = fencing(false);
+  const { clock, kill, over: onFenced } = fencing(false);
   await clock.advance(LEASE_MS - 1);
-  expect(over).not.toHaveBeenCalled();
+  expect(onFenced).not.toHaveBeenCalled();
   await clock.advance(1);
-  expect(over).toHaveBeenCalledOnce();
+  expect(onFenced).toHaveBeenCalledOnce();
   expect(kill).not.toHaveBeenCalled();
 });

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import { HangWatch } from "#agent/databases/hang-watch.ts";
+import { HangMonitor } from "#agent/databases/hang-watch.ts";
 import type { EngineReport } from "#shared/model/engines.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
@@ -8,25 +8,25 @@ import { RecordingLog } from "#test/support/recording-log.ts";
 test("detects a restart from decreased uptime and reports divergence once", async () => {
   const clock = new FakeClock();
   const uptimesS = [100, 101, 0.5, 1.5];
-  let looks = 0;
+  let polls = 0;
   const restarts: number[] = [];
   const findings: number[] = [];
-  await using watch = new HangWatch(
+  await using monitor = new HangMonitor(
     {
       clock,
       log: new RecordingLog(),
       engine: {
         report: async () =>
-          ({ uptimeS: uptimesS[looks++] ?? 2, ...(looks > 1 && { diverged: true }) }) as EngineReport,
+          ({ uptimeS: uptimesS[polls++] ?? 2, ...(polls > 1 && { diverged: true }) }) as EngineReport,
       },
       supervisor: { activityOf: async () => null, kill: async () => {} },
-      restarted: () => void restarts.push(looks),
-      diverged: () => void findings.push(looks),
+      restarted: () => void restarts.push(polls),
+      diverged: () => void findings.push(polls),
     },
     { workDir: "/nowhere" },
   );
-  watch.start();
-  await expect.poll(() => clock.advance(1000).then(() => looks)).toBeGreaterThan(uptimesS.length);
+  monitor.start();
+  await expect.poll(() => clock.advance(1000).then(() => polls)).toBeGreaterThan(uptimesS.length);
   expect(restarts).toEqual([3]);
   expect(findings).toEqual([2]);
 });

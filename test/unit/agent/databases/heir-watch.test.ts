@@ -1,8 +1,8 @@
 import { afterEach, beforeEach, expect, test } from "vitest";
 
-import { HeirWatch } from "#agent/databases/heir-watch.ts";
+import { InSyncMonitor } from "#agent/databases/heir-watch.ts";
 import type { EngineReport } from "#shared/model/engines.ts";
-import { beginningOf, BEHIND_MS_MAX } from "#shared/databases/heirs.ts";
+import { startPositionToRecord, BEHIND_MS_MAX } from "#shared/databases/heirs.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 import { LocalRegistry } from "#test/support/local-registry.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
@@ -10,17 +10,17 @@ import { SET, withReplicaSet } from "#test/support/replica-set.ts";
 
 // The monitor runs on peer-1, which hosts primary `a`; `b` and `c` are replicas.
 
-type Has = Readonly<{ changes: number; refuses?: string }>;
+type NodeState = Readonly<{ changes: number; refuses?: string }>;
 
 let clock: FakeClock;
 let registry: LocalRegistry;
-let watch: HeirWatch;
+let monitor: InSyncMonitor;
 /** State of each database; one without an entry is unresponsive. */
-let has: Record<string, Has>;
+let nodeStates: Record<string, NodeState>;
 let refused: string | null;
 
 function reportOf(node: string): EngineReport | null {
-  const { changes, ...more } = has[node] ?? {};
+  const { changes, ...more } = nodeStates[node] ?? {};
   if (changes === undefined) return null;
   return { position: `{"1":${changes}}`, takesWrites: node === "a", ...more } as EngineReport;
 }
@@ -29,8 +29,8 @@ async function start(level: number): Promise<void> {
   clock = new FakeClock();
   registry = new LocalRegistry({ clock });
   registry.replace(withReplicaSet(["a", "b", "c"], { level }).state);
-  has = { a: { changes: 5 }, b: { changes: 5 }, c: { changes: 5 } };
-  watch = new HeirWatch(
+  nodeStates = { a: { changes: 5 }, b: { changes: 5 }, c: { changes: 5 } };
+  monitor = new InSyncMonitor(
     {
       registry,
       self: "peer-1",
@@ -38,56 +38,56 @@ async function start(level: number): Promise<void> {
       log: new RecordingLog(),
       engine: { report: async () => reportOf("a") as EngineReport },
       reportOf: async (node) => reportOf(node),
-      refuses: (reason) => {
+      onWriteError: (reason) => {
         refused = reason;
       },
     },
     { uuid: "a" },
   );
-  watch.start();
+  monitor.start();
   const { result } = await registry.submit(
     { type: "master.grant", replicaset: SET, term: 0, node: "a", position: null, version: 1 },
     { by: "test" },
   );
   expect(result).toMatchObject({ ok: true });
-  watch.wake();
+  monitor.wake();
   await clock.advance(0);
 }
 const synced = () => registry.state.masters.get(SET)?.synced;
 
 beforeEach(() => start(3));
-afterEach(() => watch[Symbol.asyncDispose]());
+afterEach(() => monitor[Symbol.asyncDispose]());
 
 test("records the in-sync replicas in the registry", () => {
   expect(synced()).toEqual(["b", "c"]);
 });
 
 test("drops a persistently lagging replica until it catches up", async () => {
-  has = { a: { changes: 9 }, b: { changes: 9 }, c: { changes: 5 } };
+  nodeStates = { a: { changes: 9 }, b: { changes: 9 }, c: { changes: 5 } };
   await clock.advance(BEHIND_MS_MAX - 1000);
   expect(synced()).toEqual(["b", "c"]);
   await clock.advance(3000);
   expect(synced()).toEqual(["b"]);
-  has = { a: { changes: 9 }, b: { changes: 9 }, c: { changes: 9 } };
+  nodeStates = { a: { changes: 9 }, b: { changes: 9 }, c: { changes: 9 } };
   await clock.advance(2000);
   expect(synced()).toEqual(["b", "c"]);
 });
 
 test("drops an unresponsive replica", async () => {
-  has = { a: { changes: 5 }, c: { changes: 5 } };
+  nodeStates = { a: { changes: 5 }, c: { changes: 5 } };
   await clock.advance(BEHIND_MS_MAX + 3000);
   expect(synced()).toEqual(["c"]);
 });
 
 test("records a Redis start position once per replication id", () => {
-  const told = (position: string, known?: string) =>
-    beginningOf("redis", { position } as EngineReport, known);
-  expect([told("h:0"), told("h:5"), told("h:9", "h:5"), told("i:9", "h:5")]).toEqual([
-    undefined,
-    "h:5",
-    undefined,
-    "i:9",
-  ]);
+  const startToRecord = (position: string, known?: string) =>
+    startPositionToRecord("redis", { position } as EngineReport, known);
+  expect([
+    startToRecord("h:0"),
+    startToRecord("h:5"),
+    startToRecord("h:9", "h:5"),
+    startToRecord("i:9", "h:5"),
+  ]).toEqual([undefined, "h:5", undefined, "i:9"]);
 });
 
 test("nothing is written while nothing changes", async () => {
@@ -97,33 +97,33 @@ test("nothing is written while nothing changes", async () => {
 });
 
 test("picks a candidate that is caught up and can accept writes", async () => {
-  expect(await watch.next()).toBe("b");
-  has = { a: { changes: 5 }, b: { changes: 5, refuses: "its disk is full" }, c: { changes: 5 } };
-  expect(await watch.next()).toBe("c");
-  has = { a: { changes: 6 }, b: { changes: 5 }, c: { changes: 5 } };
-  expect(await watch.next()).toBeNull();
+  expect(await monitor.bestCandidate()).toBe("b");
+  nodeStates = { a: { changes: 5 }, b: { changes: 5, refuses: "its disk is full" }, c: { changes: 5 } };
+  expect(await monitor.bestCandidate()).toBe("c");
+  nodeStates = { a: { changes: 6 }, b: { changes: 5 }, c: { changes: 5 } };
+  expect(await monitor.bestCandidate()).toBeNull();
   // With a timeout, a lagging replica gets time to catch up.
-  const awaited = watch.next(1000);
+  const awaited = monitor.bestCandidate(1000);
   await clock.advance(200);
-  has = { a: { changes: 7 }, b: { changes: 5 }, c: { changes: 6 } };
+  nodeStates = { a: { changes: 7 }, b: { changes: 5 }, c: { changes: 6 } };
   await clock.advance(100);
   expect(await awaited).toBe("c");
-  const nobody = watch.next(1000);
+  const timedOut = monitor.bestCandidate(1000);
   await clock.advance(1100);
-  expect(await nobody).toBeNull();
+  expect(await timedOut).toBeNull();
 });
 
 test("reports when the primary rejects writes", async () => {
   expect(refused).toBeNull();
-  has = { a: { changes: 5, refuses: "its disk is full" } };
+  nodeStates = { a: { changes: 5, refuses: "its disk is full" } };
   await clock.advance(3000);
   expect(refused).toBe("its disk is full");
 });
 
 test("at rules level 2, records nothing but still picks a candidate", async () => {
-  await watch[Symbol.asyncDispose]();
+  await monitor[Symbol.asyncDispose]();
   await start(2);
   await clock.advance(10_000);
   expect(synced()).toBeUndefined();
-  expect(await watch.next()).toBe("b");
+  expect(await monitor.bestCandidate()).toBe("b");
 });

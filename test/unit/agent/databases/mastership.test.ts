@@ -1,9 +1,9 @@
 import { afterEach, beforeEach, expect, test } from "vitest";
 
-import { LeaseOffice } from "#agent/supervision/lease.ts";
-import { MastershipKeeper } from "#agent/databases/mastership.ts";
-import type { DatabaseMemory, Memory } from "#agent/databases/memory.ts";
-import { ENGINE_AWAY_MS, ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
+import { LeaseManager } from "#agent/supervision/lease.ts";
+import { PrimaryRoleReconciler } from "#agent/databases/mastership.ts";
+import type { LocalStateStore, LocalState } from "#agent/databases/memory.ts";
+import { ENGINE_RESTART_GRACE_MS, ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
 import type { Command } from "#shared/registry/commands.ts";
 import { assignmentOf } from "#shared/databases/assignment.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
@@ -12,8 +12,8 @@ import { LocalRegistry } from "#test/support/local-registry.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 import { SET, withReplicaSet } from "#test/support/replica-set.ts";
 
-class FakeMemory implements DatabaseMemory {
-  known: Memory = {
+class FakeLocalState implements LocalStateStore {
+  current: LocalState = {
     version: 1,
     uuid: "a",
     follows: { replicaset: SET, master: "a" },
@@ -22,63 +22,63 @@ class FakeMemory implements DatabaseMemory {
     consented: null,
   };
 
-  async change(changes: Partial<Memory>): Promise<void> {
-    this.known = { ...this.known, ...changes };
+  async change(changes: Partial<LocalState>): Promise<void> {
+    this.current = { ...this.current, ...changes };
   }
 }
 
 let clock: FakeClock;
 let registry: LocalRegistry;
 let instance: FakeInstance;
-let memory: FakeMemory;
-let keeper: MastershipKeeper;
+let localState: FakeLocalState;
+let reconciler: PrimaryRoleReconciler;
 let self: string;
 let fenced: number;
 let hasEnded: boolean;
 /** Replica that can be promoted, if any. */
-let heir: string | null;
+let candidate: string | null;
 /** Whether the stopping agent is about to restart. */
-let returns: boolean;
-let works: boolean;
+let isRestarting: boolean;
+let isProcessActive: boolean;
 let isBound: boolean;
-const PATIENCE_MS = 30_000;
+const BUSY_TIMEOUT_MS = 30_000;
 /** Hook that lets a test change the registry during a lease renewal. */
-let news: (() => Promise<void>) | null;
+let beforeRenew: (() => Promise<void>) | null;
 
 /** Starts an agent for node `a`. Any previous agent must have stopped. */
 function startAgent(): void {
   const uptimeMs = () => clock.monotonicMs();
-  const office = new LeaseOffice({ registry, uptimeMs });
-  keeper = new MastershipKeeper({
+  const leaseManager = new LeaseManager({ registry, uptimeMs });
+  reconciler = new PrimaryRoleReconciler({
     registry,
     self,
     clock,
     log: new RecordingLog(),
     uptimeMs,
-    office,
+    leaseManager,
     leases: {
       renew: async (_serving, leaseMs) => {
-        await news?.();
-        return office.renew(leaseMs);
+        await beforeRenew?.();
+        return leaseManager.renew(leaseMs);
       },
     },
     engine: new FakeEngine(instance),
-    memory,
-    guard: () => {},
+    localState,
+    startWatchdog: () => {},
     hasEnded: async () => hasEnded,
-    isBound: () => isBound,
-    heir: async () => heir,
-    returns: async () => returns,
-    works: async () => works,
-    patienceMs: PATIENCE_MS,
+    hasGrantedFailsafeLease: () => isBound,
+    findCandidate: async () => candidate,
+    willRestart: async () => isRestarting,
+    isActive: async () => isProcessActive,
+    busyTimeoutMs: BUSY_TIMEOUT_MS,
     fence: async () => {
       fenced += 1;
       instance.stop();
     },
     onPromoted: () => {},
   });
-  registry.onChange(() => keeper.wake());
-  keeper.start();
+  registry.onChange(() => reconciler.wake());
+  reconciler.start();
 }
 
 beforeEach(async () => {
@@ -87,23 +87,23 @@ beforeEach(async () => {
   registry.replace(withReplicaSet(["a", "b"]).state);
   instance = new FakeEngines(() => clock.monotonicMs()).start();
   const engine = new FakeEngine(instance);
-  const wanted = assignmentOf(registry.state, "a")?.following("a");
-  if (wanted) await engine.configure(wanted);
-  await engine.seal();
-  memory = new FakeMemory();
+  const desired = assignmentOf(registry.state, "a")?.desiredState("a");
+  if (desired) await engine.configure(desired);
+  await engine.fenceWrites();
+  localState = new FakeLocalState();
   self = "peer-1";
   fenced = 0;
   hasEnded = false;
-  heir = null;
-  returns = false;
-  works = false;
+  candidate = null;
+  isRestarting = false;
+  isProcessActive = false;
   isBound = false;
-  news = null;
+  beforeRenew = null;
   startAgent();
   await clock.advance(0);
 });
 afterEach(async () => {
-  const ended = keeper[Symbol.asyncDispose]();
+  const ended = reconciler[Symbol.asyncDispose]();
   await clock.advance(1000);
   await ended;
 });
@@ -112,7 +112,7 @@ async function submit(command: Command): Promise<void> {
   const { result } = await registry.submit(command, { by: "test" });
   expect(result).toMatchObject({ ok: true });
 }
-const of = { replicaset: SET, version: 1 };
+const setVersion = { replicaset: SET, version: 1 };
 const grant = async (node: string, position: string | null = null) => {
   const term = registry.state.masters.get(SET)?.term ?? 0;
   await submit({ type: "master.grant", replicaset: SET, term, node, position, version: 1 });
@@ -123,14 +123,14 @@ const release = async (next: string | null) => {
   await submit({ type: "master.release", replicaset: SET, term, next, version: 1 });
 };
 /** Makes `a` the primary after `b` steps down at `position`. */
-const succeed = async (position: string) => {
+const takeOverAt = async (position: string) => {
   await grant("b");
   await release("a");
   const term = registry.state.masters.get(SET)?.term ?? 0;
   await submit({ type: "master.released", replicaset: SET, term, position });
   await clock.advance(0);
 };
-const master = () => registry.state.masters.get(SET);
+const primary = () => registry.state.masters.get(SET);
 
 test("accepts writes only as primary and while a quorum renews its lease", async () => {
   await clock.advance(5000);
@@ -144,22 +144,22 @@ test("accepts writes only as primary and while a quorum renews its lease", async
   registry.quorum = true;
   await clock.advance(500);
   expect(instance.takesWrites).toBe(true);
-  expect(master()).toMatchObject({ node: "a" });
+  expect(primary()).toMatchObject({ node: "a" });
 });
 
 test("does not extend the lease if the primary changed during renewal", async () => {
   await grant("a");
   await clock.advance(500);
   const before = instance.lease;
-  news = async () => {
-    news = null;
+  beforeRenew = async () => {
+    beforeRenew = null;
     const state = withReplicaSet(["a", "b"]).state;
     const free = { former: "a", next: null, released: false, position: null };
-    state.masters.set(SET, { ...of, ...free, term: 99, node: "b", host: "peer-2" });
+    state.masters.set(SET, { ...setVersion, ...free, term: 99, node: "b", host: "peer-2" });
     registry.replace(state);
   };
   await clock.advance(1500);
-  expect(news).toBeNull();
+  expect(beforeRenew).toBeNull();
   expect(instance.lease).toEqual(before);
 });
 
@@ -175,32 +175,32 @@ test("on release, becomes read-only and reports its position before the next pri
   await clock.advance(500);
   instance.write("k", "v");
   await release("b");
-  expect(master()).toMatchObject({ node: null, next: "b" });
+  expect(primary()).toMatchObject({ node: null, next: "b" });
   await clock.advance(100);
   expect(instance.takesWrites).toBe(false);
-  expect(master()).toMatchObject({ node: "b", former: "a", position: "1" });
+  expect(primary()).toMatchObject({ node: "b", former: "a", position: "1" });
 });
 
 test("steps down with the same target position if it cannot catch up", async () => {
-  await succeed("3");
+  await takeOverAt("3");
   await clock.advance(2000);
   expect(instance.takesWrites).toBe(false);
-  expect(master()).toMatchObject({ node: "a" });
+  expect(primary()).toMatchObject({ node: "a" });
   await clock.advance(10_000);
   expect(instance.takesWrites).toBe(false);
-  expect(master()).toMatchObject({ node: null, released: true, position: "3" });
+  expect(primary()).toMatchObject({ node: null, released: true, position: "3" });
 });
 
 test("passes on the target position if released before catching up", async () => {
-  await succeed("3");
+  await takeOverAt("3");
   await clock.advance(1000);
   await release("b");
   await clock.advance(100);
-  expect(master()).toMatchObject({ node: "b", position: "3" });
+  expect(primary()).toMatchObject({ node: "b", position: "3" });
 });
 
 test("accepts writes once caught up", async () => {
-  await succeed("3");
+  await takeOverAt("3");
   await clock.advance(1000);
   instance.writes = 3;
   await clock.advance(500);
@@ -210,18 +210,18 @@ test("accepts writes once caught up", async () => {
 test("a restarted primary steps down, even if its agent also restarted", async () => {
   await grant("a");
   await clock.advance(500);
-  await keeper[Symbol.asyncDispose]();
+  await reconciler[Symbol.asyncDispose]();
   instance.restart();
   startAgent();
   await clock.advance(100);
-  expect(master()).toMatchObject({ node: null, released: true, position: null });
+  expect(primary()).toMatchObject({ node: null, released: true, position: null });
   expect(instance.takesWrites).toBe(false);
 });
 
 test("a restarted agent continues the lease without interrupting writes", async () => {
   await grant("a");
   await clock.advance(450);
-  await keeper[Symbol.asyncDispose]();
+  await reconciler[Symbol.asyncDispose]();
   await clock.advance(1900);
   expect(instance.takesWrites).toBe(true);
   startAgent();
@@ -236,10 +236,10 @@ test("an unresponsive primary is fenced before it is released", async () => {
   await clock.advance(500);
   instance.stop();
   await clock.advance(800);
-  expect(master()).toMatchObject({ node: "a" });
+  expect(primary()).toMatchObject({ node: "a" });
   await clock.advance(1500);
   expect(fenced).toBe(1);
-  expect(master()).toMatchObject({ node: null, released: true, position: null });
+  expect(primary()).toMatchObject({ node: null, released: true, position: null });
 });
 
 test("a primary whose process exited steps down immediately", async () => {
@@ -247,10 +247,10 @@ test("a primary whose process exited steps down immediately", async () => {
   await clock.advance(500);
   instance.stop();
   hasEnded = true;
-  keeper.wake();
+  reconciler.wake();
   await clock.advance(0);
   expect(fenced).toBe(0);
-  expect(master()).toMatchObject({ node: null, released: true, position: null });
+  expect(primary()).toMatchObject({ node: null, released: true, position: null });
 });
 
 test("a primary without replicas is promoted again after a restart", async () => {
@@ -269,54 +269,54 @@ test("a primary without replicas is promoted again after a restart", async () =>
 });
 
 test("a set's first primary never steps down unprompted, and releasing it early leaves `begun` unset", async () => {
-  memory.known = { ...memory.known, follows: null };
+  localState.current = { ...localState.current, follows: null };
   await grant("a");
   await clock.advance(60_000);
-  expect(master()).toMatchObject({ node: "a" });
+  expect(primary()).toMatchObject({ node: "a" });
   await release("b");
   await clock.advance(100);
-  expect(master()).not.toHaveProperty("begun");
+  expect(primary()).not.toHaveProperty("begun");
 });
 
 test("sets `begun` before the first write; a primary that then loses its local state steps down", async () => {
   await grant("a");
   await clock.advance(500);
   expect(instance.takesWrites).toBe(true);
-  expect(master()).toMatchObject({ node: "a", begun: true });
-  await keeper[Symbol.asyncDispose]();
-  memory = new FakeMemory();
+  expect(primary()).toMatchObject({ node: "a", begun: true });
+  await reconciler[Symbol.asyncDispose]();
+  localState = new FakeLocalState();
   instance.restart();
   startAgent();
   await clock.advance(500);
-  expect(master()).toMatchObject({ node: null, released: true, position: null, begun: true });
+  expect(primary()).toMatchObject({ node: null, released: true, position: null, begun: true });
 });
 
 test("a stopping agent leaves an extended lease that stays recorded until it expires", async () => {
   await grant("a");
   await clock.advance(500);
-  await keeper[Symbol.asyncDispose]();
-  expect(master()).toMatchObject({ leaseMs: ENGINE_AWAY_MS });
-  await clock.advance(ENGINE_AWAY_MS - 500);
+  await reconciler[Symbol.asyncDispose]();
+  expect(primary()).toMatchObject({ leaseMs: ENGINE_RESTART_GRACE_MS });
+  await clock.advance(ENGINE_RESTART_GRACE_MS - 500);
   expect(instance.takesWrites).toBe(true);
   startAgent();
-  await clock.advance(ENGINE_AWAY_MS - 1000);
-  expect(master()).toMatchObject({ leaseMs: ENGINE_AWAY_MS });
+  await clock.advance(ENGINE_RESTART_GRACE_MS - 1000);
+  expect(primary()).toMatchObject({ leaseMs: ENGINE_RESTART_GRACE_MS });
   await clock.advance(2000);
-  expect(master()).not.toHaveProperty("leaseMs");
+  expect(primary()).not.toHaveProperty("leaseMs");
   expect(instance.takesWrites).toBe(true);
 });
 
 test("a clone of the primary on another host neither accepts writes nor releases the role", async () => {
-  await keeper[Symbol.asyncDispose]();
+  await reconciler[Symbol.asyncDispose]();
   self = "peer-2";
-  memory.known = { ...memory.known, promoted: { replicaset: SET, term: 1 } };
+  localState.current = { ...localState.current, promoted: { replicaset: SET, term: 1 } };
   startAgent();
   await grant("a");
   await clock.advance(30_000);
   expect(instance.takesWrites).toBe(false);
   await release("b");
   await clock.advance(5000);
-  expect(master()).toMatchObject({ node: null, former: "a", released: false });
+  expect(primary()).toMatchObject({ node: null, former: "a", released: false });
 });
 
 test("a stopping agent first switches over without data loss", async () => {
@@ -325,19 +325,19 @@ test("a stopping agent first switches over without data loss", async () => {
   instance.write("k", "v");
   // The newest configuration version also names `a` as primary.
   await submit({ type: "config.apply" });
-  heir = "b";
-  await keeper[Symbol.asyncDispose]();
+  candidate = "b";
+  await reconciler[Symbol.asyncDispose]();
   expect(instance.takesWrites).toBe(false);
-  expect(master()).toMatchObject({ node: "b", former: "a", position: "1" });
-  expect(master()?.version, "what names it is no reason to come back").toBe(2);
+  expect(primary()).toMatchObject({ node: "b", former: "a", position: "1" });
+  expect(primary()?.version, "what names it is no reason to come back").toBe(2);
 });
 
 test("a restarting agent does not switch over", async () => {
   await grant("a");
   await clock.advance(500);
-  [heir, returns] = ["b", true];
-  await keeper[Symbol.asyncDispose]();
-  expect(master()).toMatchObject({ node: "a", leaseMs: ENGINE_AWAY_MS });
+  [candidate, isRestarting] = ["b", true];
+  await reconciler[Symbol.asyncDispose]();
+  expect(primary()).toMatchObject({ node: "a", leaseMs: ENGINE_RESTART_GRACE_MS });
   expect(instance.takesWrites).toBe(true);
 });
 
@@ -345,36 +345,36 @@ test("a busy primary keeps its role until the busy timeout", async () => {
   await grant("a");
   await clock.advance(500);
   instance.stop();
-  works = true;
-  await clock.advance(PATIENCE_MS - 1000);
-  expect(master()).toMatchObject({ node: "a" });
-  expect(keeper.isBusy).toBe(true);
-  expect(keeper.error).toMatch(/^it has not answered for \d+ s, but it works$/);
+  isProcessActive = true;
+  await clock.advance(BUSY_TIMEOUT_MS - 1000);
+  expect(primary()).toMatchObject({ node: "a" });
+  expect(reconciler.isBusy).toBe(true);
+  expect(reconciler.error).toMatch(/^it has not answered for \d+ s, but it works$/);
   await clock.advance(2500);
   expect(fenced).toBe(1);
-  expect(master()).toMatchObject({ node: null, released: true });
-  expect(keeper.isBusy).toBe(false);
+  expect(primary()).toMatchObject({ node: null, released: true });
+  expect(reconciler.isBusy).toBe(false);
 });
 
 test("a primary that rejects writes switches over once there is a candidate", async () => {
   await grant("a");
   await clock.advance(500);
-  keeper.refuses("its disk is full");
+  reconciler.setWriteError("its disk is full");
   await clock.advance(10_000);
-  expect(master()).toMatchObject({ node: "a" });
-  expect(keeper.error).toBe("it refuses writes: its disk is full");
-  heir = "b";
+  expect(primary()).toMatchObject({ node: "a" });
+  expect(reconciler.error).toBe("it refuses writes: its disk is full");
+  candidate = "b";
   await clock.advance(4000);
-  expect(master()).toMatchObject({ node: "b", former: "a" });
+  expect(primary()).toMatchObject({ node: "b", former: "a" });
 });
 
 test("a primary that briefly rejected writes keeps its role", async () => {
   await grant("a");
-  heir = "b";
-  keeper.refuses("its disk is full");
+  candidate = "b";
+  reconciler.setWriteError("its disk is full");
   await clock.advance(1000);
-  keeper.refuses(null);
+  reconciler.setWriteError(null);
   await clock.advance(10_000);
-  expect(master()).toMatchObject({ node: "a" });
-  expect(keeper.error).toBeNull();
+  expect(primary()).toMatchObject({ node: "a" });
+  expect(reconciler.error).toBeNull();
 });

@@ -4,37 +4,37 @@ import { join } from "node:path";
 
 import { expect, test } from "vitest";
 
-import { OrderedDatabases } from "#agent/databases/ordered.ts";
+import { ProvisionedDatabases } from "#agent/databases/ordered.ts";
 import { freePorts } from "#test/support/free-port.ts";
 
 test("persists all concurrently added databases", async () => {
   const dataDir = await mkdtemp(join(tmpdir(), "muster-ordered-"));
   await using _ = { [Symbol.asyncDispose]: () => rm(dataDir, { recursive: true }) };
   const names = ["a", "b", "c", "d"];
-  const ordered = new OrderedDatabases(dataDir);
+  const ordered = new ProvisionedDatabases(dataDir);
   const port = await freePorts("127.0.0.1", names.length);
-  const wanted = names.map((name, i) => {
+  const desired = names.map((name, i) => {
     return { uuid: crypto.randomUUID(), name, engine: "redis", port: port + i } as const;
   });
-  await Promise.all(wanted.map((one) => ordered.add(one, "127.0.0.1")));
-  const known = async () =>
-    (await new OrderedDatabases(dataDir).settings()).map(({ name }) => name).toSorted();
-  expect(await known()).toEqual(names);
+  await Promise.all(desired.map((one) => ordered.add(one, "127.0.0.1")));
+  const persistedNames = async () =>
+    (await new ProvisionedDatabases(dataDir).settings()).map(({ name }) => name).toSorted();
+  expect(await persistedNames()).toEqual(names);
 
-  await Promise.all(wanted.slice(1).map(({ uuid }) => ordered.remove(uuid, { keeps: false })));
-  expect(await known()).toEqual(["a"]);
+  await Promise.all(desired.slice(1).map(({ uuid }) => ordered.remove(uuid, { keeps: false })));
+  expect(await persistedNames()).toEqual(["a"]);
 
   // Adding a database on a used port waits until the previous one is removed.
   const next = ordered.add({ uuid: crypto.randomUUID(), name: "e", engine: "redis", port }, "127.0.0.1");
-  await ordered.remove(wanted[0]?.uuid ?? "", { keeps: false });
+  await ordered.remove(desired[0]?.uuid ?? "", { keeps: false });
   expect((await next).name).toBe("e");
-  expect(await known()).toEqual(["e"]);
+  expect(await persistedNames()).toEqual(["e"]);
 });
 
 test("retained data does not overwrite data retained earlier", async () => {
   const dataDir = await mkdtemp(join(tmpdir(), "muster-ordered-"));
   await using _ = { [Symbol.asyncDispose]: () => rm(dataDir, { recursive: true }) };
-  const ordered = new OrderedDatabases(dataDir);
+  const ordered = new ProvisionedDatabases(dataDir);
   const port = await freePorts("127.0.0.1", 1);
   for (const uuid of ["a", "b", "c"]) {
     await ordered.add({ uuid, name: "shop", engine: "redis", port }, "127.0.0.1");
@@ -51,7 +51,7 @@ test("retained data does not overwrite data retained earlier", async () => {
 test("a database named NAME.former and the kept files of NAME never share a directory", async () => {
   const dataDir = await mkdtemp(join(tmpdir(), "muster-ordered-"));
   await using _ = { [Symbol.asyncDispose]: () => rm(dataDir, { recursive: true }) };
-  const ordered = new OrderedDatabases(dataDir);
+  const ordered = new ProvisionedDatabases(dataDir);
   const port = await freePorts("127.0.0.1", 2);
   const keepShop = async () => {
     await ordered.add({ uuid: "a", name: "shop", engine: "redis", port }, "127.0.0.1");

@@ -7,9 +7,9 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import type { EngineReport } from "#agent/databases/engines/engine.ts";
 import { tarantoolFiles } from "#agent/databases/engines/tarantool/data-files.ts";
-import { KeptCopies } from "#agent/databases/kept-copies.ts";
-import type { Memory } from "#agent/databases/memory.ts";
-import { Renewal } from "#agent/databases/renewal.ts";
+import { RetainedCopies } from "#agent/databases/kept-copies.ts";
+import type { LocalState } from "#agent/databases/memory.ts";
+import { Reinitializer } from "#agent/databases/renewal.ts";
 import type { Job } from "#shared/registry/records/job.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 import { FakeEngine, FakeEngines, type FakeInstance } from "#test/support/fake-engine.ts";
@@ -19,27 +19,33 @@ import { SET, withReplicaSet } from "#test/support/replica-set.ts";
 
 // Working directory of node `b`, containing Tarantool data files.
 
-let folder: string;
+let directory: string;
 let registry: LocalRegistry;
 let instance: FakeInstance;
-let known: Memory;
-let master: Partial<EngineReport> | null;
+let localState: LocalState;
+let primary: Partial<EngineReport> | null;
 /** Engine and supervisor calls, in order. */
-let done: string[];
+let events: string[];
 /** Number of times the engine reports that it is still flushing. */
-let writes: number;
-let stays: boolean;
+let pendingFlushes: number;
+let failsToStop: boolean;
 /** Reason the process cannot start without its data files, or null if it can. */
-let bound: string | null;
+let whyNotReplaceable: string | null;
 let clock: FakeClock;
-let renewal: Renewal;
+let reinitializer: Reinitializer;
 
-const RUNS = { takesWrites: true, history: ["x"] };
+const HEALTHY_PRIMARY = { takesWrites: true, history: ["x"] };
 
-function build(managed = true): Renewal {
+function build(managed = true): Reinitializer {
   const engine = new FakeEngine(instance);
-  const setting = { engine: "tarantool", name: "db-b", uuid: null, workDir: folder, command: null } as const;
-  return new Renewal(
+  const setting = {
+    engine: "tarantool",
+    name: "db-b",
+    uuid: null,
+    workDir: directory,
+    command: null,
+  } as const;
+  return new Reinitializer(
     {
       registry,
       self: "peer-2",
@@ -47,39 +53,44 @@ function build(managed = true): Renewal {
       log: new RecordingLog(),
       supervisor: {
         end: async () => {
-          if (stays) throw new Error("process 7 does not end");
-          done.push("ended");
+          if (failsToStop) throw new Error("process 7 does not end");
+          events.push("ended");
         },
       },
       engine: {
-        seal: () => engine.seal(),
-        writeOut: async () => done.push("writes") > writes,
-        forget: async () => void done.push("forgotten"),
+        fenceWrites: () => engine.fenceWrites(),
+        flush: async () => events.push("writes") > pendingFlushes,
+        resetDataState: async () => void events.push("forgotten"),
       },
-      memory: {
-        get known() {
-          return known;
+      localState: {
+        get current() {
+          return localState;
         },
-        change: async (changes) => void (known = { ...known, ...changes }),
+        change: async (changes) => void (localState = { ...localState, ...changes }),
       },
-      run: managed ? () => void done.push(existsSync(join(folder, "1.snap")) ? "runs" : "runs empty") : null,
-      data: async () => ({ ...(await tarantoolFiles(folder)), ...(bound !== null && { bound }) }),
-      startAlone: async () => {},
-      reportOf: async () => master as EngineReport | null,
+      run: managed
+        ? () => void events.push(existsSync(join(directory, "1.snap")) ? "runs" : "runs empty")
+        : null,
+      data: async () => ({
+        ...(await tarantoolFiles(directory)),
+        ...(whyNotReplaceable !== null && { whyNotReplaceable }),
+      }),
+      clearUpstream: async () => {},
+      reportOf: async () => primary as EngineReport | null,
     },
     { ...setting, listen: { address: "127.0.0.1", port: 1 }, managed },
   );
 }
 
 beforeEach(async () => {
-  folder = await mkdtemp(join(tmpdir(), "muster-renewal-"));
-  await writeFile(join(folder, "1.snap"), "data");
+  directory = await mkdtemp(join(tmpdir(), "muster-renewal-"));
+  await writeFile(join(directory, "1.snap"), "data");
   clock = new FakeClock();
   registry = new LocalRegistry({ clock });
   registry.replace(withReplicaSet(["a", "b", "c"]).state);
   instance = new FakeEngines().start();
   const follows = { replicaset: SET, master: "a" };
-  known = {
+  localState = {
     version: 1,
     uuid: "b",
     follows,
@@ -87,81 +98,89 @@ beforeEach(async () => {
     promoted: { replicaset: SET, term: 1 },
     consented: null,
   };
-  master = RUNS;
-  done = [];
-  writes = 0;
-  stays = false;
-  bound = null;
-  renewal = build();
+  primary = HEALTHY_PRIMARY;
+  events = [];
+  pendingFlushes = 0;
+  failsToStop = false;
+  whyNotReplaceable = null;
+  reinitializer = build();
 });
 afterEach(async () => {
-  await renewal[Symbol.asyncDispose]();
-  await rm(folder, { recursive: true });
+  await reinitializer[Symbol.asyncDispose]();
+  await rm(directory, { recursive: true });
 });
 
 const { signal } = new AbortController();
 
 test("keeps the data if the process cannot start without it", async () => {
-  bound = "its program would not begin without";
-  expect(await renewal.renew("it differs", "a", signal)).toBe(bound);
-  expect(done).toEqual([]);
+  whyNotReplaceable = "its program would not begin without";
+  expect(await reinitializer.reinitialize("it differs", "a", signal)).toBe(whyNotReplaceable);
+  expect(events).toEqual([]);
 });
 
 test("flushes, stops, moves the data aside and restarts empty", async () => {
-  writes = 2;
-  const renewing = renewal.renew("it differs", "a", signal);
-  await expect.poll(() => clock.advance(1000).then(() => done.length)).toBeGreaterThan(5);
-  expect(await renewing).toBeNull();
-  expect(done).toEqual(["writes", "writes", "writes", "ended", "forgotten", "runs empty"]);
-  expect(known).toMatchObject({ uuid: "b", follows: null, promoted: null });
-  expect(await readdir(folder)).toEqual(["muster-copies"]);
-  expect(renewal.copies).toMatchObject([{ bytes: 4, reason: "it differs" }]);
+  pendingFlushes = 2;
+  const reinitializing = reinitializer.reinitialize("it differs", "a", signal);
+  await expect.poll(() => clock.advance(1000).then(() => events.length)).toBeGreaterThan(5);
+  expect(await reinitializing).toBeNull();
+  expect(events).toEqual(["writes", "writes", "writes", "ended", "forgotten", "runs empty"]);
+  expect(localState).toMatchObject({ uuid: "b", follows: null, promoted: null });
+  expect(await readdir(directory)).toEqual(["muster-copies"]);
+  expect(reinitializer.copies).toMatchObject([{ bytes: 4, reason: "it differs" }]);
 });
 
 test.each<[what: string, set: () => unknown, reason: string]>([
-  ["somebody else runs it", () => (renewal = build(false)), "end it, move 1.snap out of"],
-  ["its master does not answer", () => (master = null), "until its master takes writes"],
-  ["its master takes no writes", () => (master = { ...RUNS, takesWrites: false }), "takes writes"],
-  ["its master has no data", () => (master = { takesWrites: true }), "its master has none"],
-  ["its master has not loaded its data", () => (master = { ...RUNS, history: [] }), "its master has none"],
+  ["somebody else runs it", () => (reinitializer = build(false)), "end it, move 1.snap out of"],
+  ["its master does not answer", () => (primary = null), "until its master takes writes"],
+  [
+    "its master takes no writes",
+    () => (primary = { ...HEALTHY_PRIMARY, takesWrites: false }),
+    "takes writes",
+  ],
+  ["its master has no data", () => (primary = { takesWrites: true }), "its master has none"],
+  [
+    "its master has not loaded its data",
+    () => (primary = { ...HEALTHY_PRIMARY, history: [] }),
+    "its master has none",
+  ],
   ["there is no majority", () => (registry.quorum = false), "majority"],
   ["it has become the master itself", () => grant("b"), "it is the master"],
-  ["its disk has no room for both", () => (master = { ...RUNS, dataBytes: 1e18 }), "make room"],
-  ["its process does not end", () => (stays = true), "does not end"],
+  ["its disk has no room for both", () => (primary = { ...HEALTHY_PRIMARY, dataBytes: 1e18 }), "make room"],
+  ["its process does not end", () => (failsToStop = true), "does not end"],
   ["it does not answer", () => instance.stop(), "does not answer"],
 ])("keeps the data if %s", async (_, set, reason) => {
   await set();
-  expect(await renewal.renew("it differs", "a", signal)).toContain(reason);
-  expect(await readdir(folder)).toContain("1.snap");
-  expect(renewal.copies).toEqual([]);
-  expect(done).not.toContain("forgotten");
+  expect(await reinitializer.reinitialize("it differs", "a", signal)).toContain(reason);
+  expect(await readdir(directory)).toContain("1.snap");
+  expect(reinitializer.copies).toEqual([]);
+  expect(events).not.toContain("forgotten");
 });
 
 test("finishes an interrupted move before starting the database", async () => {
-  const copies = new KeptCopies({ data: () => tarantoolFiles(folder) });
+  const copies = new RetainedCopies({ data: () => tarantoolFiles(directory) });
   await copies.setAside({ at: 1, reason: "it differs", engine: "tarantool", uuid: "b" });
   const [copy] = await copies.list();
   await rename(copy?.path ?? "", `${copy?.path}.unfinished`);
-  await writeFile(join(folder, "1.snap"), "not moved yet");
-  renewal.start();
-  await expect.poll(() => done).toEqual(["runs empty"]);
-  await expect.poll(() => renewal.copies).toHaveLength(1);
+  await writeFile(join(directory, "1.snap"), "not moved yet");
+  reinitializer.start();
+  await expect.poll(() => events).toEqual(["runs empty"]);
+  await expect.poll(() => reinitializer.copies).toHaveLength(1);
 });
 
 test("keeps the data if there is no primary to follow", async () => {
-  for (const nobody of [null, "b"])
-    expect(await renewal.renew("it differs", nobody, signal)).toContain("follows nobody");
+  for (const upstream of [null, "b"])
+    expect(await reinitializer.reinitialize("it differs", upstream, signal)).toContain("follows nobody");
 });
 
 test("on request, reinitializes an unresponsive database without retaining a copy", async () => {
   instance.stop();
-  const answers: (string | null)[] = [];
-  const answer = (obstacle: string | null): void => void answers.push(obstacle);
-  renewal.order = { reason: "somebody has asked for it", job: 7, keeps: false, answer };
-  expect(await renewal.renew("somebody has asked for it", "a", signal)).toBeNull();
-  expect(answers).toEqual([null]);
-  expect(renewal).toMatchObject({ order: null, copies: [] });
-  expect(known.renewedBy).toBe(7);
+  const responses: (string | null)[] = [];
+  const resolve = (obstacle: string | null): void => void responses.push(obstacle);
+  reinitializer.pendingRequest = { reason: "somebody has asked for it", job: 7, keeps: false, resolve };
+  expect(await reinitializer.reinitialize("somebody has asked for it", "a", signal)).toBeNull();
+  expect(responses).toEqual([null]);
+  expect(reinitializer).toMatchObject({ pendingRequest: null, copies: [] });
+  expect(localState.renewedBy).toBe(7);
 });
 
 async function grant(node: string): Promise<void> {
@@ -178,30 +197,30 @@ async function grant(node: string): Promise<void> {
 
 describe("a staged backup", () => {
   const generation = { replicaset: SET, index: 40 };
-  type Staged = NonNullable<Awaited<ReturnType<Renewal["staged"]["about"]>>>;
-  const content = async () => (await readdir(folder)).filter((name) => !name.startsWith("muster-"));
+  type Staged = NonNullable<Awaited<ReturnType<Reinitializer["staged"]["readMetadata"]>>>;
+  const content = async () => (await readdir(directory)).filter((name) => !name.startsWith("muster-"));
 
   async function stage(job: number): Promise<void> {
-    const files = await renewal.staged.begin();
+    const files = await reinitializer.staged.begin();
     await writeFile(join(files, "2.snap"), "of the backup");
     await writeFile(join(files, "2.vylog"), "of the backup");
-    await renewal.staged.finish(job);
+    await reinitializer.staged.finish(job);
   }
 
   test("replaces the data after flush and stop, retaining the old files", async () => {
     await stage(7);
-    const restoring = renewal.restore(7, generation, signal);
-    await expect.poll(() => clock.advance(1000).then(() => done.length)).toBeGreaterThan(3);
+    const restoring = reinitializer.restore(7, generation, signal);
+    await expect.poll(() => clock.advance(1000).then(() => events.length)).toBeGreaterThan(3);
     expect(await restoring).toBeNull();
-    expect(done).toEqual(["writes", "ended", "forgotten", "runs empty"]);
+    expect(events).toEqual(["writes", "ended", "forgotten", "runs empty"]);
     expect(await content()).toEqual(["2.snap", "2.vylog"]);
-    expect(known).toMatchObject({ generation, follows: null, promoted: null });
-    expect(renewal.copies).toMatchObject([{ bytes: 4, reason: expect.stringContaining("backup") }]);
+    expect(localState).toMatchObject({ generation, follows: null, promoted: null });
+    expect(reinitializer.copies).toMatchObject([{ bytes: 4, reason: expect.stringContaining("backup") }]);
   });
 
   test("is not used by another job", async () => {
     await stage(7);
-    expect(await renewal.restore(8, generation, signal)).toContain("restore it once more");
+    expect(await reinitializer.restore(8, generation, signal)).toContain("restore it once more");
     expect(await content()).toEqual(["1.snap"]);
   });
 
@@ -210,7 +229,7 @@ describe("a staged backup", () => {
     [
       "the former data was moved",
       async () =>
-        new KeptCopies({ data: () => tarantoolFiles(folder) }).setAside({
+        new RetainedCopies({ data: () => tarantoolFiles(directory) }).setAside({
           at: 1,
           reason: "",
           engine: "",
@@ -220,30 +239,32 @@ describe("a staged backup", () => {
     [
       "a part of it was there",
       async () => {
-        const about = (await renewal.staged.about()) as Staged;
-        await renewal.staged.moveIn(about, () => rm(join(folder, "1.snap")));
-        await rename(join(folder, "2.vylog"), join(folder, "muster-restore", "files", "2.vylog"));
+        const metadata = (await reinitializer.staged.readMetadata()) as Staged;
+        await reinitializer.staged.moveIn(metadata, () => rm(join(directory, "1.snap")));
+        await rename(join(directory, "2.vylog"), join(directory, "muster-restore", "files", "2.vylog"));
       },
     ],
   ])("is fully restored after a restart if the agent stopped when %s", async (_, before) => {
     await stage(7);
-    const about = await renewal.staged.about();
-    await renewal.staged.order(about as NonNullable<typeof about>, generation);
+    const metadata = await reinitializer.staged.readMetadata();
+    await reinitializer.staged.commit(metadata as NonNullable<typeof metadata>, generation);
     await before();
-    renewal = build();
-    renewal.start();
-    await expect.poll(() => clock.advance(1000).then(() => done.at(-1))).toBe("runs empty");
+    reinitializer = build();
+    reinitializer.start();
+    await expect.poll(() => clock.advance(1000).then(() => events.at(-1))).toBe("runs empty");
     expect(await content()).toEqual(["2.snap", "2.vylog"]);
-    expect(known.generation).toEqual(generation);
-    expect(await readdir(folder)).not.toContain("muster-restore");
+    expect(localState.generation).toEqual(generation);
+    expect(await readdir(directory)).not.toContain("muster-restore");
   });
 
   test("is deleted if its job has already ended", async () => {
     await stage(7);
     registry.state.jobs.set(7, { id: 7, status: "error" } as Job);
-    renewal = build();
-    renewal.start();
-    await expect.poll(() => clock.advance(1000).then(() => readdir(folder))).not.toContain("muster-restore");
+    reinitializer = build();
+    reinitializer.start();
+    await expect
+      .poll(() => clock.advance(1000).then(() => readdir(directory)))
+      .not.toContain("muster-restore");
     expect(await content()).toEqual(["1.snap"]);
   });
 });

@@ -8,14 +8,14 @@ import { FakeMesh } from "#test/support/fake-mesh.ts";
 
 const STATUS: EngineStatus = { uuid: "a", applied: 3, error: null, report: null };
 
-function two(): readonly [MeshEngineReports, MeshEngineReports] {
+function connectedPair(): readonly [MeshEngineReports, MeshEngineReports] {
   const mesh = new FakeMesh({ clock: new SystemClock() });
   const [here, there] = ["here", "there"].map((id) => new MeshEngineReports({ transport: mesh.join(id) }));
   return [here, there] as [MeshEngineReports, MeshEngineReports];
 }
 
 test("serves local database reports and fetches remote ones", async () => {
-  const [here, there] = two();
+  const [here, there] = connectedPair();
   expect(await here.of("there")).toEqual([]);
   const serving = there.serve(async () => [STATUS]);
   expect(await here.of("there")).toEqual([STATUS]);
@@ -31,7 +31,7 @@ test.each([
   ["is too long", Array.from({ length: ENGINES_PER_HOST_MAX + 1 }, () => STATUS)],
   ["has too long a text", [{ ...STATUS, error: "x".repeat(5000) }]],
 ])("rejects a response that %s", async (_, engines) => {
-  const [here, there] = two();
+  const [here, there] = connectedPair();
   there.serve(async () => engines as EngineStatus[]);
   await expect(here.of("there")).rejects.toMatchObject({ kind: "peer_refused" });
 });

@@ -1,12 +1,12 @@
 import { describe, expect, test } from "vitest";
 
-import { Founder } from "#agent/databases/founder.ts";
-import { CHANGE } from "#shared/databases/changing.ts";
-import { JOIN } from "#shared/databases/founding.ts";
+import { ReplicaSetCreator } from "#agent/databases/founder.ts";
+import { CHANGE_TASK } from "#shared/databases/changing.ts";
+import { JOIN_TASK } from "#shared/databases/founding.ts";
 import { overdueOutcome } from "#shared/databases/overdue.ts";
 import { jobCommand } from "#shared/jobs/wish.ts";
 import type { Command } from "#shared/registry/commands.ts";
-import { breaches } from "#shared/registry/invariants.ts";
+import { invariantViolations } from "#shared/registry/invariants.ts";
 import { appliedConfiguration, stagedConfiguration } from "#shared/registry/queries/configuration.ts";
 import { inClearText } from "#shared/registry/queries/logins.ts";
 import { withHosts } from "#test/support/instances.ts";
@@ -46,31 +46,34 @@ function withTask(work: string, params: Record<string, unknown>) {
     log.must(command);
     throw new Error("the host dies");
   };
-  const { works } = new Founder({ registry: { state }, logins: { open: inClearText, submit } } as never);
-  const task = { job, params, signal: new AbortController().signal, tell: () => {} };
+  const { taskHandlers } = new ReplicaSetCreator({
+    registry: { state },
+    logins: { open: inClearText, submit },
+  } as never);
+  const task = { job, params, signal: new AbortController().signal, appendLog: () => {} };
   return {
     log,
-    runUntilFirstCommit: () => works.find(({ name }) => name === work)?.carryOut(task),
+    runUntilFirstCommit: () => taskHandlers.find(({ name }) => name === work)?.execute(task),
     overdue: () => overdueOutcome(state, job, work, { peer, params, outcome: null }),
   };
 }
 
 describe("a host that dies after its first commit", () => {
   test.each([
-    ["scale up", JOIN, scaledTo("a", "b", "c", "d")],
-    ["scale down", JOIN, scaledTo("a")],
-    ["change", CHANGE, { ...SET, memory: 2 ** 27, new_password: true, name: "store" }],
+    ["scale up", JOIN_TASK, scaledTo("a", "b", "c", "d")],
+    ["scale down", JOIN_TASK, scaledTo("a")],
+    ["change", CHANGE_TASK, { ...SET, memory: 2 ** 27, new_password: true, name: "store" }],
   ])("leaves a complete %s, and the job succeeds", async (_, work, params) => {
     const { log, runUntilFirstCommit, overdue } = withTask(work, params);
     expect(overdue()).toBeNull();
     await expect(runUntilFirstCommit()).rejects.toThrow("the host dies");
     expect(appliedConfiguration(log.state)).toMatchObject({ version: 2, ...stagedConfiguration(log.state) });
-    expect([overdue()?.ok, breaches(log.state)]).toEqual([true, []]);
+    expect([overdue()?.ok, invariantViolations(log.state)]).toEqual([true, []]);
   });
 });
 
 test("a rejected command rolls back the whole transaction", async () => {
-  const { log, runUntilFirstCommit, overdue } = withTask(JOIN, scaledTo("a", "b", "c", "unknown"));
+  const { log, runUntilFirstCommit, overdue } = withTask(JOIN_TASK, scaledTo("a", "b", "c", "unknown"));
   const before = stagedConfiguration(log.state);
   await expect(runUntilFirstCommit()).rejects.toThrow("node_not_discovered");
   expect([stagedConfiguration(log.state), overdue()]).toEqual([before, null]);
@@ -79,7 +82,7 @@ test("a rejected command rolls back the whole transaction", async () => {
 test.each([{ type: "zone.create", name: "other" }, { type: "node.update" }])(
   "a transaction cannot hold %j",
   (command) => {
-    const { log } = withTask(CHANGE, SET);
+    const { log } = withTask(CHANGE_TASK, SET);
     expect(() => log.must({ type: "replicaset.transact", commands: [command] } as Command)).toThrow("bad_");
   },
 );

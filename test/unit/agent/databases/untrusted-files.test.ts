@@ -19,20 +19,20 @@ import { dirname, join } from "node:path";
 
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { stageFor } from "#agent/databases/backups/staging.ts";
+import { chooseStagingDirectory } from "#agent/databases/backups/staging.ts";
 import { locatorOf } from "#agent/databases/engines/locate.ts";
 import { redisFiles } from "#agent/databases/engines/redis/data-files.ts";
-import { includeAll } from "#agent/databases/engines/redis/included.ts";
-import { mendAppendOnlyFile } from "#agent/databases/engines/redis/torn-append-only.ts";
+import { inlineIncludes } from "#agent/databases/engines/redis/included.ts";
+import { repairAppendOnlyFile } from "#agent/databases/engines/redis/torn-append-only.ts";
 import { AdminConsole } from "#agent/databases/engines/tarantool/console.ts";
 import { tarantoolFiles } from "#agent/databases/engines/tarantool/data-files.ts";
-import { noteLease } from "#agent/databases/engines/tarantool/lease-file.ts";
-import { mendJournal } from "#agent/databases/engines/tarantool/torn-journal.ts";
-import { KeptCopies } from "#agent/databases/kept-copies.ts";
+import { writeLeaseFile } from "#agent/databases/engines/tarantool/lease-file.ts";
+import { repairWal } from "#agent/databases/engines/tarantool/torn-journal.ts";
+import { RetainedCopies } from "#agent/databases/kept-copies.ts";
 import { StagedBackup } from "#agent/databases/staged-backup.ts";
 import { UnsafePath, WorkloadPath } from "#agent/files/workload-path.ts";
 import { readHistory } from "#agent/instances/replicas/history.ts";
-import { boundOutput, endOfOutput } from "#agent/supervision/output.ts";
+import { rotateOutput, readOutputTail } from "#agent/supervision/output.ts";
 import { readOwnPidFile } from "#agent/supervision/pid-file.ts";
 
 /** File content that resembles both a torn WAL and a torn AOF, so either repair would truncate it. */
@@ -51,7 +51,7 @@ afterEach(() => rm(dataDir, { recursive: true }));
 
 const data = () => tarantoolFiles(workDir);
 const below = (name: string) => new WorkloadPath(workDir).below(name);
-const repair = () => mendAppendOnlyFile(workDir, { name: "a", folder: "aof" });
+const repair = () => repairAppendOnlyFile(workDir, { name: "a", directory: "aof" });
 const linked = (name: string) =>
   below(name)
     .linkTo(join(dataDir, "link"))
@@ -63,19 +63,19 @@ describe.each([
   ["a pipe", async (path: string) => void execFileSync("mkfifo", [path])],
 ])("%s", (_, plant) => {
   test.each<[string, string, () => Promise<unknown>]>([
-    ["output.log", "rotation", () => boundOutput(workDir, 1)],
-    ["output.log", "a read", () => endOfOutput(workDir)],
+    ["output.log", "rotation", () => rotateOutput(workDir, 1)],
+    ["output.log", "a read", () => readOutputTail(workDir)],
     ["muster.pid", "a read", () => readOwnPidFile(workDir)],
-    ["muster.lease", "a write", () => noteLease(workDir, { term: 1, untilMs: 1 })],
-    ["1.xlog", "a repair", () => mendJournal(workDir)],
+    ["muster.lease", "a write", () => writeLeaseFile(workDir, { term: 1, untilMs: 1 })],
+    ["1.xlog", "a repair", () => repairWal(workDir)],
     ["aof", "a repair", repair],
     ["aof/a.1.incr.aof", "a repair", repair],
     [
       "muster-copies",
       "a move",
-      () => new KeptCopies({ data }).setAside({ at: 0, reason: "", engine: "", uuid: "" }),
+      () => new RetainedCopies({ data }).setAside({ at: 0, reason: "", engine: "", uuid: "" }),
     ],
-    ["muster-copies", "a removal", () => new KeptCopies({ data }).remove("about.json")],
+    ["muster-copies", "a removal", () => new RetainedCopies({ data }).remove("about.json")],
     ["muster-restore", "a removal", () => new StagedBackup({ data }).remove()],
     ["history.json", "a read", () => readHistory(workDir, "uuid")],
     ["512/0", "a removal", () => below("512").remove()],
@@ -129,7 +129,7 @@ test.each([
 ])("with managed %s and a work_dir of mode %s, a backup is staged in %s", async (managed, mode, root) => {
   await chmod(workDir, mode);
   const locate = locatorOf({ workDir, managed, command: null }, dataDir);
-  const stage = await stageFor({ managed, workDir, agentDir: store, locate }, 0);
+  const stage = await chooseStagingDirectory({ managed, workDir, agentDir: store, locate }, 0);
   expect(dirname(stage.text)).toBe(join(dataDir, root));
 });
 
@@ -174,7 +174,7 @@ describe("a path supplied by a database", () => {
 
   test("is checked before it is included in a configuration", async () => {
     await writeFile(join(workDir, "redis.conf"), `include ${store}/*\n`);
-    const including = includeAll(
+    const including = inlineIncludes(
       "redis.conf",
       { workDir, locate: declared },
       { isWritten: true, isAlone: false },

@@ -1,11 +1,11 @@
 import { describe, expect, test } from "vitest";
 
 import { makeMember } from "#test/support/registry-log.ts";
-import { Replicas } from "#test/unit/agent/registry/replicas.ts";
+import { RegistryCluster } from "#test/unit/agent/registry/replicas.ts";
 
 describe("members with an incomplete join", () => {
   test("are removed by the leader after a timeout", async () => {
-    const replicas = await Replicas.form(1, { joiningMs: 5000 });
+    const replicas = await RegistryCluster.form(1, { joiningMs: 5000 });
     const { replica } = replicas.host(1);
     await replicas.write(replicas.host(1), { type: "member.add", member: makeMember(7) });
     await replicas.clock.advance(4000);
@@ -18,7 +18,7 @@ describe("members with an incomplete join", () => {
     ["ahead", 3_600_000],
     ["back", -3_600_000],
   ])("time out on schedule when the leader's wall clock is set %s", async (_way, byMs) => {
-    const replicas = await Replicas.form(1, { joiningMs: 5000 });
+    const replicas = await RegistryCluster.form(1, { joiningMs: 5000 });
     const { replica } = replicas.host(1);
     await replicas.write(replicas.host(1), { type: "member.add", member: makeMember(7) });
     replicas.clock.jumpWall(byMs);
@@ -28,7 +28,7 @@ describe("members with an incomplete join", () => {
   });
 
   test("restart the timeout by retrying", async () => {
-    const replicas = await Replicas.form(1, { joiningMs: 5000 });
+    const replicas = await RegistryCluster.form(1, { joiningMs: 5000 });
     const { replica } = replicas.host(1);
     for (let tries = 1; tries <= 3; tries += 1) {
       await replicas.write(replicas.host(1), { type: "member.add", member: makeMember(7) });

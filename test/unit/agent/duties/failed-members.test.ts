@@ -1,17 +1,17 @@
 import { describe, expect, test } from "vitest";
 
 import { epochMs } from "#shared/lib/time.ts";
-import { Replicas, followerOf, leaderOf, type Host } from "#test/unit/agent/registry/replicas.ts";
+import { RegistryCluster, followerOf, leaderOf, type Host } from "#test/unit/agent/registry/replicas.ts";
 
 const failedAt = (seenBy: Host, of: Host): number | null | undefined =>
   seenBy.replica.state.members.get(of.peer)?.failedAt;
 
-const configure = (replicas: Replicas, settings: { readonly failed_after_ms: number }) =>
+const configure = (replicas: RegistryCluster, settings: { readonly failed_after_ms: number }) =>
   replicas.write(replicas.anyUp(), { type: "cluster.configure", ...settings });
 
 describe("marking members as failed", () => {
   test("marks a member on all hosts after the grace period and clears it after a stable return", async () => {
-    const replicas = await Replicas.form(3);
+    const replicas = await RegistryCluster.form(3);
     await configure(replicas, { failed_after_ms: 20_000 });
     const lost = followerOf(replicas);
     await replicas.kill(lost);
@@ -29,7 +29,7 @@ describe("marking members as failed", () => {
   });
 
   test("the grace period runs only while the leader is healthy", async () => {
-    const replicas = await Replicas.form(3);
+    const replicas = await RegistryCluster.form(3);
     await configure(replicas, { failed_after_ms: 10_000 });
     const lost = followerOf(replicas);
     await replicas.kill(lost);
@@ -44,7 +44,7 @@ describe("marking members as failed", () => {
   });
 
   test("a new leader restarts the grace period", async () => {
-    const replicas = await Replicas.form(5);
+    const replicas = await RegistryCluster.form(5);
     await configure(replicas, { failed_after_ms: 20_000 });
     const lost = followerOf(replicas);
     await replicas.kill(lost);
@@ -58,7 +58,7 @@ describe("marking members as failed", () => {
   });
 
   test("a re-elected leader restarts the grace period", async () => {
-    const replicas = await Replicas.form(5);
+    const replicas = await RegistryCluster.form(5);
     await configure(replicas, { failed_after_ms: 20_000 });
     const old = leaderOf(replicas);
     const lost = followerOf(replicas);
@@ -73,7 +73,7 @@ describe("marking members as failed", () => {
   });
 
   test("marks no member without quorum", async () => {
-    const replicas = await Replicas.form(3);
+    const replicas = await RegistryCluster.form(3);
     await configure(replicas, { failed_after_ms: 1000 });
     const [one, ...others] = replicas.hosts as [Host, ...Host[]];
     for (const other of others) await replicas.kill(other);

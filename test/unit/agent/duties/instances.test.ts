@@ -1,12 +1,12 @@
 import { beforeEach, expect, test } from "vitest";
 
-import { INSTANCE_RELEASE_MS_MAX, InstanceHosts } from "#agent/duties/instances.ts";
+import { INSTANCE_RELEASE_MS_MAX, InstanceFailoverController } from "#agent/duties/instances.ts";
 import type { Submitted } from "#agent/ports/registry.ts";
-import { whyItWaits } from "#shared/instances/failover.ts";
+import { whyNoFailover } from "#shared/instances/failover.ts";
 import type { Command } from "#shared/registry/commands.ts";
 import { groupOf } from "#shared/registry/queries/groups.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import { offers, wantInstance, withHosts } from "#test/support/instances.ts";
+import { makeHostView, makeInstanceSpec, withHosts } from "#test/support/instances.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 import type { RegistryLog } from "#test/support/registry-log.ts";
 
@@ -16,23 +16,23 @@ const LEASE_MS = INSTANCE_RELEASE_MS_MAX;
 let log: RegistryLog;
 let nowMs: number;
 let alive: Set<string>;
-let duty: InstanceHosts;
+let controller: InstanceFailoverController;
 /**
  * The leader's Raft term, and each host's last commit index request (lease renewal). Hosts without an entry renew
  * continuously.
  */
 let term: number;
-let askedMs: Map<string, number>;
-let offer: ReturnType<typeof offers>;
+let lastRenewalMs: Map<string, number>;
+let offer: ReturnType<typeof makeHostView>;
 
 beforeEach(() => {
   log = withHosts(3);
   nowMs = 0;
   alive = new Set(["peer-1", "peer-2", "peer-3"]);
   term = 1;
-  askedMs = new Map();
-  offer = offers();
-  duty = new InstanceHosts({
+  lastRenewalMs = new Map();
+  offer = makeHostView();
+  controller = new InstanceFailoverController({
     registry: {
       submit: async <C extends Command>(command: C) =>
         ({ result: log.apply(command).result, index: log.state.index }) as Submitted<C>,
@@ -48,69 +48,69 @@ beforeEach(() => {
 
 async function run(ms = RUN_MS): Promise<void> {
   for (const endMs = nowMs + ms; nowMs < endMs; nowMs += RUN_MS) {
-    duty.run({
+    controller.run({
       state: log.state,
       nowMs,
       alive,
       term,
-      askedMs: (peer) => askedMs.get(peer) ?? nowMs,
+      lastBarrierMs: (peer) => lastRenewalMs.get(peer) ?? nowMs,
       runAgain: () => {},
     });
     for (let i = 0; i < 10; i += 1) await Promise.resolve();
   }
 }
 
-function create(n: number, host: string | null, more: Parameters<typeof wantInstance>[1] = {}): void {
-  log.must({ type: "instance.create", ...wantInstance(n, more), nics: [], host });
+function create(n: number, host: string | null, more: Parameters<typeof makeInstanceSpec>[1] = {}): void {
+  log.must({ type: "instance.create", ...makeInstanceSpec(n, more), nics: [], host });
 }
 
-const at = (n = 1): Instance => log.state.instances.get(`i-${n}`) as Instance;
+const instanceAt = (n = 1): Instance => log.state.instances.get(`i-${n}`) as Instance;
 
-function dies(peer: string): void {
+function killHost(peer: string): void {
   alive.delete(peer);
-  askedMs.set(peer, nowMs);
+  lastRenewalMs.set(peer, nowMs);
 }
 
 test("moves a dead host's instance only after its lease expires", async () => {
   create(1, "peer-1");
-  dies("peer-1");
+  killHost("peer-1");
   await run(LEASE_MS - RUN_MS);
-  expect(at()).toMatchObject({ host: "peer-1" });
+  expect(instanceAt()).toMatchObject({ host: "peer-1" });
   await run(4 * RUN_MS);
-  expect(at()).toMatchObject({ host: "peer-2", former: "peer-1" });
+  expect(instanceAt()).toMatchObject({ host: "peer-2", former: "peer-1" });
 });
 
 test("a host that returns before its lease expires keeps its instances", async () => {
   create(1, "peer-1");
-  const { term: before } = at();
-  dies("peer-1");
+  const { term: before } = instanceAt();
+  killHost("peer-1");
   await run(LEASE_MS / 2);
   alive.add("peer-1");
-  askedMs.delete("peer-1");
+  lastRenewalMs.delete("peer-1");
   await run(2 * LEASE_MS);
-  expect(at().term).toBe(before);
+  expect(instanceAt().term).toBe(before);
 });
 
 test("waits a full lease period if the leader may have missed a renewal", async () => {
   create(1, "peer-1");
   log.must({ type: "instance.release", uuid: "i-1", next: "peer-3" });
   await run(LEASE_MS - RUN_MS);
-  expect(at().host).toBeNull();
+  expect(instanceAt().host).toBeNull();
   await run(4 * RUN_MS);
-  expect(at().host).toBe("peer-3");
+  expect(instanceAt().host).toBe("peer-3");
 });
 
 test("waits out a lease that may have been granted in another term", async () => {
   create(1, "peer-1");
-  dies("peer-1");
+  killHost("peer-1");
   await run(LEASE_MS - RUN_MS);
   await run(2 * RUN_MS);
-  expect(at().host).toBeNull();
+  expect(instanceAt().host).toBeNull();
   term = 3;
   await run(LEASE_MS / 2);
-  expect(at().host).toBeNull();
+  expect(instanceAt().host).toBeNull();
   await run(LEASE_MS);
-  expect(at().host).toBe("peer-2");
+  expect(instanceAt().host).toBe("peer-2");
 });
 
 test("does not move instances that have local disks, opt out or are stopped", async () => {
@@ -119,9 +119,9 @@ test("does not move instances that have local disks, opt out or are stopped", as
   log.must({ type: "instance.made", uuid: "i-1" });
   create(2, "peer-1", { auto_balance: false });
   create(3, "peer-1", { wanted: "down" });
-  dies("peer-1");
+  killHost("peer-1");
   await run(3 * LEASE_MS);
-  expect([1, 2, 3].map((n) => at(n).host)).toEqual(["peer-1", "peer-1", "peer-1"]);
+  expect([1, 2, 3].map((n) => instanceAt(n).host)).toEqual(["peer-1", "peer-1", "peer-1"]);
 });
 
 test.each<[own: string[], group: string[], cluster: string[], why: string | null]>([
@@ -140,34 +140,34 @@ test.each<[own: string[], group: string[], cluster: string[], why: string | null
     const id = groupOf(log.state, {})?.uuid ?? "";
     if (group.length > 0) log.must({ type: "tags.add", of: "group", id, tags: tags(group) });
     if (cluster.length > 0) log.must({ type: "tags.add", of: "cluster", id: "", tags: tags(cluster) });
-    expect(whyItWaits(log.state, at())).toBe(why);
-    dies("peer-1");
+    expect(whyNoFailover(log.state, instanceAt())).toBe(why);
+    killHost("peer-1");
     await run(2 * LEASE_MS);
-    expect(at().host).toBe(why === null ? "peer-2" : "peer-1");
+    expect(instanceAt().host).toBe(why === null ? "peer-2" : "peer-1");
   },
 );
 
 test("places an instance once there is capacity and spreads a dead host's instances", async () => {
-  offer = offers({}, { memory: 100 });
+  offer = makeHostView({}, { memory: 100 });
   create(1, null);
   await run(5000);
-  expect(at().host).toBeNull();
-  offer = offers({}, { memory: 300 });
+  expect(instanceAt().host).toBeNull();
+  offer = makeHostView({}, { memory: 300 });
   await run(5000);
-  expect(at().host).toBe("peer-1");
+  expect(instanceAt().host).toBe("peer-1");
   create(2, "peer-1");
-  dies("peer-1");
+  killHost("peer-1");
   await run(LEASE_MS + 4 * RUN_MS);
-  expect([at(1).host, at(2).host]).toEqual(["peer-2", "peer-3"]);
+  expect([instanceAt(1).host, instanceAt(2).host]).toEqual(["peer-2", "peer-3"]);
 });
 
 test("returns an instance to its source if the target dies before the disks are copied", async () => {
   create(1, "peer-1", { disk_template: "file", disks: [{ uuid: "d", name: null, size: 1024 }] });
   log.must({ type: "instance.made", uuid: "i-1" });
   log.must({ type: "instance.release", uuid: "i-1", next: "peer-2" });
-  log.must({ type: "instance.released", uuid: "i-1", term: at().term });
-  expect(at()).toMatchObject({ host: "peer-2", source: "peer-1" });
-  dies("peer-2");
+  log.must({ type: "instance.released", uuid: "i-1", term: instanceAt().term });
+  expect(instanceAt()).toMatchObject({ host: "peer-2", source: "peer-1" });
+  killHost("peer-2");
   await run(LEASE_MS + 4 * RUN_MS);
-  expect(at()).toMatchObject({ host: "peer-1", source: null });
+  expect(instanceAt()).toMatchObject({ host: "peer-1", source: null });
 });

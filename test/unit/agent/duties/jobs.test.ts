@@ -1,8 +1,8 @@
 import { expect, test } from "vitest";
 
-import { Jobs } from "#agent/duties/jobs.ts";
-import { HOST, JOIN } from "#shared/databases/founding.ts";
-import { SWITCH } from "#shared/databases/switching.ts";
+import { JobController } from "#agent/duties/jobs.ts";
+import { HOST_TASK, JOIN_TASK } from "#shared/databases/founding.ts";
+import { SWITCHOVER_TASK } from "#shared/databases/switching.ts";
 import { jobCommand } from "#shared/jobs/wish.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 import { withHosts } from "#test/support/instances.ts";
@@ -10,7 +10,7 @@ import { LocalRegistry } from "#test/support/local-registry.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 
 /** Returns a job's final status, given whether its host is alive in each second. */
-async function statusAfter(work: string, answers: readonly boolean[]): Promise<string | undefined> {
+async function statusAfter(work: string, aliveBySecond: readonly boolean[]): Promise<string | undefined> {
   const clock = new FakeClock();
   const registry = new LocalRegistry({ clock });
   registry.replace(withHosts(2, { level: 3 }).state);
@@ -20,25 +20,30 @@ async function statusAfter(work: string, answers: readonly boolean[]): Promise<s
     timeout_ms: 120_000,
     tasks: [{ peer: "peer-2", params: { replicaset: "gone", nodes: [] } }],
   };
-  const wish = { ops: [{ name: "TEST", params: {}, steps: [step] }], locks: [] };
-  await registry.submit(jobCommand(wish, { name: "admin@example.com" }), { by: "test" });
-  const duty = new Jobs({ registry, log: new RecordingLog() });
-  for (const isAlive of answers) {
+  const spec = { ops: [{ name: "TEST", params: {}, steps: [step] }], locks: [] };
+  await registry.submit(jobCommand(spec, { name: "admin@example.com" }), { by: "test" });
+  const controller = new JobController({ registry, log: new RecordingLog() });
+  for (const isAlive of aliveBySecond) {
     const alive = new Set(isAlive ? ["peer-1", "peer-2"] : ["peer-1"]);
-    duty.run({ state: registry.state, alive, nowMs: clock.monotonicMs() });
+    controller.run({ state: registry.state, alive, nowMs: clock.monotonicMs() });
     await clock.advance(1000);
   }
   return [...registry.state.jobs.values()].at(-1)?.status;
 }
 
 test.each([
-  ["a switch ends once its host is lost", SWITCH, [true, false, false, false], "error"],
-  ["but waits for an agent that restarts", SWITCH, [true, false, false, true, false, false], "running"],
+  ["a switch ends once its host is lost", SWITCHOVER_TASK, [true, false, false, false], "error"],
+  [
+    "but waits for an agent that restarts",
+    SWITCHOVER_TASK,
+    [true, false, false, true, false, false],
+    "running",
+  ],
   ["other work waits for a host that reboots", "databases.restore", Array(60).fill(false), "running"],
-  ["a busy host gets more time to start a database", HOST, Array(130).fill(true), "running"],
-  ["but not unlimited time", HOST, Array(610).fill(true), "error"],
-  ["a lost host gets no more time", HOST, Array(130).fill(false), "error"],
-  ["a lost host's task succeeds if the registry shows it done", JOIN, Array(130).fill(false), "success"],
-])("%s", async (_what, work, answers, status) => {
-  expect(await statusAfter(work, answers)).toBe(status);
+  ["a busy host gets more time to start a database", HOST_TASK, Array(130).fill(true), "running"],
+  ["but not unlimited time", HOST_TASK, Array(610).fill(true), "error"],
+  ["a lost host gets no more time", HOST_TASK, Array(130).fill(false), "error"],
+  ["a lost host's task succeeds if the registry shows it done", JOIN_TASK, Array(130).fill(false), "success"],
+])("%s", async (_what, work, aliveBySecond, status) => {
+  expect(await statusAfter(work, aliveBySecond)).toBe(status);
 });

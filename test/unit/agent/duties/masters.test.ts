@@ -1,11 +1,11 @@
 import { beforeEach, expect, test } from "vitest";
 
-import { Masters } from "#agent/duties/masters.ts";
+import { PrimaryController } from "#agent/duties/masters.ts";
 import type { Submitted, SubmitOptions } from "#agent/ports/registry.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { EngineReport, EngineStatus } from "#shared/model/engines.ts";
 import type { Command } from "#shared/registry/commands.ts";
-import type { Master } from "#shared/registry/records/master.ts";
+import type { Primary } from "#shared/registry/records/master.ts";
 import { RELEASE_MS_MAX } from "#shared/databases/masters.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 import type { RegistryLog } from "#test/support/registry-log.ts";
@@ -18,31 +18,31 @@ let nowMs: number;
 let alive: Set<string>;
 let quorum: boolean;
 /** Hosts queried for reports, one entry per request. */
-let asked: string[];
+let queriedHosts: string[];
 /** Produces each node's report; set to null to make hosts time out. */
 let report: ((node: string) => Partial<EngineReport> | null) | null;
-let duty: Masters;
+let controller: PrimaryController;
 /**
  * The leader's Raft term, and each host's last commit index request (lease renewal). Hosts without an entry renew
  * continuously.
  */
 let term: number;
-let askedMs: Map<string, number>;
+let lastRenewalMs: Map<string, number>;
 
 beforeEach(() => {
   log = withReplicaSet(["a", "b", "c"]);
   nowMs = 0;
   alive = new Set(["peer-1", "peer-2", "peer-3"]);
   quorum = true;
-  asked = [];
+  queriedHosts = [];
   term = 1;
-  askedMs = new Map();
+  lastRenewalMs = new Map();
   report = () => ({ position: '{"1":9}', takesWrites: true });
-  duty = makeDuty();
+  controller = makeController();
 });
 
-function makeDuty(): Masters {
-  return new Masters({
+function makeController(): PrimaryController {
+  return new PrimaryController({
     registry: {
       async submit<C extends Command>(command: C, { expect: expected }: SubmitOptions) {
         if (!quorum) throw new AppError("quorum_lost", { leader: null, missing: [] });
@@ -54,16 +54,16 @@ function makeDuty(): Masters {
     membership: { self: () => ({ score: 0, loopDelayMs: 0 }) },
     reports: {
       of: async (peer) => {
-        asked.push(peer);
+        queriedHosts.push(peer);
         const member = log.state.members.get(peer);
         if (report === null) throw new AppError("peer_timeout", { peer });
         return (member?.engines ?? []).map(({ uuid }) => {
-          const said = report?.(uuid) ?? null;
+          const nodeReport = report?.(uuid) ?? null;
           return {
             uuid,
             applied: 1,
             error: null,
-            report: said && { replication: [], ...said },
+            report: nodeReport && { replication: [], ...nodeReport },
           } as EngineStatus;
         });
       },
@@ -74,108 +74,108 @@ function makeDuty(): Masters {
 
 async function run(ms = RUN_MS): Promise<void> {
   for (const endMs = nowMs + ms; nowMs < endMs; nowMs += RUN_MS) {
-    duty.run({
+    controller.run({
       state: log.state,
       nowMs,
       alive,
       term,
-      askedMs: (peer) => askedMs.get(peer) ?? nowMs,
+      lastBarrierMs: (peer) => lastRenewalMs.get(peer) ?? nowMs,
       runAgain: () => {},
     });
     for (let i = 0; i < 10; i += 1) await Promise.resolve();
   }
 }
 
-const master = (): Master | undefined => log.state.masters.get(SET);
+const primary = (): Primary | undefined => log.state.masters.get(SET);
 /** Elects the set's first primary and marks it as serving. */
-const begin = async (): Promise<void> => {
+const electFirstPrimary = async (): Promise<void> => {
   await run(2 * RUN_MS);
-  log.must({ type: "master.serve", replicaset: SET, term: master()?.term ?? 0, lease_ms: null });
+  log.must({ type: "master.serve", replicaset: SET, term: primary()?.term ?? 0, lease_ms: null });
 };
 
 test("a new set gets a primary immediately; a recreated set waits out the old lease", async () => {
   await run(2 * RUN_MS);
-  expect(master()?.node).toBe("a");
+  expect(primary()?.node).toBe("a");
   log.must({ type: "replicaset.delete", uuid: SET });
   log.must({ type: "config.apply" });
   await run();
   log.must({ type: "replicaset.create", uuid: SET, nodes: [{ uuid: "b", master: true }] });
   log.must({ type: "config.apply" });
   await run(RELEASE_MS_MAX);
-  expect(master()).toBeUndefined();
+  expect(primary()).toBeUndefined();
   await run(1500);
-  expect(master()?.node).toBe("b");
+  expect(primary()?.node).toBe("b");
 });
 
 test("replaces a dead host's primary after its lease expires, using fresh replica positions", async () => {
   await run(2 * RUN_MS);
   alive.delete("peer-1");
   await run();
-  expect(master()).toMatchObject({ node: null, former: "a", released: false });
-  asked = [];
+  expect(primary()).toMatchObject({ node: null, former: "a", released: false });
+  queriedHosts = [];
   await run(RELEASE_MS_MAX);
-  expect(master()?.node).toBeNull();
-  expect(asked, "an earlier answer would say nothing").toEqual([]);
+  expect(primary()?.node).toBeNull();
+  expect(queriedHosts, "an earlier answer would say nothing").toEqual([]);
   await run(1500);
-  expect(master()?.node).toBe("b");
+  expect(primary()?.node).toBe("b");
   expect(log.state.replicaSets.get(SET)?.master).toBe("b");
 });
 
 test("replaces a primary that stops renewing its lease, even if its host is alive", async () => {
-  await begin();
-  askedMs.set("peer-1", nowMs);
+  await electFirstPrimary();
+  lastRenewalMs.set("peer-1", nowMs);
   await run(RELEASE_MS_MAX - RUN_MS);
-  expect(master()?.node).toBe("a");
+  expect(primary()?.node).toBe("a");
   await run(4 * RUN_MS);
-  expect(master()?.node).toBe("b");
+  expect(primary()?.node).toBe("b");
 });
 
 test("waits out the extended lease of a deliberately stopped agent", async () => {
-  await begin();
+  await electFirstPrimary();
   const lease_ms = 10_000;
-  log.must({ type: "master.serve", replicaset: SET, term: master()?.term ?? 0, lease_ms });
-  askedMs.set("peer-1", nowMs);
+  log.must({ type: "master.serve", replicaset: SET, term: primary()?.term ?? 0, lease_ms });
+  lastRenewalMs.set("peer-1", nowMs);
   alive.delete("peer-1");
   await run(lease_ms - RUN_MS);
-  expect(master()?.node).toBe("a");
+  expect(primary()?.node).toBe("a");
   await run(4 * RUN_MS);
-  expect(master()?.node).toBe("b");
+  expect(primary()?.node).toBe("b");
 });
 
 test("waits out a lease that another leader may have granted", async () => {
-  await begin();
-  askedMs.set("peer-1", nowMs);
+  await electFirstPrimary();
+  lastRenewalMs.set("peer-1", nowMs);
   await run(RELEASE_MS_MAX - RUN_MS);
   // Simulate a deposed leader: its release goes through a new leader, which may have granted leases.
   const submitted = nowMs;
-  while (master()?.node === "a") await run();
+  while (primary()?.node === "a") await run();
   term = 3;
   await run(RELEASE_MS_MAX - RUN_MS);
   expect(nowMs).toBeGreaterThan(submitted);
-  expect(master()?.node).toBeNull();
+  expect(primary()?.node).toBeNull();
   await run(4 * RUN_MS);
-  expect(master()?.node).toBe("b");
+  expect(primary()?.node).toBe("b");
 });
 
 test("after a failover, a release that this leader did not submit waits for a whole lease", async () => {
-  await begin();
+  await electFirstPrimary();
   alive.delete("peer-1");
   await run(5000);
-  expect(master()?.node).toBe("b");
-  log.must({ type: "master.release", replicaset: SET, term: master()?.term ?? 0, next: "c", version: 1 });
+  expect(primary()?.node).toBe("b");
+  log.must({ type: "master.release", replicaset: SET, term: primary()?.term ?? 0, next: "c", version: 1 });
   await run(2600);
-  expect(master()?.node).toBeNull();
+  expect(primary()?.node).toBeNull();
   await run(1000);
-  expect(master()?.node).toBe("c");
+  expect(primary()?.node).toBe("c");
 });
 
 test("the successor is the replica that is furthest ahead when the lease ends", async () => {
-  await begin();
+  await electFirstPrimary();
   alive.delete("peer-1");
   await run(2400);
   report = (node) => ({ position: node === "c" ? '{"1":10}' : '{"1":9}' });
   await run(1500);
-  expect(master()).toMatchObject({ node: "c", position: '{"1":10}' });
+  expect(primary()).toMatchObject({ node: "c", position: '{"1":10}' });
 });
 
 test("keeps a dead host's primary if automatic failover is off", async () => {
@@ -183,36 +183,36 @@ test("keeps a dead host's primary if automatic failover is off", async () => {
   await run(2 * RUN_MS);
   alive.delete("peer-1");
   await run(20_000);
-  expect(master()?.node).toBe("a");
+  expect(primary()?.node).toBe("a");
 });
 
 test("a new leader waits before treating a host as dead", async () => {
   await run(2 * RUN_MS);
-  duty.reset();
+  controller.reset();
   alive.delete("peer-1");
   await run(9000);
-  expect(master()?.node).toBe("a");
+  expect(primary()?.node).toBe("a");
   await run(2000);
-  expect(master()?.node).toBeNull();
+  expect(primary()?.node).toBeNull();
 });
 
 test("a new leader waits a full lease period again", async () => {
   await run(2 * RUN_MS);
   alive.delete("peer-1");
   await run(1000);
-  duty.reset();
+  controller.reset();
   term = 2;
   await run(RELEASE_MS_MAX - RUN_MS);
-  expect(master()?.node).toBeNull();
+  expect(primary()?.node).toBeNull();
   await run(1000);
-  expect(master()?.node).toBe("b");
+  expect(primary()?.node).toBe("b");
 });
 
 test("backs off when primaries fail repeatedly", async () => {
   await run(2 * RUN_MS);
   const failed: number[] = [];
   while (nowMs < 55_000) {
-    const known = master();
+    const known = primary();
     if (known !== undefined && known.node !== null) {
       failed.push(nowMs);
       log.must({ type: "master.released", replicaset: SET, term: known.term, position: null });
@@ -229,30 +229,30 @@ test("queries an unresponsive host at most once a second", async () => {
   log.must({ type: "replicaset.set_master", uuid: SET, node: "b" });
   log.must({ type: "config.apply" });
   nowMs += 20_000;
-  asked = [];
+  queriedHosts = [];
   await run(10_000);
-  expect(asked.filter((peer) => peer === "peer-2").length).toBeLessThanOrEqual(11);
-  expect(master()?.node).toBe("a");
+  expect(queriedHosts.filter((peer) => peer === "peer-2").length).toBeLessThanOrEqual(11);
+  expect(primary()?.node).toBe("a");
 });
 
 test("does not replace a primary that is still catching up, despite its stale reports", async () => {
-  const wish = (node: string) => {
+  const requestPrimary = (node: string) => {
     log.must({ type: "replicaset.set_master", uuid: SET, node });
     log.must({ type: "config.apply" });
   };
-  await begin();
-  wish("b");
+  await electFirstPrimary();
+  requestPrimary("b");
   await run(1000);
-  const { term } = master() as Master;
+  const { term } = primary() as Primary;
   log.must({ type: "master.released", replicaset: SET, term, position: '{"1":10}' });
-  expect(master()).toMatchObject({ node: "b", former: "a" });
-  wish("c");
+  expect(primary()).toMatchObject({ node: "b", former: "a" });
+  requestPrimary("c");
   report = () => ({ position: '{"1":9}', takesWrites: false });
   await run(3000);
-  expect(master()?.node).toBe("b");
+  expect(primary()?.node).toBe("b");
   report = () => ({ position: '{"1":10}', takesWrites: true });
   await run(2000);
-  expect(master()).toMatchObject({ node: null, next: "c" });
+  expect(primary()).toMatchObject({ node: null, next: "c" });
 });
 
 test("replaces a primary that stays read-only, but tolerates brief periods", async () => {
@@ -265,25 +265,25 @@ test("replaces a primary that stays read-only, but tolerates brief periods", asy
     report = busy;
     await run(14_000);
   }
-  expect(master()?.node).toBe("a");
+  expect(primary()?.node).toBe("a");
   report = quiet;
   await run(40_000);
-  expect(master()?.former).toBe("a");
+  expect(primary()?.former).toBe("a");
 });
 
 test("promotes a moved database only after its lease on the old host expires", async () => {
-  await begin();
+  await electFirstPrimary();
   const engines = log.state.members.get("peer-1")?.engines ?? [];
   log.must({ type: "replicaset.update", uuid: SET, nodes: [{ uuid: "a", master: true }] });
   log.must({ type: "config.apply" });
   log.must({ type: "member.update", peer: "peer-1", engines: [] });
   log.must({ type: "member.update", peer: "peer-3", engines });
   await run();
-  expect(master()).toMatchObject({ node: null, former: "a", host: "peer-1", released: false });
+  expect(primary()).toMatchObject({ node: null, former: "a", host: "peer-1", released: false });
   await run(RELEASE_MS_MAX - RUN_MS);
-  expect(master()?.node).toBeNull();
+  expect(primary()?.node).toBeNull();
   await run(4000);
-  expect(master()).toMatchObject({ node: "a", host: "peer-3" });
+  expect(primary()).toMatchObject({ node: "a", host: "peer-3" });
 });
 
 test("moves primaries off a drained host until it is back in service", async () => {
@@ -299,28 +299,28 @@ test("moves primaries off a drained host until it is back in service", async () 
     });
   const replication = [{ uuid: "a", address: null, state: "follow", lagS: 0, error: null }];
   report = () => ({ position: '{"1":9}', takesWrites: true, replication });
-  await begin();
+  await electFirstPrimary();
   await run(60_000);
-  expect(master()?.node).toBe("a");
+  expect(primary()?.node).toBe("a");
   role("drained");
   await run(3000);
-  expect(master()).toMatchObject({ node: null, former: "a", next: "b" });
-  log.must({ type: "master.released", replicaset: SET, term: master()?.term ?? 0, position: '{"1":9}' });
+  expect(primary()).toMatchObject({ node: null, former: "a", next: "b" });
+  log.must({ type: "master.released", replicaset: SET, term: primary()?.term ?? 0, position: '{"1":9}' });
   log.must({ type: "config.apply" });
   await run(70_000);
-  expect(master()?.node).toBe("b");
+  expect(primary()?.node).toBe("b");
   role("regular");
   await run(3000);
-  expect(master()).toMatchObject({ node: null, former: "b", next: "a" });
+  expect(primary()).toMatchObject({ node: null, former: "b", next: "a" });
 });
 
 test("retries a failed commit", async () => {
   quorum = false;
   await run(1000);
-  expect(master()).toBeUndefined();
+  expect(primary()).toBeUndefined();
   quorum = true;
   await run(1200);
-  expect(master()?.node).toBe("a");
+  expect(primary()?.node).toBe("a");
 });
 
 test("elects no primary for a set of agent nodes", async () => {
@@ -348,31 +348,31 @@ test("elects primaries for 180 sets within seconds, batching queries per host", 
   log.must({ type: "config.apply" });
   await run(2000);
   expect([...log.state.masters.values()].filter(({ node }) => node !== null)).toHaveLength(180);
-  expect(asked.length).toBeLessThanOrEqual(6);
+  expect(queriedHosts.length).toBeLessThanOrEqual(6);
 });
 
 test("after a restore, never promotes a node with older data, even on request", async () => {
   log = withReplicaSet(["a", "b", "c"], { level: 3 });
-  duty = makeDuty();
-  await begin();
+  controller = makeController();
+  await electFirstPrimary();
   log.must({ type: "master.restore", replicaset: SET, node: "b", job: 1 });
   const generation = { replicaset: SET, index: log.state.index };
   const restored = new Set<string>();
   report = (node) =>
     restored.has(node) ? { position: '{"1":2}', history: ["x"], generation } : { position: '{"1":9}' };
   await run(2 * RELEASE_MS_MAX);
-  expect(master()?.node).toBeNull();
+  expect(primary()?.node).toBeNull();
   restored.add("b");
   await run(1500);
-  expect(master()).toMatchObject({ node: "b", position: '{"1":2}' });
+  expect(primary()).toMatchObject({ node: "b", position: '{"1":2}' });
 
   alive.delete("peer-2");
   await run(2 * RELEASE_MS_MAX);
   log.must({ type: "replicaset.set_master", uuid: SET, node: "c" });
   log.must({ type: "config.apply" });
   await run(60_000);
-  expect(master()?.node).toBeNull();
+  expect(primary()?.node).toBeNull();
   alive.add("peer-2");
   await run(1500);
-  expect(master()?.node).toBe("b");
+  expect(primary()?.node).toBe("b");
 });

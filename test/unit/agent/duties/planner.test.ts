@@ -15,7 +15,7 @@ test.each([2, 3] as const)(
     const clock = new FakeClock();
     const registry = new LocalRegistry({ clock });
     registry.replace(withHosts(1, { level }).state);
-    registry.leap(...CREATE_CLUSTERS, jobCommand(renameJob("a"), { name: "admin" }));
+    registry.applyAsSnapshot(...CREATE_CLUSTERS, jobCommand(renameJob("a"), { name: "admin" }));
     const planner = new Planner({
       registry,
       clock,
@@ -28,7 +28,7 @@ test.each([2, 3] as const)(
       });
     const commit = registry.submit.bind(registry);
     vi.spyOn(registry, "submit").mockImplementationOnce((command, options) => {
-      registry.leap(resize("a"));
+      registry.applyAsSnapshot(resize("a"));
       return commit(command, options);
     });
 

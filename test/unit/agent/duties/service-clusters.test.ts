@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import { ServiceClusters } from "#agent/duties/service-clusters.ts";
+import { ServiceClusterController } from "#agent/duties/service-clusters.ts";
 import type { ServiceReport } from "#shared/model/services.ts";
 import { serviceClusters } from "#shared/services/clusters.ts";
 import { epochMs } from "#shared/lib/time.ts";
@@ -19,7 +19,7 @@ function service(n: number, more: Partial<ServiceReport> = {}): ServiceReport {
 }
 
 /** Sets up the leader of 20 hosts with 50 services each. */
-async function farm() {
+async function setUpCluster() {
   const registry = new LocalRegistry();
   const membership = new FakeMembership("peer-1");
   const submit = (command: Parameters<LocalRegistry["submit"]>[0]) =>
@@ -28,8 +28,8 @@ async function farm() {
   await submit(makeCluster(member(1)));
   for (let n = 2; n <= HOSTS; n += 1) await submit({ type: "member.add", member: member(n) });
   await submit({ type: "level.raise", to: 2 });
-  const hear = (n: number, services: readonly ServiceReport[]): void =>
-    membership.hear({
+  const reportServices = (n: number, services: readonly ServiceReport[]): void =>
+    membership.receive({
       peer: `peer-${n}`,
       name: `host-${n}`,
       facts: seedFacts(),
@@ -38,24 +38,24 @@ async function farm() {
       services,
     });
   const all = Array.from({ length: SERVICES_EACH }, (_, n) => service(n));
-  for (let n = 1; n <= HOSTS; n += 1) hear(n, all);
-  const duty = new ServiceClusters({ registry, membership, log: new RecordingLog() });
+  for (let n = 1; n <= HOSTS; n += 1) reportServices(n, all);
+  const controller = new ServiceClusterController({ registry, membership, log: new RecordingLog() });
   let nowMs = 0;
   /** Runs the controller for `seconds` and returns the number of log entries written. */
   const run = async (seconds: number): Promise<number> => {
     const before = registry.state.index;
     for (let turn = 0; turn < seconds * 5; turn += 1) {
-      duty.run({ state: registry.state, nowMs: (nowMs += 200), alive: new Set() });
+      controller.run({ state: registry.state, nowMs: (nowMs += 200), alive: new Set() });
       await new Promise((resolve) => setImmediate(resolve));
     }
     return registry.state.index - before;
   };
   const clusters = () => serviceClusters(registry.state, membership, epochMs(1_000_000));
-  return { registry, membership, hear, all, run, clusters, submit };
+  return { registry, membership, hear: reportServices, all, run, clusters, submit };
 }
 
 test("registers 1000 services in one log entry and writes none for health changes", async () => {
-  const { run, clusters, hear, all, membership } = await farm();
+  const { run, clusters, hear: reportServices, all, membership } = await setUpCluster();
   expect(await run(60)).toBe(1);
   expect(clusters()).toHaveLength(SERVICES_EACH);
   expect(
@@ -64,7 +64,7 @@ test("registers 1000 services in one log entry and writes none for health change
     ),
   ).toBe(true);
   for (let n = 1; n <= HOSTS; n += 1) {
-    hear(
+    reportServices(
       n,
       all.map((one) => ({ ...one, state: "fail", since: n })),
     );
@@ -79,21 +79,21 @@ test("registers 1000 services in one log entry and writes none for health change
 });
 
 test("keeps the services of a host without a report, but drops one that is no longer reported", async () => {
-  const { run, clusters, hear, all, membership } = await farm();
+  const { run, clusters, hear: reportServices, all, membership } = await setUpCluster();
   await run(1);
-  const unheard = { ...membership.view("peer-2"), report: null, liveness: "unknown" } as const;
-  membership.views.set("peer-2", unheard);
-  hear(3, all.slice(1));
+  const unknownView = { ...membership.view("peer-2"), report: null, liveness: "unknown" } as const;
+  membership.views.set("peer-2", unknownView);
+  reportServices(3, all.slice(1));
   expect(await run(5)).toBe(1);
   expect(clusters()[0]).toMatchObject({ binary: "daemon-0", numHosts: HOSTS - 1, numDownHosts: 1 });
   expect(clusters()[1]).toMatchObject({ binary: "daemon-1", numHosts: HOSTS, numDownHosts: 1 });
 });
 
 test("deletes an empty service cluster unless it has operator settings", async () => {
-  const { run, clusters, hear, submit } = await farm();
+  const { run, clusters, hear: reportServices, submit } = await setUpCluster();
   await run(1);
   await submit({ type: "servicecluster.disable", id: 1, reason: "old" });
-  for (let n = 1; n <= HOSTS; n += 1) hear(n, []);
+  for (let n = 1; n <= HOSTS; n += 1) reportServices(n, []);
   await run(5);
   expect(clusters()).toMatchObject([{ id: 1, disabled: true, numHosts: 0, state: "down" }]);
   await submit({ type: "servicecluster.enable", id: 1 });
@@ -102,9 +102,9 @@ test("deletes an empty service cluster unless it has operator settings", async (
 });
 
 test("registers a service that is first reported later", async () => {
-  const { run, clusters, hear, all } = await farm();
+  const { run, clusters, hear: reportServices, all } = await setUpCluster();
   await run(60);
-  hear(1, [...all, service(SERVICES_EACH)]);
+  reportServices(1, [...all, service(SERVICES_EACH)]);
   expect(await run(60)).toBe(1);
   expect(clusters()).toHaveLength(SERVICES_EACH + 1);
 });

@@ -4,8 +4,8 @@ import { join } from "node:path";
 
 import { afterEach, beforeEach, expect, test } from "vitest";
 
-import { makeFolder } from "#agent/files/make-folder.ts";
-import { foreignAmong } from "#agent/files/owner.ts";
+import { makeDirectory } from "#agent/files/make-folder.ts";
+import { findOwnershipProblem } from "#agent/files/owner.ts";
 
 let dir: string;
 beforeEach(async () => {
@@ -17,7 +17,7 @@ test("creates directories with the requested mode despite the umask, and keeps e
   const before = process.umask(0o077);
   try {
     await mkdir(join(dir, "old"), 0o700);
-    await makeFolder(join(dir, "old", "a", "b"), 0o750);
+    await makeDirectory(join(dir, "old", "a", "b"), 0o750);
   } finally {
     process.umask(before);
   }
@@ -31,7 +31,9 @@ test("reports another user's file in the data directory with its owner", async (
   await mkdir(join(dir, "store"));
   await writeFile(join(dir, "store", "LOCK"), "");
   const paths = ["", "missing", "store", "store/LOCK"].map((name) => join(dir, name));
-  expect(await foreignAmong(paths)).toBeNull();
-  const other = { uid: userInfo().uid + 1, may: async (path: string) => !path.endsWith("LOCK") };
-  expect(await foreignAmong(paths, other)).toBe(`${dir}/store/LOCK belongs to ${userInfo().username}`);
+  expect(await findOwnershipProblem(paths)).toBeNull();
+  const other = { uid: userInfo().uid + 1, canAccess: async (path: string) => !path.endsWith("LOCK") };
+  expect(await findOwnershipProblem(paths, other)).toBe(
+    `${dir}/store/LOCK belongs to ${userInfo().username}`,
+  );
 });

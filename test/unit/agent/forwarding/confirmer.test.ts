@@ -3,9 +3,9 @@ import { createServer, type AddressInfo, type Socket } from "node:net";
 
 import { expect, onTestFinished, test, vi } from "vitest";
 
-import { Confirmer } from "#agent/forwarding/confirmer.ts";
+import { WriteConfirmer } from "#agent/forwarding/confirmer.ts";
 import { CommandReader, type SentCommand } from "#shared/forwarding/commands.ts";
-import type { Gate } from "#shared/forwarding/held-answers.ts";
+import type { ConfirmationGate } from "#shared/forwarding/held-answers.ts";
 
 const until = (condition: () => boolean) => vi.waitUntil(condition, { interval: 1, timeout: 60_000 });
 
@@ -60,15 +60,15 @@ async function setUp(replicas: number, { primaryHasAof = true } = {}) {
     return name === "command" ? "*0\r\n" : ":0\r\n";
   });
   const events: string[] = [];
-  const confirmer = new Confirmer(
+  const confirmer = new WriteConfirmer(
     primary.address,
     { replicas, login: null },
     { onReady: () => void events.push("ready"), onLost: () => void events.push("lost") },
   );
   onTestFinished(() => confirmer.close());
-  const pending = new Set<Gate>();
-  const write = (): Gate => {
-    const gate: Gate = { state: "waits" };
+  const pending = new Set<ConfirmationGate>();
+  const write = (): ConfirmationGate => {
+    const gate: ConfirmationGate = { state: "waits" };
     pending.add(gate);
     confirmer.confirm(gate, () => void pending.delete(gate));
     return gate;

@@ -4,15 +4,15 @@ import { text } from "node:stream/consumers";
 
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
-import { SetPort } from "#agent/forwarding/set-port.ts";
+import { ReplicaSetPort } from "#agent/forwarding/set-port.ts";
 import type { Route } from "#shared/forwarding/messages.ts";
 import { freePort } from "#test/support/free-port.ts";
 
 const ADDRESS = "127.0.0.1";
 
 let port: number;
-let set: SetPort;
-let room: number;
+let set: ReplicaSetPort;
+let freeSlots: number;
 const servers: Server[] = [];
 const clients: Socket[] = [];
 
@@ -44,13 +44,13 @@ async function client(): Promise<Socket> {
   return socket;
 }
 
-const said = async (socket: Socket): Promise<string> => String((await once(socket, "data"))[0]);
+const nextChunk = async (socket: Socket): Promise<string> => String((await once(socket, "data"))[0]);
 
 beforeEach(async () => {
   port = await freePort();
-  room = Infinity;
-  const admit = () => (room > 0 ? ((room -= 1), () => void (room += 1)) : null);
-  set = new SetPort({ admit, onChange: () => {} }, route(null));
+  freeSlots = Infinity;
+  const admit = () => (freeSlots > 0 ? ((freeSlots -= 1), () => void (freeSlots += 1)) : null);
+  set = new ReplicaSetPort({ admit, onChange: () => {} }, route(null));
 });
 afterEach(() => {
   for (const socket of clients.splice(0)) socket.destroy();
@@ -58,16 +58,16 @@ afterEach(() => {
   for (const server of servers.splice(0)) server.close();
 });
 
-const isOpen = () => vi.waitFor(async () => (await client()).destroy());
+const waitUntilOpen = () => vi.waitFor(async () => (await client()).destroy());
 
 test("proxies bytes in both directions between client and primary", async () => {
   const { server: _, ...a } = await database("a");
-  set.lead(route(a));
+  set.setRoute(route(a));
   set.listen([ADDRESS]);
-  await isOpen();
+  await waitUntilOpen();
   const socket = await client();
   socket.write("hello");
-  expect(await said(socket)).toBe("a:hello");
+  expect(await nextChunk(socket)).toBe("a:hello");
   // A client that half-closes the connection still receives the responses.
   socket.end();
   expect(await text(socket)).toBe("bye");
@@ -76,52 +76,52 @@ test("proxies bytes in both directions between client and primary", async () => 
 
 test("disconnects clients of a former primary and holds new ones until the next primary", async () => {
   const [{ server: _a, ...a }, { server: _b, ...b }] = [await database("a"), await database("b")];
-  set.lead(route(a));
+  set.setRoute(route(a));
   set.listen([ADDRESS]);
-  await isOpen();
+  await waitUntilOpen();
   const first = await client();
   first.write("1");
-  expect(await said(first)).toBe("a:1");
+  expect(await nextChunk(first)).toBe("a:1");
   const closed = once(first, "close");
-  set.lead(route(null));
+  set.setRoute(route(null));
   first.resume().end();
   await closed;
   const second = await client();
   second.write("2");
-  const answer = said(second);
-  expect(await Promise.race([answer, new Promise((resolve) => setTimeout(resolve, 100, "waits"))])).toBe(
+  const response = nextChunk(second);
+  expect(await Promise.race([response, new Promise((resolve) => setTimeout(resolve, 100, "waits"))])).toBe(
     "waits",
   );
-  set.lead(route(b, 2));
-  expect(await answer).toBe("b:2");
+  set.setRoute(route(b, 2));
+  expect(await response).toBe("b:2");
   // A new term disconnects clients even if the primary is the same: it may have been a replica meanwhile.
-  set.lead(route(b, 3));
+  set.setRoute(route(b, 3));
   await once(second.resume(), "end");
 });
 
 test("retries a database that does not accept connections yet", async () => {
   const { server, ...a } = await database("a");
   server.close();
-  set.lead(route(a));
+  set.setRoute(route(a));
   set.listen([ADDRESS]);
-  await isOpen();
+  await waitUntilOpen();
   const socket = await client();
   socket.write("hello");
-  const answer = said(socket);
+  const response = nextChunk(socket);
   await new Promise((resolve) => setTimeout(resolve, 50));
   server.listen(a.port, ADDRESS);
-  expect(await answer).toBe("a:hello");
+  expect(await response).toBe("a:hello");
 });
 
 test("applies backpressure to the database when the client does not read", async () => {
-  const piece = Buffer.alloc(1024 * 1024);
+  const chunk = Buffer.alloc(1024 * 1024);
   let sent = 0;
   const server = createServer((socket) => {
     socket.on("error", () => {});
     const send = (): void => {
       while (sent < 200 && !socket.destroyed) {
         sent += 1;
-        if (!socket.write(piece)) return void socket.once("drain", send);
+        if (!socket.write(chunk)) return void socket.once("drain", send);
       }
       socket.end();
     };
@@ -129,7 +129,7 @@ test("applies backpressure to the database when the client does not read", async
   });
   servers.push(server);
   await once(server.listen(0, ADDRESS), "listening");
-  set.lead(route({ host: ADDRESS, port: (server.address() as AddressInfo).port }));
+  set.setRoute(route({ host: ADDRESS, port: (server.address() as AddressInfo).port }));
   set.listen([ADDRESS]);
   await vi.waitFor(() => client());
   const [socket] = clients as [Socket];
@@ -138,7 +138,7 @@ test("applies backpressure to the database when the client does not read", async
   let got = 0;
   socket.on("data", (bytes) => (got += bytes.length));
   await once(socket, "end");
-  expect(got).toBe(200 * piece.length);
+  expect(got).toBe(200 * chunk.length);
 });
 
 test("reports a port in use, and listens once it is free", async () => {
@@ -155,9 +155,9 @@ test("reports a port in use, and listens once it is free", async () => {
 
 test("closes a connection immediately when over the connection limit", async () => {
   set.listen([ADDRESS]);
-  await isOpen();
+  await waitUntilOpen();
   await vi.waitFor(() => expect(set.report.open).toBe(0));
-  room = 1;
+  freeSlots = 1;
   const [first, second] = [await client(), await client()];
   await once(second.resume(), "end");
   expect(first.destroyed).toBe(false);

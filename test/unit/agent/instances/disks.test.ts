@@ -17,7 +17,7 @@ describe("raw files", () => {
 describe("volumes of a simulated LVM", () => {
   diskSuite({
     diskTemplate: "plain",
-    volumes: async (folder) => volumesIn(await simulatedGroup(folder)),
+    volumes: async (directory) => volumesIn(await simulatedGroup(directory)),
     read: (path) => readFile(path),
     write: writeAt,
     lose: async (path) => rm(await realpath(path)),
@@ -25,29 +25,29 @@ describe("volumes of a simulated LVM", () => {
 });
 
 describe("a volume group", () => {
-  let folder: string;
+  let directory: string;
   let group: Awaited<ReturnType<typeof simulatedGroup>>;
-  const holder = { uuid: "i-1", folder: "/nowhere" };
-  const inGroup = (name: string): string => join(folder, "group", name);
+  const holder = { uuid: "i-1", directory: "/nowhere" };
+  const inGroup = (name: string): string => join(directory, "group", name);
   const MIB = 1024 * 1024;
 
   beforeEach(async () => {
-    folder = await mkdtemp(join(tmpdir(), "muster-volumes-"));
-    group = await simulatedGroup(folder);
+    directory = await mkdtemp(join(tmpdir(), "muster-volumes-"));
+    group = await simulatedGroup(directory);
   });
-  afterEach(() => rm(folder, { recursive: true }));
+  afterEach(() => rm(directory, { recursive: true }));
 
   test("leaves an untagged volume untouched despite its name, and subtracts it from the capacity", async () => {
     const volumes = volumesIn(group);
     await writeFile(inGroup("muster.i-1.d-1.data"), Buffer.alloc(4 * MIB, "x"));
     await writeFile(inGroup("muster.i-1.d-1.tags"), "muster.zeroed=4\n");
     await volumes.remove(holder, "d-1");
-    await expect(volumes.make(holder, { uuid: "d-1", size: 4 }, { isNew: true })).rejects.toThrow(
+    await expect(volumes.ensure(holder, { uuid: "d-1", size: 4 }, { isNew: true })).rejects.toThrow(
       "already exists",
     );
-    const copy = volumes.raw.write(holder, "d-1", join(folder, "copy"), new AbortController().signal);
+    const copy = volumes.raw.write(holder, "d-1", join(directory, "copy"), new AbortController().signal);
     await expect(copy).rejects.toThrow("there is no volume");
-    await volumes.make(holder, { uuid: "d-2", size: 8 }, { isNew: true });
+    await volumes.ensure(holder, { uuid: "d-2", size: 8 }, { isNew: true });
     await volumes.measure();
     expect([[...(await volumes.list(holder))], volumes.offer]).toEqual([[["d-2", 8]], { volumes: 60 }]);
     expect((await readFile(inGroup("muster.i-1.d-1.data"))).equals(Buffer.alloc(4 * MIB, "x"))).toBe(true);
@@ -57,11 +57,11 @@ describe("a volume group", () => {
     const volumes = volumesIn(group);
     await writeFile(inGroup("muster.i-1.d-1.data"), Buffer.alloc(8 * MIB, "x"));
     await writeFile(inGroup("muster.i-1.d-1.tags"), "muster\nmuster.zeroed=4\n");
-    await volumes.raw.write(holder, "d-1", join(folder, "copy"), new AbortController().signal);
-    expect((await readFile(join(folder, "copy"))).length).toBe(4 * MIB);
+    await volumes.raw.write(holder, "d-1", join(directory, "copy"), new AbortController().signal);
+    expect((await readFile(join(directory, "copy"))).length).toBe(4 * MIB);
     expect([...(await volumes.list(holder))]).toEqual([["d-1", 0]]);
-    expect(await readdir(folder)).not.toContain("nodes");
-    await volumes.make(holder, { uuid: "d-1", size: 8 }, { isNew: false });
+    expect(await readdir(directory)).not.toContain("nodes");
+    await volumes.ensure(holder, { uuid: "d-1", size: 8 }, { isNew: false });
     const bytes = await readFile(volumes.pathOf(holder, "d-1"));
     expect([bytes.indexOf(0), bytes.lastIndexOf("x")]).toEqual([4 * MIB, 4 * MIB - 1]);
   });

@@ -14,7 +14,7 @@ test("an instance is up only after simulated_wait_time has elapsed", async () =>
     untilMs: null,
     params: { simulated_wait_time: "0.02" },
   });
-  await expect(driver.see("a")).resolves.toEqual({ state: "absent" });
+  await expect(driver.inspect("a")).resolves.toEqual({ state: "absent" });
   await start;
-  await expect(driver.see("a")).resolves.toMatchObject({ state: "up", run: 1 });
+  await expect(driver.inspect("a")).resolves.toMatchObject({ state: "up", run: 1 });
 });

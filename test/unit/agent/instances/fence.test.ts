@@ -15,7 +15,7 @@ const AGENT = new URL("../../../support/hanging-agent.ts", import.meta.url).path
 test("stops an instance before its lease expires even if the agent hangs", { timeout: 120_000 }, async () => {
   const root = await mkdtemp(join(tmpdir(), "muster-fence-"));
   const agent = spawn(process.execPath, [AGENT, root], { stdio: ["ignore", "ignore", "inherit"] });
-  const found = (name: string): Promise<ProcessIdentity> =>
+  const waitForPidFile = (name: string): Promise<ProcessIdentity> =>
     vi.waitFor(
       async () => {
         const identity = await readPidFile(join(root, "instances", name));
@@ -25,7 +25,7 @@ test("stops an instance before its lease expires even if the agent hangs", { tim
       { timeout: 60_000 },
     );
   try {
-    const instance = await found("i-1");
+    const instance = await waitForPidFile("i-1");
     agent.kill("SIGSTOP");
     const stoppedMs = uptimeMs();
     expect(isAlive(instance)).toBe(true);
@@ -34,9 +34,9 @@ test("stops an instance before its lease expires even if the agent hangs", { tim
     expect(uptimeMs()).toBeLessThan(stoppedMs + INSTANCE_LEASE_MS);
   } finally {
     agent.kill("SIGKILL");
-    const fence = await found("fence");
+    const fence = await waitForPidFile("fence");
     await rm(root, { recursive: true });
-    const isOver = (): void => expect(isAlive(fence), "it has nothing to do any more").toBe(false);
-    await vi.waitFor(isOver, { timeout: 30_000 });
+    const expectFenceExited = (): void => expect(isAlive(fence), "it has nothing to do any more").toBe(false);
+    await vi.waitFor(expectFenceExited, { timeout: 30_000 });
   }
 });

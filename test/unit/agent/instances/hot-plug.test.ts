@@ -1,8 +1,8 @@
 import { expect, test, vi } from "vitest";
 
 import { changeDevices } from "#agent/instances/machines/hot-plug.ts";
-import type { Monitor } from "#agent/instances/machines/monitor.ts";
-import type { Machine } from "#shared/instances/machine.ts";
+import type { QmpClient } from "#agent/instances/machines/monitor.ts";
+import type { VmHardware } from "#shared/instances/machine.ts";
 
 // Hot-plugging against a real QEMU is tested in test/engines/machines.test.ts.
 
@@ -11,11 +11,11 @@ test.each([
   { disks: [], cards: [{ uuid: "n-1", mac: "aa:00:00:00:00:01", link: "", slot: 4 }] },
 ])("does not unplug a device unless the cluster confirms the removal: %j", async (devices) => {
   const touch = vi.fn<() => Promise<never>>(() => Promise.reject(new Error("it was touched")));
-  const monitor = { ask: touch, tell: touch, tellAnyway: touch, until: touch } as unknown as Monitor;
-  const host = { makeDisks: touch, share: touch, connect: touch, disconnect: touch, noteDown: touch };
+  const monitor = { ask: touch, tell: touch, tryExecute: touch, until: touch } as unknown as QmpClient;
+  const host = { ensureDisks: touch, share: touch, connect: touch, disconnect: touch, saveState: touch };
   const confirm = () => Promise.reject(new Error("no majority"));
   await expect(
-    changeDevices(monitor, devices as unknown as Machine, { disks: [], cards: [] }, { ...host, confirm }),
+    changeDevices(monitor, devices as unknown as VmHardware, { disks: [], cards: [] }, { ...host, confirm }),
   ).rejects.toThrow("no majority");
   expect(touch).not.toHaveBeenCalled();
 });

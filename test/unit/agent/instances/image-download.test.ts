@@ -9,7 +9,7 @@ import { gzipSync } from "node:zlib";
 
 import { expect, onTestFinished, test, vi } from "vitest";
 
-import { Images } from "#agent/instances/guests/images.ts";
+import { ImageCache } from "#agent/instances/guests/images.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 
 const DISK_BYTES = 12 * 1024 * 1024;
@@ -23,24 +23,24 @@ async function serve(address: string, listener: RequestListener): Promise<string
 }
 
 /** Downloads an image onto a small simulated disk from an HTTP server that runs `listener`. */
-async function fetched(listener: RequestListener): Promise<string> {
-  const folder = await mkdtemp(join(tmpdir(), "muster-images-"));
-  onTestFinished(() => rm(folder, { recursive: true }));
+async function download(listener: RequestListener): Promise<string> {
+  const directory = await mkdtemp(join(tmpdir(), "muster-images-"));
+  onTestFinished(() => rm(directory, { recursive: true }));
   const space = async () => ({
     totalBytes: DISK_BYTES,
-    freeBytes: DISK_BYTES - (await stat(join(folder, `${checksum}.coming`))).size,
+    freeBytes: DISK_BYTES - (await stat(join(directory, `${checksum}.coming`))).size,
   });
-  using images = new Images({ clock: new FakeClock(), space }, { folder });
+  using images = new ImageCache({ clock: new FakeClock(), space }, { directory });
   try {
     const source = await serve("127.0.0.2", listener);
     return await readFile(await images.find({ source, checksum }, new AbortController().signal), "utf8");
   } finally {
-    expect(await readdir(folder)).not.toContain(`${checksum}.coming`);
+    expect(await readdir(directory)).not.toContain(`${checksum}.coming`);
   }
 }
 
 test("follows a same-server redirect and decodes the content encoding", async () => {
-  const image = fetched(({ url }, out) => {
+  const image = download(({ url }, out) => {
     if (url === "/") out.writeHead(302, { location: "mirror" }).end();
     else out.writeHead(200, { "content-encoding": "gzip" }).end(gzipSync("image"));
   });
@@ -50,7 +50,7 @@ test("follows a same-server redirect and decodes the content encoding", async ()
 test.each(["127.0.0.1", "localhost"])("a redirect to a local service at %s is refused", async (host) => {
   const service = vi.fn<RequestListener>((_, out) => void out.end("image"));
   const location = (await serve("127.0.0.1", service)).replace("127.0.0.1", host);
-  await expect(fetched((_, out) => out.writeHead(302, { location }).end())).rejects.toThrow(
+  await expect(download((_, out) => out.writeHead(302, { location }).end())).rejects.toThrow(
     "a local or reserved address",
   );
   expect(service).not.toHaveBeenCalled();
@@ -62,5 +62,5 @@ test.each<[string, RequestListener, string]>([
   ["streams too much", (_, out) => out.writeHead(200).end(Buffer.alloc(DISK_BYTES)), "exceeds the 5 MiB"],
   ["breaks off", (_, out) => out.write("ima", () => out.destroy()), "cannot be fetched"],
 ])("a download fails when the server %s", async (_what, listener, message) => {
-  await expect(fetched(listener)).rejects.toThrow(message);
+  await expect(download(listener)).rejects.toThrow(message);
 });

@@ -4,20 +4,20 @@ import { join } from "node:path";
 
 import { expect, onTestFinished, test } from "vitest";
 
-import { Images } from "#agent/instances/guests/images.ts";
+import { ImageCache } from "#agent/instances/guests/images.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 
 test("the image cache deletes only what it created and no longer needs", async () => {
-  const folder = await mkdtemp(join(tmpdir(), "muster-images-"));
-  onTestFinished(() => rm(folder, { recursive: true }));
-  using images = new Images({ clock: new FakeClock() }, { folder });
+  const directory = await mkdtemp(join(tmpdir(), "muster-images-"));
+  onTestFinished(() => rm(directory, { recursive: true }));
+  using images = new ImageCache({ clock: new FakeClock() }, { directory });
   const [used, local, unused] = ["a".repeat(64), "b".repeat(64), "c".repeat(128)];
   for (const name of [used, local, unused, `${used}.coming`, "debian.qcow2"])
-    await writeFile(join(folder, name), "");
+    await writeFile(join(directory, name), "");
   await writeFile(images.scratchFor(crypto.randomUUID()), "");
-  await images.keep([
+  await images.retainOnly([
     { source: "http://127.0.0.1/a", checksum: used },
-    { source: join(folder, local), checksum: null },
+    { source: join(directory, local), checksum: null },
   ]);
-  expect(await readdir(folder)).toEqual([used, local, "debian.qcow2"]);
+  expect(await readdir(directory)).toEqual([used, local, "debian.qcow2"]);
 });

@@ -5,14 +5,14 @@ import { join } from "node:path";
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 
 import { FakeDriver, type FakeRuns } from "#agent/instances/drivers/fake.ts";
-import { InstanceKeeper } from "#agent/instances/keeper.ts";
-import { Storage } from "#agent/instances/storage.ts";
+import { InstanceReconciler } from "#agent/instances/keeper.ts";
+import { InstanceStorage } from "#agent/instances/storage.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
-import { forAllKinds, wantInstance, withHosts } from "#test/support/instances.ts";
+import { forAllKinds, makeInstanceSpec, withHosts } from "#test/support/instances.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 import type { RegistryLog } from "#test/support/registry-log.ts";
-import { WITHOUT_DISKS } from "#test/support/without-disks.ts";
+import { DISKLESS_STUBS } from "#test/support/without-disks.ts";
 
 // Tests instance reconciliation on an agent whose registry state is stale because it was offline or slow. The missed
 // updates arrive during the read barrier.
@@ -22,12 +22,12 @@ let log: RegistryLog;
 let clock: FakeClock;
 let runs: FakeRuns;
 /** Applies the registry updates that this host receives only through a read barrier. */
-let news: () => void;
+let applyMissedUpdates: () => void;
 let starts: number;
-let keeper: InstanceKeeper;
+let reconciler: InstanceReconciler;
 const onGone = vi.fn<() => void>();
 
-class CountedDriver extends FakeDriver {
+class CountingDriver extends FakeDriver {
   override start(launch: Parameters<FakeDriver["start"]>[0]): ReturnType<FakeDriver["start"]> {
     starts += 1;
     return super.start(launch);
@@ -37,7 +37,7 @@ class CountedDriver extends FakeDriver {
 const create = (): void => {
   log.must({
     type: "instance.create",
-    ...wantInstance(1, { kind: "fake", disk_template: "file" }),
+    ...makeInstanceSpec(1, { kind: "fake", disk_template: "file" }),
     nics: [],
     host: "peer-1",
   });
@@ -48,32 +48,34 @@ beforeEach(() => {
   log = withHosts(1);
   clock = new FakeClock();
   runs = new Map();
-  news = () => undefined;
+  applyMissedUpdates = () => undefined;
   starts = 0;
   onGone.mockClear();
-  keeper = keeperWith(WITHOUT_DISKS.storage);
+  reconciler = createReconciler(DISKLESS_STUBS.storage);
 });
-afterEach(() => keeper[Symbol.asyncDispose]());
+afterEach(() => reconciler[Symbol.asyncDispose]());
 
-function keeperWith(storage: ConstructorParameters<typeof InstanceKeeper>[0]["storage"]): InstanceKeeper {
-  return new InstanceKeeper(
+function createReconciler(
+  storage: ConstructorParameters<typeof InstanceReconciler>[0]["storage"],
+): InstanceReconciler {
+  return new InstanceReconciler(
     {
       registry: {
         state: log.state,
         submit: () => Promise.reject(new Error("nothing is to be told")),
         readBarrier: async () => {
-          const told = news;
-          news = () => undefined;
-          told();
+          const apply = applyMissedUpdates;
+          applyMissedUpdates = () => undefined;
+          apply();
           return log.state.index;
         },
       },
       clock,
       log: new RecordingLog(),
       self: "peer-1",
-      drivers: forAllKinds(new CountedDriver(runs)),
-      leases: { take: async () => Infinity, drop: () => undefined, has: () => true },
-      ...WITHOUT_DISKS,
+      drivers: forAllKinds(new CountingDriver(runs)),
+      leases: { acquire: async () => Infinity, release: () => undefined, has: () => true },
+      ...DISKLESS_STUBS,
       storage,
       onChange: () => undefined,
       onGone,
@@ -85,24 +87,24 @@ function keeperWith(storage: ConstructorParameters<typeof InstanceKeeper>[0]["st
 test("keeps running an instance that was created while the agent was offline", async () => {
   const up = { state: "up", run: 99, memory: 128, vcpus: 1 } as const;
   runs.set(UUID, up);
-  news = create;
-  keeper.start();
-  await clock.until(() => onGone.mock.calls.length > 0 || keeper.report !== null);
+  applyMissedUpdates = create;
+  reconciler.start();
+  await clock.until(() => onGone.mock.calls.length > 0 || reconciler.report !== null);
   expect(runs.get(UUID)).toEqual(up);
 });
 
 test("stops an instance that is not in the registry", async () => {
   runs.set(UUID, { state: "up", run: 99, memory: 128, vcpus: 1 });
-  keeper.start();
+  reconciler.start();
   await clock.until(() => onGone.mock.calls.length > 0);
   expect(runs.get(UUID)).toBeUndefined();
 });
 
 test("does not start an instance that was stopped while the agent was offline", async () => {
   create();
-  news = () => log.must({ type: "instance.stop", uuid: UUID, grace_s: 0 });
-  keeper.start();
-  await clock.until(() => keeper.report?.state === "down" || starts > 0);
+  applyMissedUpdates = () => log.must({ type: "instance.stop", uuid: UUID, grace_s: 0 });
+  reconciler.start();
+  await clock.until(() => reconciler.report?.state === "down" || starts > 0);
   expect(starts).toBe(0);
 });
 
@@ -112,24 +114,28 @@ test.each([
   { wanted: "down", isKnown: false },
 ])(
   "keeps a disk missing from the stale state only if the current state lists it: %o",
-  async ({ wanted, isKnown }) => {
+  async ({ wanted: desired, isKnown }) => {
     const local = await mkdtemp(join(tmpdir(), "muster-unit-"));
     onTestFinished(() => rm(local, { recursive: true }));
-    const storage = new Storage({ local, shared: null });
+    const storage = new InstanceStorage({ local, shared: null });
     create();
-    if (wanted === "down") log.must({ type: "instance.stop", uuid: UUID, grace_s: 0 });
+    if (desired === "down") log.must({ type: "instance.stop", uuid: UUID, grace_s: 0 });
     const disks = [{ uuid: "d-1", name: null, size: 1 }];
-    const place = await storage.make({ ...(log.state.instances.get(UUID) as Instance), disks, made: false });
+    const place = await storage.ensure({
+      ...(log.state.instances.get(UUID) as Instance),
+      disks,
+      made: false,
+    });
     const file = place.disks[0]?.path ?? "";
     await writeFile(file, "kept", { flag: "r+" });
-    if (isKnown) news = () => log.must({ type: "instance.change", uuid: UUID, disks });
-    keeper = keeperWith(storage);
-    keeper.start();
-    await clock.until(() => keeper.report?.state === wanted);
-    const begin = await readFile(file, "utf8").then(
+    if (isKnown) applyMissedUpdates = () => log.must({ type: "instance.change", uuid: UUID, disks });
+    reconciler = createReconciler(storage);
+    reconciler.start();
+    await clock.until(() => reconciler.report?.state === desired);
+    const prefix = await readFile(file, "utf8").then(
       (text) => text.slice(0, 4),
       () => null,
     );
-    expect(begin).toBe(isKnown ? "kept" : null);
+    expect(prefix).toBe(isKnown ? "kept" : null);
   },
 );

@@ -3,7 +3,7 @@ import { describe, expect, test, vi } from "vitest";
 import { Migrations } from "#agent/instances/migrations.ts";
 import type { Transport } from "#agent/ports/transport.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
-import { wantInstance, withHosts } from "#test/support/instances.ts";
+import { makeInstanceSpec, withHosts } from "#test/support/instances.ts";
 import { LocalRegistry } from "#test/support/local-registry.ts";
 
 const uuid = "i-1";
@@ -21,7 +21,7 @@ const MACHINE = {
 /** The host `self` during the second attempt to migrate from peer-1 to peer-2. */
 function setUp(self = "peer-2") {
   const log = withHosts(3, { level: 3 });
-  log.must({ type: "instance.create", ...wantInstance(1, { kind: "vm" }), nics: [], host: "peer-1" });
+  log.must({ type: "instance.create", ...makeInstanceSpec(1, { kind: "vm" }), nics: [], host: "peer-1" });
   log.must({ type: "instance.migrate", uuid, to: "peer-2" });
   const old = log.state.index;
   log.must({ type: "instance.stays", uuid, migration: old });
@@ -42,14 +42,14 @@ function setUp(self = "peer-2") {
     driver: {
       machineOf: vi.fn(),
       send: vi.fn(),
-      see: vi.fn(),
+      inspect: vi.fn(),
       kill: record("kill"),
       receive: record("receive"),
-      untilArrived: record("wait"),
+      waitForIncomingMigration: record("wait"),
     },
-    storage: { await: vi.fn() },
-    keeperOf: vi.fn().mockReturnValue({
-      alone: (work: () => unknown) => {
+    storage: { prepareForMigration: vi.fn() },
+    reconcilerOf: vi.fn().mockReturnValue({
+      runExclusive: (work: () => unknown) => {
         acquireLock();
         return work();
       },
@@ -91,7 +91,9 @@ describe.each([
 
 test("a request is refused if its migration ends while it waits for the instance's lock", async () => {
   const { registry, request, driverCalls, acquireLock, current } = setUp();
-  acquireLock.mockImplementation(() => registry.leap({ type: "instance.stays", uuid, migration: current }));
+  acquireLock.mockImplementation(() =>
+    registry.applyAsSnapshot({ type: "instance.stays", uuid, migration: current }),
+  );
   expect(await request("instances.await", "peer-1", current)).toMatchObject({ kind: "change_refused" });
   expect(driverCalls).toEqual([]);
 });

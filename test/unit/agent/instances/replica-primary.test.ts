@@ -5,13 +5,13 @@ import { setImmediate } from "node:timers/promises";
 
 import { describe, expect, onTestFinished, test } from "vitest";
 
-import type { Mirror } from "#agent/instances/machines/mirror.ts";
-import { Primary } from "#agent/instances/replicas/primary.ts";
+import type { DiskMirror } from "#agent/instances/machines/mirror.ts";
+import { ReplicationPrimary } from "#agent/instances/replicas/primary.ts";
 import type { Submitted } from "#agent/ports/registry.ts";
 import type { Command } from "#shared/registry/commands.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
-import { wantInstance, withHosts } from "#test/support/instances.ts";
+import { makeInstanceSpec, withHosts } from "#test/support/instances.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 
 const uuid = "i-1";
@@ -22,7 +22,7 @@ async function setUp(status: string) {
   onTestFinished(() => rm(directory, { recursive: true }));
   const log = withHosts(3, { level: 3 });
   const disks = [{ uuid: "d-1", name: null, size: 1 }];
-  const spec = wantInstance(1, { kind: "vm", disk_template: "drbd", disks });
+  const spec = makeInstanceSpec(1, { kind: "vm", disk_template: "drbd", disks });
   log.must({ type: "instance.create", ...spec, nics: [], host: "peer-1", secondary: "peer-2" });
   const instance = () => log.state.instances.get(uuid) as Instance;
   const epoch = instance().replica?.epoch ?? 0;
@@ -31,15 +31,15 @@ async function setUp(status: string) {
 
   const events: string[] = [];
   const hooks = { beforeCommit: (): void => {} };
-  const mirror: Partial<Mirror> = {
+  const mirror: Partial<DiskMirror> = {
     listen: () => {},
     attachment: async () => (isStarting ? null : { epoch, port: 0 }),
     status: async () => status,
     disks: async () => [{ uuid: "d-1", slot: 0, size: 1 }],
-    cut: async () => {},
+    disconnect: async () => {},
     track: async () => void events.push("track changes"),
     detach: async () => void events.push("detach"),
-    goOn: async () => void events.push("resume"),
+    resume: async () => void events.push("resume"),
   };
   const submit = async <C extends Command>(command: C) => {
     // A caller that does not await the commit runs ahead of it.
@@ -49,23 +49,23 @@ async function setUp(status: string) {
     if (result?.ok === true) events.push(`commit ${command.type}`);
     return { index: log.state.index, result } as Submitted<C>;
   };
-  const primary = new Primary(
+  const primary = new ReplicationPrimary(
     {
       registry: { state: log.state, submit, readBarrier: async () => log.state.index },
       transport: { self: "peer-1", request: () => expect.unreachable() },
       clock: new FakeClock(),
       log: new RecordingLog(),
-      driver: { see: async () => ({ state: "up" }) as never, mirrorOf: async () => mirror as Mirror },
-      storage: { folderOf: () => directory, placeOf: () => expect.unreachable() },
+      driver: { inspect: async () => ({ state: "up" }) as never, mirrorOf: async () => mirror as DiskMirror },
+      storage: { directoryOf: () => directory, pathsOf: () => expect.unreachable() },
     },
     uuid,
     () => {},
   );
-  return { log, instance, events, hooks, reconcile: () => primary.guard(instance()) };
+  return { log, instance, events, hooks, reconcile: () => primary.detachIfNeeded(instance()) };
 }
 
 describe.each([
-  ["has lost its replica", "io-error"],
+  ["lost its disk replica", "io-error"],
   ["is starting", "prelaunch"],
 ])("a guest that %s", (_, status) => {
   test("writes alone only after instance.behind is committed", async () => {

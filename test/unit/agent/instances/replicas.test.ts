@@ -7,78 +7,78 @@ import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
 import { catchUp } from "#agent/instances/replicas/catch-up.ts";
 import { DiskFile } from "#agent/instances/replicas/disk-file.ts";
-import { claim } from "#agent/instances/replicas/history.ts";
-import { OPEN, WRITE, type Opened } from "#agent/instances/replicas/protocol.ts";
-import { Secondary } from "#agent/instances/replicas/secondary.ts";
-import { Storage } from "#agent/instances/storage.ts";
+import { claimDisks } from "#agent/instances/replicas/history.ts";
+import { OPEN, WRITE, type OpenResponse } from "#agent/instances/replicas/protocol.ts";
+import { ReplicationSecondary } from "#agent/instances/replicas/secondary.ts";
+import { InstanceStorage } from "#agent/instances/storage.ts";
 import type { Transport } from "#agent/ports/transport.ts";
 import type { Static } from "typebox";
 import { BLOCK_BYTES } from "#shared/instances/blocks.ts";
 import type { Command } from "#shared/registry/commands.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import { wantInstance, withHosts } from "#test/support/instances.ts";
+import { makeInstanceSpec, withHosts } from "#test/support/instances.ts";
 
 // Tests both sides of a disk replica's catch-up on real files. See test/e2e/replicas.test.ts for tests with QEMU.
 
 const uuid = "i-1";
 const [A, B] = ["peer-1", "peer-2"];
 const WRITERS = [{ term: 1, host: "host-1" }];
-let folder: string;
+let directory: string;
 
 beforeEach(async () => {
-  folder = await mkdtemp(join(tmpdir(), "muster-replica-"));
+  directory = await mkdtemp(join(tmpdir(), "muster-replica-"));
   // The real `DiskFile.written` requires qemu-img.
   vi.spyOn(DiskFile.prototype, "written").mockResolvedValue([[0, 4]]);
 });
-afterEach(() => rm(folder, { recursive: true }));
+afterEach(() => rm(directory, { recursive: true }));
 
-async function begin() {
+async function createFixture() {
   const log = withHosts(3, { level: 3 });
   const disk = { uuid: "d-1", name: null, size: 1 };
-  const wish = wantInstance(1, { kind: "vm", disk_template: "drbd", disks: [disk] });
-  log.must({ type: "instance.create", ...wish, nics: [], host: A, secondary: B });
-  const now = () => log.state.instances.get(uuid) as Instance;
-  const epoch = () => now().replica?.epoch ?? 0;
+  const spec = makeInstanceSpec(1, { kind: "vm", disk_template: "drbd", disks: [disk] });
+  log.must({ type: "instance.create", ...spec, nics: [], host: A, secondary: B });
+  const currentInstance = () => log.state.instances.get(uuid) as Instance;
+  const epoch = () => currentInstance().replica?.epoch ?? 0;
   /** Registry commands that the secondary host receives only through a read barrier. */
-  const unheard: Command[] = [];
+  const missedCommands: Command[] = [];
   const handlers = new Map<string, Parameters<Transport["onRequest"]>[1]>();
-  const storage = new Storage({ local: join(folder, "second"), shared: null });
-  new Secondary({
+  const storage = new InstanceStorage({ local: join(directory, "second"), shared: null });
+  new ReplicationSecondary({
     registry: {
       state: log.state,
       readBarrier: async () => {
-        for (const command of unheard.splice(0)) log.must(command);
+        for (const command of missedCommands.splice(0)) log.must(command);
         return log.state.index;
       },
     },
     transport: { self: B, onRequest: (method, handler) => void handlers.set(method, handler) },
     driver: {
       kill: async () => undefined,
-      see: async () => ({ state: "absent" }),
+      inspect: async () => ({ state: "absent" }),
       serveReplica: async () => 1,
     },
     storage,
-    alone: (_uuid, work) => work(),
+    runExclusive: (_uuid, work) => work(),
   }).serve();
   const request = async (method: string, body: object, from = A) =>
     (await handlers.get(method)?.(from, { uuid, ...body }, new AbortController().signal)) ?? null;
-  const opening = async (writers = WRITERS, from = A) =>
-    (await request(OPEN, { epoch: epoch(), writers, key: null }, from)) as Static<typeof Opened>;
-  const [own, replica] = [join(folder, "own"), storage.placeOf(now()).disks[0]?.path ?? ""];
+  const openSession = async (writers = WRITERS, from = A) =>
+    (await request(OPEN, { epoch: epoch(), writers, key: null }, from)) as Static<typeof OpenResponse>;
+  const [own, replica] = [join(directory, "own"), storage.pathsOf(currentInstance()).disks[0]?.path ?? ""];
   await writeFile(own, randomBytes(4 * BLOCK_BYTES));
   /** Runs a catch-up of the replica. `before` simulates guest activity while a request is in flight. */
   const copy = async (before?: (method: string) => Promise<void>) => {
-    const opened = await opening();
+    const opened = await openSession();
     const guest = { isStill: false };
-    const standingStill = async (work: () => Promise<unknown>) => {
+    const whilePaused = async (work: () => Promise<unknown>) => {
       guest.isStill = true;
       await work();
     };
     await catchUp({
       disks: [{ ...disk, path: own }],
       opened,
-      mirror: before ? { changesOf: async () => null, drain: async () => undefined, standingStill } : null,
-      ask: async (method, body) => {
+      mirror: before ? { changesOf: async () => null, drain: async () => undefined, whilePaused } : null,
+      request: async (method, body) => {
         if (!guest.isStill) await before?.(method);
         return request(method, { ...body, session: opened.session });
       },
@@ -88,12 +88,23 @@ async function begin() {
     return opened;
   };
   const fallBehind = () => log.must({ type: "instance.behind", uuid, host: A, epoch: epoch() });
-  const areTwins = async () => (await readFile(own)).equals(await readFile(replica));
-  return { log, now, unheard, request, opening, copy, fallBehind, areTwins, own, replica };
+  const areDisksEqual = async () => (await readFile(own)).equals(await readFile(replica));
+  return {
+    log,
+    now: currentInstance,
+    unheard: missedCommands,
+    request,
+    opening: openSession,
+    copy,
+    fallBehind,
+    areTwins: areDisksEqual,
+    own,
+    replica,
+  };
 }
 
 test("disks converge even if every copied block overwrites a newer guest write", async () => {
-  const { copy, areTwins, own, replica } = await begin();
+  const { copy, areTwins: areDisksEqual, own, replica } = await createFixture();
   await copy(async (method) => {
     if (method !== WRITE) return;
     const data = randomBytes(512);
@@ -102,37 +113,42 @@ test("disks converge even if every copied block overwrites a newer guest write",
       await file.write(data, 0, 512, BLOCK_BYTES);
     }
   });
-  expect(await areTwins()).toBe(true);
+  expect(await areDisksEqual()).toBe(true);
 });
 
 test("a replica accepts writes only while behind, from the instance's host, in the latest session", async () => {
-  const { request, opening, copy, fallBehind, areTwins } = await begin();
+  const { request, opening: openSession, copy, fallBehind, areTwins: areDisksEqual } = await createFixture();
   const block = { disk: "d-1", blocks: [0], data: [randomBytes(BLOCK_BYTES).toString("base64")] };
-  await expect(opening(WRITERS, "peer-3")).rejects.toThrow("the registry says otherwise");
-  const first = await opening();
+  await expect(openSession(WRITERS, "peer-3")).rejects.toThrow("the registry says otherwise");
+  const first = await openSession();
   const last = await copy();
   for (const { session } of [first, last])
     await expect(request(WRITE, { ...block, session })).rejects.toThrow("begin anew");
-  await expect(opening()).rejects.toThrow("the registry says otherwise");
+  await expect(openSession()).rejects.toThrow("the registry says otherwise");
   fallBehind();
-  const { session } = await opening();
+  const { session } = await openSession();
   await expect(request(WRITE, { ...block, blocks: [4], session })).rejects.toThrow("beyond the end");
-  expect(await areTwins()).toBe(true);
+  expect(await areDisksEqual()).toBe(true);
 });
 
 test("does not reinitialize a replica when both hosts have stale state after a restart", async () => {
-  const { now, unheard, opening } = await begin();
-  unheard.push({ type: "instance.caught_up", uuid, epoch: now().replica?.epoch ?? 0, state: "equal" });
-  await expect(opening()).rejects.toThrow("the registry says otherwise");
+  const { now: currentInstance, unheard: missedCommands, opening: openSession } = await createFixture();
+  missedCommands.push({
+    type: "instance.caught_up",
+    uuid,
+    epoch: currentInstance().replica?.epoch ?? 0,
+    state: "equal",
+  });
+  await expect(openSession()).rejects.toThrow("the registry says otherwise");
 });
 
 test("reports a replica with a lost disk as incomplete until it has caught up", async () => {
-  const { opening, copy, fallBehind, areTwins, replica } = await begin();
+  const { opening: openSession, copy, fallBehind, areTwins: areDisksEqual, replica } = await createFixture();
   await copy();
   fallBehind();
-  expect((await opening()).wasWhole).toBe(true);
+  expect((await openSession()).wasWhole).toBe(true);
   await rm(replica);
-  expect([(await opening()).wasWhole, (await copy()).wasWhole, await areTwins()]).toEqual([
+  expect([(await openSession()).wasWhole, (await copy()).wasWhole, await areDisksEqual()]).toEqual([
     false,
     false,
     true,
@@ -140,21 +156,25 @@ test("reports a replica with a lost disk as incomplete until it has caught up", 
 });
 
 test("preserves diverged writes on a replica until reinitialization is requested", async () => {
-  const { log, opening, copy, fallBehind, areTwins } = await begin();
+  const { log, opening: openSession, copy, fallBehind, areTwins: areDisksEqual } = await createFixture();
   await copy();
   fallBehind();
   const others = [{ term: 2, host: "host-3" }];
-  await expect(opening(others)).rejects.toThrow("it has what host-1 wrote");
-  expect(await areTwins()).toBe(true);
+  await expect(openSession(others)).rejects.toThrow("it has what host-1 wrote");
+  expect(await areDisksEqual()).toBe(true);
   log.must({ type: "instance.mirror", uuid, to: B });
-  expect((await opening(others)).wasWhole).toBe(false);
+  expect((await openSession(others)).wasWhole).toBe(false);
 });
 
 test("a host with stale state cannot claim disks taken over in a later term", async () => {
-  const { log, now } = await begin();
+  const { log, now: currentInstance } = await createFixture();
   const { index } = log.state;
-  await claim(folder, now(), log.state);
-  await claim(folder, { ...now(), host: B, term: index + 5 }, { ...log.state, index: index + 5 });
-  await expect(claim(folder, now(), log.state)).rejects.toThrow(/taken over by .*2/);
-  expect(await claim(folder, { ...now(), uuid: "imported" }, log.state)).toHaveLength(1);
+  await claimDisks(directory, currentInstance(), log.state);
+  await claimDisks(
+    directory,
+    { ...currentInstance(), host: B, term: index + 5 },
+    { ...log.state, index: index + 5 },
+  );
+  await expect(claimDisks(directory, currentInstance(), log.state)).rejects.toThrow(/taken over by .*2/);
+  expect(await claimDisks(directory, { ...currentInstance(), uuid: "imported" }, log.state)).toHaveLength(1);
 });

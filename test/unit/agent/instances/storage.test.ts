@@ -4,12 +4,12 @@ import { join } from "node:path";
 
 import { afterEach, beforeEach, expect, test } from "vitest";
 
-import { spaceUnder } from "#agent/files/space.ts";
-import { Storage } from "#agent/instances/storage.ts";
+import { readDiskSpace } from "#agent/files/space.ts";
+import { InstanceStorage } from "#agent/instances/storage.ts";
 import { isRetiredKept } from "#shared/instances/reserve.ts";
 
 let root: string;
-let storage: Storage;
+let storage: InstanceStorage;
 const disk = { uuid: "d-1", name: null, size: 1 };
 const instance = {
   uuid: "i-1",
@@ -22,7 +22,7 @@ const path = (...names: readonly string[]) => join(root, "disks", "i-1", ...name
 
 beforeEach(async () => {
   root = await mkdtemp(join(tmpdir(), "muster-storage-"));
-  storage = new Storage({ local: join(root, "disks"), shared: null });
+  storage = new InstanceStorage({ local: join(root, "disks"), shared: null });
   await writeFile(join(root, "precious"), "precious");
   await mkdir(path(), { recursive: true });
   await writeFile(path("installed"), "7\n");
@@ -30,22 +30,22 @@ beforeEach(async () => {
 afterEach(() => rm(root, { recursive: true }));
 
 test("creates a disk with the requested size", async () => {
-  await storage.make({ ...instance, disks: [disk] });
+  await storage.ensure({ ...instance, disks: [disk] });
   expect((await stat(path("disk-d-1"))).size).toBe(1024 * 1024);
 });
 
 test("rejects a symlink in place of a disk or home directory", async () => {
   await symlink(join(root, "precious"), path("disk-d-1"));
-  await expect(storage.make({ ...instance, disks: [disk] })).rejects.toThrow("not a regular file");
+  await expect(storage.ensure({ ...instance, disks: [disk] })).rejects.toThrow("not a regular file");
   expect(await readFile(join(root, "precious"), "utf8")).toBe("precious");
   await rm(path("home"), { recursive: true });
   await symlink(root, path("home"));
-  await expect(storage.make({ ...instance, disks: [disk] })).rejects.toThrow("is a link");
+  await expect(storage.ensure({ ...instance, disks: [disk] })).rejects.toThrow("is a link");
 });
 
 test.each(["../outside", "..", "a/b", ""])("rejects the instance or disk ID %j", async (uuid) => {
-  await expect(storage.make({ ...instance, disks: [], uuid })).rejects.toThrow("malformed");
-  await expect(storage.make({ ...instance, disks: [{ ...disk, uuid }] })).rejects.toThrow("malformed");
+  await expect(storage.ensure({ ...instance, disks: [], uuid })).rejects.toThrow("malformed");
+  await expect(storage.ensure({ ...instance, disks: [{ ...disk, uuid }] })).rejects.toThrow("malformed");
   await expect(storage.discard(uuid)).rejects.toThrow("malformed");
 });
 
@@ -53,24 +53,24 @@ const retired = (...names: readonly string[]) => join(root, "disks", "muster-ret
 
 test("retains the previous system after a reinstall, even if an attempt fails", async (context) => {
   context.skip(
-    !isRetiredKept(await spaceUnder(root), { ageMs: 0, neededBytes: 2 ** 30 }),
+    !isRetiredKept(await readDiskSpace(root), { ageMs: 0, neededBytes: 2 ** 30 }),
     "the disk is too full to keep anything",
   );
-  await storage.make({ ...instance, disks: [disk] });
+  await storage.ensure({ ...instance, disks: [disk] });
   await writeFile(path("disk-d-1"), "old system");
   await writeFile(path("home", "notes"), "notes");
   const again = { ...instance, disks: [disk], installed: 8 };
-  await expect(storage.make(again, () => Promise.reject(new Error("broken")))).rejects.toThrow("broken");
-  await storage.make(again);
+  await expect(storage.ensure(again, () => Promise.reject(new Error("broken")))).rejects.toThrow("broken");
+  await storage.ensure(again);
   await storage.prune();
   expect(await readdir(path("home"))).toEqual([]);
   expect(await readFile(retired("i-1.7", "disk-d-1"), "utf8")).toBe("old system");
   expect(await readFile(retired("i-1.7", "home", "notes"), "utf8")).toBe("notes");
-  expect(await storage.known()).toEqual(["i-1"]);
+  expect(await storage.list()).toEqual(["i-1"]);
 });
 
 test("prunes expired retired files and keeps unrelated files", async () => {
-  await storage.make({ ...instance, disks: [disk] });
+  await storage.ensure({ ...instance, disks: [disk] });
   await storage.retire({ ...instance, disks: [disk] });
   await storage.remove("i-1", "file");
   expect(await readdir(retired("i-1.7"))).toEqual(["disk-d-1", "home", "installed"]);

@@ -16,7 +16,7 @@ import { join } from "node:path";
 
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { Unpacking } from "#agent/instances/unpacking.ts";
+import { ArchiveExtractor } from "#agent/instances/unpacking.ts";
 
 // Verifies that GNU tar archives are extracted faithfully, and that no archive can create anything but regular files
 // and directories at the paths where an instance expects them.
@@ -36,9 +36,9 @@ afterEach(() => rm(root, { recursive: true }));
 /** Extracts an archive in unaligned chunks, as they would arrive over a network. */
 async function unpack(
   archive: Buffer,
-  options: Partial<Parameters<typeof Unpacking.into>[1]> = {},
+  options: Partial<Parameters<typeof ArchiveExtractor.into>[1]> = {},
 ): Promise<readonly string[]> {
-  await using unpacking = await Unpacking.into(into, { diskMax: 64, keepsLinks: true, ...options });
+  await using unpacking = await ArchiveExtractor.into(into, { diskMax: 64, keepsLinks: true, ...options });
   for (let at = 0; at < archive.length; at += 70_001)
     await unpacking.write(archive.subarray(at, at + 70_001));
   return await unpacking.finish();
@@ -96,7 +96,7 @@ describe("untrusted archives", () => {
     expect(await readlink(join(into, "home", "a", "b", "stays"))).toBe("../../c");
   });
 
-  const HOSTILE: Readonly<Record<string, readonly [script: string, says: string]>> = {
+  const HOSTILE: Readonly<Record<string, readonly [script: string, expectedError: string]>> = {
     "a home that is a link": [
       "rmdir home; ln -s /tmp home; tar -cf x home",
       "home is no plain file or folder",
@@ -133,9 +133,9 @@ describe("untrusted archives", () => {
     "anything else": ["head -c 99999 /dev/urandom >x", "cannot read the archive"],
   };
   test.each(Object.keys(HOSTILE))("rejects %s", async (name) => {
-    const [script = "", says = ""] = HOSTILE[name] ?? [];
+    const [script = "", expectedError = ""] = HOSTILE[name] ?? [];
     sh(script);
-    await expect(unpack(await readFile(join(from, "x")))).rejects.toThrow(says);
+    await expect(unpack(await readFile(join(from, "x")))).rejects.toThrow(expectedError);
     await expect(lstat("/tmp/f")).rejects.toThrow();
     await expect(lstat("/tmp/g")).rejects.toThrow();
   });

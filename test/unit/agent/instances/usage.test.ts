@@ -9,19 +9,19 @@ import { FakeClock } from "#test/support/fake-clock.ts";
 type Figures = Omit<InstanceUsage, "uuid">;
 
 const clock = new FakeClock();
-const machine = { uuid: "i-1", name: "vm1", kind: "vm", diskTemplate: "sharedfile" } as Instance;
-const registry = { state: { instances: new Map([[machine.uuid, machine]]) } };
+const vm = { uuid: "i-1", name: "vm1", kind: "vm", diskTemplate: "sharedfile" } as Instance;
+const registry = { state: { instances: new Map([[vm.uuid, vm]]) } };
 
 /** Computes a VM's usage from the figures of the VM driver (`own`) and the process driver (`runner`). */
 function measure(own: Figures | null, runner: Figures, former: readonly NamedUsage[] = []) {
-  const driver = (kind: Driver["kind"], told: Figures | null) => ({
+  const driver = (kind: Driver["kind"], figures: Figures | null) => ({
     kind,
-    usage: async () => (told === null ? [] : [{ uuid: machine.uuid, ...told }]),
+    usage: async () => (figures === null ? [] : [{ uuid: vm.uuid, ...figures }]),
   });
   const drivers = { vm: driver("vm", own), process: driver("process", runner) } as unknown as Drivers;
   return usageOnHost(
     drivers,
-    { onDisksOf: async () => 0 },
+    { allocatedDiskBytes: async () => 0 },
     { clock, registry, transport: { self: "peer-1" } },
     former,
   );

@@ -5,13 +5,13 @@ import { Value } from "typebox/value";
 import { expect, test, vi } from "vitest";
 
 import { HostInventory } from "#agent/inventory/collect.ts";
-import type { Space } from "#agent/inventory/machine.ts";
+import type { FilesystemSpace } from "#agent/inventory/machine.ts";
 import type { SlowFacts } from "#agent/inventory/slow-facts.ts";
 import type { StoragePaths } from "#agent/ports/inventory.ts";
 import { HostFacts } from "#shared/model/hardware.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
-import { never, RecordedMachine, USUAL_FILES } from "./tree.ts";
+import { never, RecordedMachine, DEFAULT_SYSTEM_FILES } from "./tree.ts";
 
 const PATHS: StoragePaths = { persistent: "/data/p", ephemeral: "/data/e", bigstore: null };
 const SLOW = { model: "From afar", physicalCores: 6, sockets: 2, virtualization: "KVM" };
@@ -24,7 +24,7 @@ function inventoryOf(machine: RecordedMachine, paths = PATHS, slow = () => Promi
 
 test("collects schema-valid facts and adds the slow facts later", async () => {
   await using machine = await RecordedMachine.of({
-    ...USUAL_FILES,
+    ...DEFAULT_SYSTEM_FILES,
     "/proc/cpuinfo": "processor\t: 0\n",
     "/sys/dev/block/254:0/queue/rotational": "1\n",
   });
@@ -61,37 +61,40 @@ test("collects schema-valid facts and adds the slow facts later", async () => {
 });
 
 test("polls live facts every 10 s and static ones every minute; notifies on significant change and hourly", async () => {
-  await using machine = await RecordedMachine.of(USUAL_FILES);
+  await using machine = await RecordedMachine.of(DEFAULT_SYSTEM_FILES);
   const { clock, inventory } = inventoryOf(machine);
   await inventory.start();
   await clock.until(() => inventory.current().stale.length === 0);
-  const heard: HostFacts[] = [];
-  inventory.onChange((facts) => heard.push(facts));
+  const notifications: HostFacts[] = [];
+  inventory.onChange((facts) => notifications.push(facts));
   const startedMs = clock.monotonicMs();
 
   await machine.write({ "/proc/uptime": "2000.00 1.00\n", "/proc/loadavg": "9.00 9.00 9.00 1/80 7\n" });
   await clock.until(() => inventory.current().live.uptime_s === 2000, 20_000);
   expect(inventory.current().live.load).toEqual([9, 9, 9]);
-  expect(heard).toEqual([]);
+  expect(notifications).toEqual([]);
 
   await machine.write({ "/run/systemd/timesync/synchronized": "" });
   await clock.until(() => inventory.current().live.clock.synchronized === true, 20_000);
-  expect(heard.splice(0)).toHaveLength(1);
+  expect(notifications.splice(0)).toHaveLength(1);
 
   await machine.write({ "/proc/sys/kernel/hostname": "renamed\n" });
-  await clock.until(() => heard.length === 1, 61_000);
-  expect(heard[0]).toMatchObject({ static: { os: { hostname: "renamed" } }, live: { uptime_s: 2000 } });
-  const toldMs = clock.monotonicMs();
-  expect(toldMs - startedMs).toBeLessThan(80_000);
+  await clock.until(() => notifications.length === 1, 61_000);
+  expect(notifications[0]).toMatchObject({
+    static: { os: { hostname: "renamed" } },
+    live: { uptime_s: 2000 },
+  });
+  const notifiedMs = clock.monotonicMs();
+  expect(notifiedMs - startedMs).toBeLessThan(80_000);
 
-  await clock.until(() => heard.length === 2, 3_700_000, 1000);
-  expect(clock.monotonicMs() - toldMs).toBeGreaterThanOrEqual(3_600_000);
-  expect(clock.monotonicMs() - toldMs).toBeLessThan(3_640_000);
+  await clock.until(() => notifications.length === 2, 3_700_000, 1000);
+  expect(clock.monotonicMs() - notifiedMs).toBeGreaterThanOrEqual(3_600_000);
+  expect(clock.monotonicMs() - notifiedMs).toBeLessThan(3_640_000);
   inventory.close();
 });
 
 test("a failing probe keeps its last good value and is marked stale", async () => {
-  await using machine = await RecordedMachine.of(USUAL_FILES);
+  await using machine = await RecordedMachine.of(DEFAULT_SYSTEM_FILES);
   const { clock, inventory } = inventoryOf(machine);
   await inventory.start();
   await machine.write({ "/proc/meminfo": "gone wrong" });
@@ -104,13 +107,16 @@ test("a failing probe keeps its last good value and is marked stale", async () =
 });
 
 test("a hung mount blocks nothing, is queried once, and its late result is used", async () => {
-  const mountinfo = `${USUAL_FILES["/proc/self/mountinfo"]}40 27 0:50 / /nfs rw - nfs4 server:/x rw\n`;
-  await using machine = await RecordedMachine.of({ ...USUAL_FILES, "/proc/self/mountinfo": mountinfo });
-  const hung = Promise.withResolvers<Space>();
-  let asked = 0;
-  machine.answers.space = (path) => {
+  const mountinfo = `${DEFAULT_SYSTEM_FILES["/proc/self/mountinfo"]}40 27 0:50 / /nfs rw - nfs4 server:/x rw\n`;
+  await using machine = await RecordedMachine.of({
+    ...DEFAULT_SYSTEM_FILES,
+    "/proc/self/mountinfo": mountinfo,
+  });
+  const hung = Promise.withResolvers<FilesystemSpace>();
+  let calls = 0;
+  machine.overrides.space = (path) => {
     if (!path.startsWith("/nfs")) return Promise.resolve({ size: 7, free: 5 });
-    asked += 1;
+    calls += 1;
     return hung.promise;
   };
   const paths = { persistent: "/nfs/p", ephemeral: "/data/e", bigstore: "/nfs/b" };
@@ -125,7 +131,7 @@ test("a hung mount blocks nothing, is queried once, and its late result is used"
   expect(inventory.current().stale).toContain("storage");
 
   await clock.advance(35_000);
-  expect(asked).toBe(1);
+  expect(calls).toBe(1);
   expect(inventory.current().static.os.hostname).toBe("node-1");
 
   hung.resolve({ size: 99, free: 1 });
@@ -135,7 +141,7 @@ test("a hung mount blocks nothing, is queried once, and its late result is used"
 });
 
 test("marks hanging slow facts stale without waiting for them", async () => {
-  await using machine = await RecordedMachine.of(USUAL_FILES);
+  await using machine = await RecordedMachine.of(DEFAULT_SYSTEM_FILES);
   const { clock, log, inventory } = inventoryOf(machine, PATHS, () => never());
   await inventory.start();
   await clock.until(() => log.matching("late").length > 0, 40_000);
@@ -147,24 +153,24 @@ test("marks hanging slow facts stale without waiting for them", async () => {
 });
 
 test("retries slow facts until they succeed", async () => {
-  await using machine = await RecordedMachine.of(USUAL_FILES);
-  let asked = 0;
+  await using machine = await RecordedMachine.of(DEFAULT_SYSTEM_FILES);
+  let calls = 0;
   const { clock, inventory } = inventoryOf(machine, PATHS, async () => {
-    asked += 1;
-    if (asked < 3) throw new Error("the machine was busy");
+    calls += 1;
+    if (calls < 3) throw new Error("the machine was busy");
     return { model: "Some CPU", physicalCores: 1, sockets: 1, virtualization: "kvm" };
   });
   await inventory.start();
   await clock.until(() => inventory.current().static.os.virtualization === "kvm", 200_000);
   expect(inventory.current().stale).toEqual([]);
   await clock.advance(200_000);
-  expect(asked).toBe(3);
+  expect(calls).toBe(3);
   inventory.close();
 });
 
 test("reports the host's mount point for a directory that is bind-mounted onto itself", async () => {
   await using machine = await RecordedMachine.of({
-    ...USUAL_FILES,
+    ...DEFAULT_SYSTEM_FILES,
     "/proc/self/mountinfo": [
       "27 1 254:0 / / ro,relatime - ext4 /dev/vda1 rw",
       "40 27 254:0 /data/p /data/p rw,relatime - ext4 /dev/vda1 rw",
@@ -174,22 +180,22 @@ test("reports the host's mount point for a directory that is bind-mounted onto i
   });
   const { inventory } = inventoryOf(machine, { persistent: "/data/p", ephemeral: "/data/e", bigstore: null });
   await inventory.start();
-  const places = inventory.current().live.storage.map(({ mount_point }) => mount_point);
-  expect(places).toEqual(["/", "/data/e"]);
+  const mountPoints = inventory.current().live.storage.map(({ mount_point }) => mount_point);
+  expect(mountPoints).toEqual(["/", "/data/e"]);
   inventory.close();
 });
 
 test("measures a missing directory at its nearest ancestor, following symlinks", async () => {
-  await using machine = await RecordedMachine.of(USUAL_FILES);
+  await using machine = await RecordedMachine.of(DEFAULT_SYSTEM_FILES);
   await mkdir(`${machine.root}/big`);
   await symlink(`${machine.root}/big`, `${machine.root}/link`);
   await machine.write({
-    "/proc/self/mountinfo": `${USUAL_FILES["/proc/self/mountinfo"]}40 27 8:3 / ${machine.root}/big rw - xfs /dev/sdb3 rw\n`,
+    "/proc/self/mountinfo": `${DEFAULT_SYSTEM_FILES["/proc/self/mountinfo"]}40 27 8:3 / ${machine.root}/big rw - xfs /dev/sdb3 rw\n`,
     "/sys/class/block/sdb/queue/rotational": "0",
     "/sys/class/block/sdb/sdb3/partition": "3",
   });
   await symlink("sdb/sdb3", `${machine.root}/sys/class/block/sdb3`);
-  machine.answers.realPath = (path) =>
+  machine.overrides.realPath = (path) =>
     existsSync(path) ? Promise.resolve(realpathSync(path)) : Promise.reject(new Error(`no ${path}`));
   const { clock, inventory } = inventoryOf(machine);
   await inventory.start();
@@ -207,18 +213,18 @@ test("measures a missing directory at its nearest ancestor, following symlinks",
 
 test("reads slow facts once per boot, and again if the cache file is damaged", async () => {
   const bootId = "/proc/sys/kernel/random/boot_id";
-  await using machine = await RecordedMachine.of({ ...USUAL_FILES, [bootId]: "first\n" });
-  const keepIn = `${machine.root}/hardware.json`;
-  let asked = 0;
+  await using machine = await RecordedMachine.of({ ...DEFAULT_SYSTEM_FILES, [bootId]: "first\n" });
+  const cacheFile = `${machine.root}/hardware.json`;
+  let calls = 0;
   const slow = async (): Promise<SlowFacts> => {
-    asked += 1;
+    calls += 1;
     return SLOW;
   };
   const startAgain = async (): Promise<number> => {
     const clock = new FakeClock();
     const inventory = new HostInventory(
       { clock, log: new RecordingLog(), machine, slow },
-      { paths: PATHS, keepIn },
+      { paths: PATHS, cacheFile },
     );
     await inventory.start();
     // Poll in real time, because the fake clock does not wait for disk I/O.
@@ -227,11 +233,11 @@ test("reads slow facts once per boot, and again if the cache file is damaged", a
       expect(inventory.current().static.os.virtualization).toBe("KVM");
     });
     inventory.close();
-    return asked;
+    return calls;
   };
   expect(await startAgain()).toBe(1);
   expect(await startAgain()).toBe(1);
-  await writeFile(keepIn, "{}");
+  await writeFile(cacheFile, "{}");
   expect(await startAgain()).toBe(2);
   await machine.write({ [bootId]: "second\n" });
   expect(await startAgain()).toBe(3);

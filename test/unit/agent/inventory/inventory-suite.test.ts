@@ -4,7 +4,7 @@ import { seedFacts } from "#test/support/fake-api.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 import { FakeInventory } from "#test/support/fake-inventory.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
-import { RecordedMachine, USUAL_FILES } from "./tree.ts";
+import { RecordedMachine, DEFAULT_SYSTEM_FILES } from "./tree.ts";
 
 const SLOW = { model: null, physicalCores: null, sockets: null, virtualization: null };
 
@@ -12,7 +12,7 @@ const SLOW = { model: null, physicalCores: null, sockets: null, virtualization: 
 const SOON_MS = 5000;
 
 inventorySuite("HostInventory", async () => {
-  const machine = await RecordedMachine.of(USUAL_FILES);
+  const machine = await RecordedMachine.of(DEFAULT_SYSTEM_FILES);
   const clock = new FakeClock();
   const deps = { clock, log: new RecordingLog(), machine, slow: () => Promise.resolve(SLOW) };
   const paths = { persistent: "/data/p", ephemeral: "/data/e", bigstore: null };

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import { News, tellAfterMs } from "#agent/inventory/news.ts";
+import { FactsChangeFilter, publishDelayMs } from "#agent/inventory/news.ts";
 import type { HostFacts, LiveFacts } from "#shared/model/hardware.ts";
 import { makeFacts } from "#test/support/builders.ts";
 
@@ -37,7 +37,7 @@ const NEVER = Infinity;
 
 test("does not publish changes in time or load", () => {
   const later = { ...facts({ load: [9, 9, 9], uptime_s: 20 }), collected_at_ms: 2 };
-  expect(tellAfterMs(facts(), later)).toBe(NEVER);
+  expect(publishDelayMs(facts(), later)).toBe(NEVER);
 });
 
 test.each([
@@ -50,47 +50,47 @@ test.each([
   ["disk, not known any more", { disk: null }, AT_ONCE],
   ["the clock has lost its source", { clock: { synchronized: false, source: null } }, AT_ONCE],
 ] as const)("%s", (_, live, afterMs) => {
-  expect(tellAfterMs(facts(), facts(live))).toBe(afterMs);
+  expect(publishDelayMs(facts(), facts(live))).toBe(afterMs);
 });
 
 test("when space is low, publishes a change of 64 MiB or a drop by half", () => {
-  const told = facts({ disk: 200 * MIB });
-  expect(tellAfterMs(told, facts({ disk: 140 * MIB }))).toBe(NEVER);
-  expect(tellAfterMs(told, facts({ disk: 130 * MIB }))).toBe(IF_IT_LASTS);
-  expect(tellAfterMs(facts({ disk: 20 * MIB }), facts({ disk: 11 * MIB }))).toBe(NEVER);
-  expect(tellAfterMs(facts({ disk: 20 * MIB }), facts({ disk: 9 * MIB }))).toBe(AT_ONCE);
+  const published = facts({ disk: 200 * MIB });
+  expect(publishDelayMs(published, facts({ disk: 140 * MIB }))).toBe(NEVER);
+  expect(publishDelayMs(published, facts({ disk: 130 * MIB }))).toBe(IF_IT_LASTS);
+  expect(publishDelayMs(facts({ disk: 20 * MIB }), facts({ disk: 11 * MIB }))).toBe(NEVER);
+  expect(publishDelayMs(facts({ disk: 20 * MIB }), facts({ disk: 9 * MIB }))).toBe(AT_ONCE);
 });
 
 test("publishes a change in static facts immediately", () => {
   const base = facts();
-  expect(tellAfterMs(base, { ...base, static: { ...base.static, memory_total: 8 * GIB } })).toBe(AT_ONCE);
+  expect(publishDelayMs(base, { ...base, static: { ...base.static, memory_total: 8 * GIB } })).toBe(AT_ONCE);
 });
 
 test("publishes previously unknown disk space immediately, even if zero", () => {
-  expect(tellAfterMs(facts({ disk: null }), facts({ disk: 0 }))).toBe(AT_ONCE);
+  expect(publishDelayMs(facts({ disk: null }), facts({ disk: 0 }))).toBe(AT_ONCE);
 });
 
 test("publishes a stale probe only if it stays stale", () => {
-  const news = new News();
+  const filter = new FactsChangeFilter();
   const late = { ...facts(), stale: ["storage"] };
-  expect(news.take(facts(), 0)).toBe(true);
-  expect([news.take(late, 10_000), news.take(facts(), 20_000)]).toEqual([false, false]);
+  expect(filter.take(facts(), 0)).toBe(true);
+  expect([filter.take(late, 10_000), filter.take(facts(), 20_000)]).toEqual([false, false]);
   // A probe that stays stale is published once; its recovery is published immediately.
-  const told = [30_000, 60_000, 90_000, 100_000, 170_000].map((atMs) => news.take(late, atMs));
-  expect(told).toEqual([false, false, true, false, false]);
-  expect(news.take(facts(), 171_000)).toBe(true);
+  const published = [30_000, 60_000, 90_000, 100_000, 170_000].map((atMs) => filter.take(late, atMs));
+  expect(published).toEqual([false, false, true, false, false]);
+  expect(filter.take(facts(), 171_000)).toBe(true);
 });
 
 test("ignores fluctuating memory and publishes a steady decline at most once a minute", () => {
-  const news = new News();
-  expect(news.take(facts(), 0)).toBe(true);
+  const filter = new FactsChangeFilter();
+  expect(filter.take(facts(), 0)).toBe(true);
   for (let atMs = 10_000; atMs < 600_000; atMs += 10_000) {
-    expect(news.take(facts({ memory: (atMs % 20_000 === 0 ? 10 : 8) * GIB }), atMs)).toBe(false);
+    expect(filter.take(facts({ memory: (atMs % 20_000 === 0 ? 10 : 8) * GIB }), atMs)).toBe(false);
   }
-  let told = 0;
+  let published = 0;
   for (let i = 0; i < 60; i += 1) {
-    if (news.take(facts({ disk: (100 - i) * GIB }), 600_000 + i * 10_000)) told += 1;
+    if (filter.take(facts({ disk: (100 - i) * GIB }), 600_000 + i * 10_000)) published += 1;
   }
-  expect(told).toBeGreaterThanOrEqual(4);
-  expect(told).toBeLessThanOrEqual(10);
+  expect(published).toBeGreaterThanOrEqual(4);
+  expect(published).toBeLessThanOrEqual(10);
 });

@@ -1,6 +1,6 @@
 import { describe, expect, test } from "vitest";
 
-import { levels, parseCgroups, parseCpuMax } from "#agent/inventory/cgroup.ts";
+import { cgroupAncestors, parseCgroups, parseCpuMax } from "#agent/inventory/cgroup.ts";
 import { mountOf, parseMountInfo } from "#agent/inventory/mounts.ts";
 import { parseCpuInfo } from "#agent/inventory/probes/cpu.ts";
 import { parseMemInfo } from "#agent/inventory/probes/memory.ts";
@@ -56,7 +56,7 @@ test.each([
   ["/", [""]],
   ["/../..", [""]],
 ])("levels of %s", (path, expected) => {
-  expect(levels(path)).toEqual(expected);
+  expect(cgroupAncestors(path)).toEqual(expected);
 });
 
 test.each([

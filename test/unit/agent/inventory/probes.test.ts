@@ -8,7 +8,7 @@ import { readMemory } from "#agent/inventory/probes/memory.ts";
 import { hostAddresses, NetworkProbe } from "#agent/inventory/probes/network.ts";
 import { readOs } from "#agent/inventory/probes/os.ts";
 import { TimeSync } from "#agent/inventory/probes/time-sync.ts";
-import { RecordedMachine, USUAL_FILES } from "./tree.ts";
+import { RecordedMachine, DEFAULT_SYSTEM_FILES } from "./tree.ts";
 
 const ip = (address: string, cidr: string) => ({
   address,
@@ -58,7 +58,7 @@ describe("cpu", () => {
     ],
   ])("v2: %s", async (_, files, cores) => {
     await using machine = await RecordedMachine.of({
-      ...USUAL_FILES,
+      ...DEFAULT_SYSTEM_FILES,
       "/proc/self/cgroup": "0::/a\n",
       ...files,
     });
@@ -68,7 +68,7 @@ describe("cpu", () => {
   test("v1 quota, NUMA nodes, and logical cores that affinity hides", async () => {
     await using machine = await RecordedMachine.of(
       {
-        ...USUAL_FILES,
+        ...DEFAULT_SYSTEM_FILES,
         "/proc/self/cgroup": "3:cpu,cpuacct:/box\n",
         "/sys/fs/cgroup/cpu/box/cpu.cfs_quota_us": "50000\n",
         "/sys/fs/cgroup/cpu/box/cpu.cfs_period_us": "100000\n",
@@ -119,7 +119,7 @@ describe("memory", () => {
     ],
   ])("%s", async (_, files, [total, free]) => {
     await using machine = await RecordedMachine.of({
-      ...USUAL_FILES,
+      ...DEFAULT_SYSTEM_FILES,
       "/proc/self/cgroup": "0::/a\n",
       ...files,
     });
@@ -128,7 +128,7 @@ describe("memory", () => {
 
   test("v1: applies the limit and ignores the value for unlimited", async () => {
     await using machine = await RecordedMachine.of({
-      ...USUAL_FILES,
+      ...DEFAULT_SYSTEM_FILES,
       "/proc/self/cgroup": "4:memory:/box\n0::/\n",
       "/sys/fs/cgroup/memory/memory.limit_in_bytes": "9223372036854771712",
       "/sys/fs/cgroup/memory/box/memory.limit_in_bytes": `${400 * KIB}`,
@@ -229,7 +229,7 @@ describe("addresses", () => {
 });
 
 test("os: reports the human-readable version and maps RHEL rebuilds to the rhel family", async () => {
-  await using machine = await RecordedMachine.of(USUAL_FILES);
+  await using machine = await RecordedMachine.of(DEFAULT_SYSTEM_FILES);
   expect(await readOs(machine)).toMatchObject({
     version: "Debian GNU/Linux 12 (bookworm)",
     family: "debian",
@@ -260,35 +260,35 @@ describe("clock", () => {
   });
 
   test("falls back to timedatectl with backoff, and reports unknown if it is unavailable", async () => {
-    let asked = 0;
+    let calls = 0;
     let nowMs = 0;
-    let answer: string | null = "NTPSynchronized=no\n";
+    let response: string | null = "NTPSynchronized=no\n";
     const run = (): Promise<string | null> => {
-      asked += 1;
-      return Promise.resolve(answer);
+      calls += 1;
+      return Promise.resolve(response);
     };
     await using machine = await RecordedMachine.of({ "/run/chrony/chronyd.pid": "1" }, { run });
     const time = new TimeSync(machine, () => nowMs);
-    const askedWithin = async (minutes: number): Promise<number> => {
-      const before = asked;
+    const callsWithin = async (minutes: number): Promise<number> => {
+      const before = calls;
       for (let minute = 0; minute < minutes; minute += 1) {
         nowMs += 60_000;
         await time.read();
       }
-      return asked - before;
+      return calls - before;
     };
     expect(await time.read()).toEqual({ synchronized: false, source: "chrony" });
-    expect(await askedWithin(60)).toBe(5);
-    expect(await askedWithin(600)).toBe(10);
-    answer = null;
-    await askedWithin(60);
+    expect(await callsWithin(60)).toBe(5);
+    expect(await callsWithin(600)).toBe(10);
+    response = null;
+    await callsWithin(60);
     expect(await time.read()).toEqual({ synchronized: null, source: "chrony" });
-    answer = "NTPSynchronized=yes\n";
-    await askedWithin(60);
+    response = "NTPSynchronized=yes\n";
+    await callsWithin(60);
     expect(await time.read()).toEqual({ synchronized: true, source: "chrony" });
-    expect(await askedWithin(60)).toBe(1);
+    expect(await callsWithin(60)).toBe(1);
     // A change of time daemon may change the sync status, so it triggers a new query.
     await rm(`${machine.root}/run/chrony`, { recursive: true });
-    expect(await askedWithin(1)).toBe(1);
+    expect(await callsWithin(1)).toBe(1);
   });
 });

@@ -20,12 +20,12 @@ test("facts of the local host match nproc, uname and df", async () => {
   );
   // Even on a busy host every probe eventually completes, and late results are accepted.
   const settled = Promise.withResolvers<HostFacts>();
-  const look = (facts: HostFacts): void => {
+  const resolveIfComplete = (facts: HostFacts): void => {
     if (facts.stale.length === 0) settled.resolve(facts);
   };
-  inventory.onChange(look);
+  inventory.onChange(resolveIfComplete);
   await inventory.start();
-  look(await inventory.refresh());
+  resolveIfComplete(await inventory.refresh());
   const facts = await settled.promise;
   inventory.close();
 

@@ -3,7 +3,7 @@ import { mkdir, mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 
-import { LinuxMachine, type Machine, type Space } from "#agent/inventory/machine.ts";
+import { LinuxMachine, type Machine, type FilesystemSpace } from "#agent/inventory/machine.ts";
 
 /**
  * Fake host whose system files are in a temporary directory; the test stubs everything else. Files are read
@@ -11,19 +11,19 @@ import { LinuxMachine, type Machine, type Space } from "#agent/inventory/machine
  */
 export class RecordedMachine extends LinuxMachine implements AsyncDisposable {
   readonly root: string;
-  answers: Partial<Pick<Machine, "space" | "realPath" | "run" | "addresses" | "cores" | "architecture">>;
+  overrides: Partial<Pick<Machine, "space" | "realPath" | "run" | "addresses" | "cores" | "architecture">>;
 
-  private constructor(root: string, answers: RecordedMachine["answers"]) {
+  private constructor(root: string, overrides: RecordedMachine["overrides"]) {
     super(root);
     this.root = root;
-    this.answers = answers;
+    this.overrides = overrides;
   }
 
   static async of(
     files: Readonly<Record<string, string>>,
-    answers: RecordedMachine["answers"] = {},
+    overrides: RecordedMachine["overrides"] = {},
   ): Promise<RecordedMachine> {
-    const machine = new RecordedMachine(await mkdtemp(join(tmpdir(), "muster-tree-")), answers);
+    const machine = new RecordedMachine(await mkdtemp(join(tmpdir(), "muster-tree-")), overrides);
     await machine.write(files);
     return machine;
   }
@@ -42,8 +42,8 @@ export class RecordedMachine extends LinuxMachine implements AsyncDisposable {
   }
 
   override names(path: string): Promise<readonly string[]> {
-    const folder = `${this.root}${path}`;
-    return Promise.resolve(existsSync(folder) ? readdirSync(folder) : []);
+    const directory = `${this.root}${path}`;
+    return Promise.resolve(existsSync(directory) ? readdirSync(directory) : []);
   }
 
   override exists(path: string): Promise<boolean> {
@@ -55,28 +55,28 @@ export class RecordedMachine extends LinuxMachine implements AsyncDisposable {
     return Promise.resolve(existsSync(file) ? Date.now() - statSync(file).mtimeMs : null);
   }
 
-  override space(path: string): Promise<Space> {
-    return this.answers.space?.(path) ?? Promise.resolve({ size: 1000, free: 400 });
+  override space(path: string): Promise<FilesystemSpace> {
+    return this.overrides.space?.(path) ?? Promise.resolve({ size: 1000, free: 400 });
   }
 
   override realPath(path: string): Promise<string> {
-    return this.answers.realPath?.(path) ?? Promise.resolve(path);
+    return this.overrides.realPath?.(path) ?? Promise.resolve(path);
   }
 
   override run(file: string, args: readonly string[], deadlineMs: number): Promise<string | null> {
-    return this.answers.run?.(file, args, deadlineMs) ?? Promise.resolve(null);
+    return this.overrides.run?.(file, args, deadlineMs) ?? Promise.resolve(null);
   }
 
   override addresses(): ReturnType<Machine["addresses"]> {
-    return this.answers.addresses?.() ?? {};
+    return this.overrides.addresses?.() ?? {};
   }
 
   override cores(): number {
-    return this.answers.cores?.() ?? 8;
+    return this.overrides.cores?.() ?? 8;
   }
 
   override architecture(): string {
-    return this.answers.architecture?.() ?? "x86_64";
+    return this.overrides.architecture?.() ?? "x86_64";
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -85,7 +85,7 @@ export class RecordedMachine extends LinuxMachine implements AsyncDisposable {
 }
 
 /** Minimal set of system files with which every inventory probe succeeds. */
-export const USUAL_FILES = {
+export const DEFAULT_SYSTEM_FILES = {
   "/proc/cpuinfo": "processor\t: 0\nmodel name\t: Some CPU\nphysical id\t: 0\ncore id\t\t: 0\n",
   "/proc/meminfo": "MemTotal:       1000 kB\nMemFree:         100 kB\nMemAvailable:    600 kB\n",
   "/proc/loadavg": "0.50 0.25 0.10 1/80 11206\n",

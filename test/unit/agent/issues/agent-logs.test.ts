@@ -17,10 +17,10 @@ async function twoAgents(format: "json" | "pretty" = "json") {
   const mesh = new FakeMesh({ clock });
   const log = await createLog({ level: "info", format, host: "far" }, new PassThrough().resume());
   const common = { clock, registry: new LocalRegistry() };
-  new MeshAgentLogs({ ...common, transport: mesh.join("far"), keptLog: log.kept }).start();
-  const asker = new MeshAgentLogs({ ...common, transport: mesh.join("near"), keptLog: null });
-  const read = (cursor = "", lines = LOG_LINES_MAX) => asker.read("far", { lines, cursor });
-  return { clock, mesh, log, asker, read };
+  new MeshAgentLogs({ ...common, transport: mesh.join("far"), logBuffer: log.recent }).start();
+  const reader = new MeshAgentLogs({ ...common, transport: mesh.join("near"), logBuffer: null });
+  const read = (cursor = "", lines = LOG_LINES_MAX) => reader.read("far", { lines, cursor });
+  return { clock, mesh, log, asker: reader, read };
 }
 
 test.each(["json", "pretty"] as const)(
@@ -46,9 +46,9 @@ test("a cursor neither skips nor repeats lines while old lines are evicted", asy
   for (let n = 0; n < 3000; n += 1) {
     log.warn({ n, pad: "é".repeat(100) }, "line");
     if (n % 100 < 99) continue;
-    const piece = await read(cursor);
-    followed.push(...numbersIn(piece.text));
-    cursor = piece.cursor;
+    const chunk = await read(cursor);
+    followed.push(...numbersIn(chunk.text));
+    cursor = chunk.cursor;
   }
   expect(followed).toEqual(Array.from({ length: 3000 }, (_, n) => n));
   expect(numbersIn((await read("", 2)).text)).toEqual([2998, 2999]);
@@ -64,10 +64,10 @@ test("a cursor neither skips nor repeats lines while old lines are evicted", asy
 });
 
 test("a waiting reader wakes on the next line or after an idle timeout", async () => {
-  const { clock, log, asker, read } = await twoAgents();
+  const { clock, log, asker: reader, read } = await twoAgents();
   for (const wake of [async () => log.warn({}, "news"), () => clock.advance(20_000)]) {
     let isWoken = false;
-    const waiting = asker.beyond("far", (await read()).cursor, NEVER).then(() => (isWoken = true));
+    const waiting = reader.waitForMore("far", (await read()).cursor, NEVER).then(() => (isWoken = true));
     await read();
     expect(isWoken).toBe(false);
     await wake();
@@ -77,7 +77,7 @@ test("a waiting reader wakes on the next line or after an idle timeout", async (
 });
 
 test("reports that an agent is too old to send its log", async () => {
-  const { mesh, asker } = await twoAgents();
+  const { mesh, asker: reader } = await twoAgents();
   mesh.join("old");
-  await expect(asker.read("old", { lines: 1, cursor: "" })).rejects.toThrow("too old to send its log");
+  await expect(reader.read("old", { lines: 1, cursor: "" })).rejects.toThrow("too old to send its log");
 });

@@ -1,15 +1,15 @@
 import { expect, test } from "vitest";
 
-import { TroubleWatch } from "#agent/issues/trouble-watch.ts";
+import { HostIssueMonitor } from "#agent/issues/trouble-watch.ts";
 import type { HostInstances, InstanceReport } from "#shared/model/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import { CLEAR_LOGINS } from "#test/support/clear-logins.ts";
+import { PLAINTEXT_LOGINS } from "#test/support/clear-logins.ts";
 import { FakeApi, SELF_PEER } from "#test/support/fake-api.ts";
 
 test("publishes a persistent issue once, and clears it soon after a job resolves it", async () => {
   await using api = new FakeApi();
   const { registry, clock, log } = api;
-  const order = (started: number): void =>
+  const requestStart = (started: number): void =>
     void registry.state.instances.set("web", {
       uuid: "web",
       wanted: "up",
@@ -20,7 +20,7 @@ test("publishes a persistent issue once, and clears it soon after a job resolves
   const reports = () =>
     ({ instances: [{ uuid: "web", state, end: { at: clock.now() } }] }) as unknown as HostInstances;
   const facts = api.inventory.current();
-  using watch = new TroubleWatch(
+  using monitor = new HostIssueMonitor(
     {
       self: SELF_PEER,
       registry,
@@ -30,25 +30,25 @@ test("publishes a persistent issue once, and clears it soon after a job resolves
       engines: { of: async () => [] },
       databaseBackups: { of: async () => [] },
       instances: { reports },
-      logins: CLEAR_LOGINS,
+      logins: PLAINTEXT_LOGINS,
       backups: { failure: null },
       certificate: () => null,
     },
     { backsUp: true },
   );
-  const told: number[] = [];
-  watch.onChange(() => told.push(watch.current.length));
-  order(1);
-  watch.start();
-  const looks = async (...states: readonly InstanceReport["state"][]): Promise<void> => {
+  const issueCounts: number[] = [];
+  monitor.onChange(() => issueCounts.push(monitor.current.length));
+  requestStart(1);
+  monitor.start();
+  const pollStates = async (...states: readonly InstanceReport["state"][]): Promise<void> => {
     for (state of states) await clock.advance(5000);
   };
-  await looks("failed", "up", "failed", "up");
-  expect(told).toEqual([]);
-  await looks("failed", "failed", "up", "failed", "up");
-  expect(told).toEqual([1]);
-  order(2);
+  await pollStates("failed", "up", "failed", "up");
+  expect(issueCounts).toEqual([]);
+  await pollStates("failed", "failed", "up", "failed", "up");
+  expect(issueCounts).toEqual([1]);
+  requestStart(2);
   registry.state.topicVersions.jobs += 1;
   await clock.advance(1000);
-  expect(told).toEqual([1, 0]);
+  expect(issueCounts).toEqual([1, 0]);
 });

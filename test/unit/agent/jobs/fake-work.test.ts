@@ -10,6 +10,6 @@ describe("fake host work", () =>
       start: () => new FakeWork(things),
       quick: { thing: "a" },
       long: { thing: "b", holds: true },
-      made: () => [...things],
+      effects: () => [...things],
     };
   }));

@@ -48,18 +48,18 @@ test("starts queued tasks as running tasks finish", async () => {
   // Release one task first, then the remaining tasks as they start.
   const [first] = work.held;
   first?.();
-  await vi.waitFor(() => expect(work.things.size).toBe(1));
+  await vi.waitFor(() => expect(work.resources.size).toBe(1));
   await vi.waitFor(() => {
     work.release();
     expect(statuses()).toEqual(["success", "success", "success"]);
   });
-  expect(work.things).toEqual(new Set(named(0, 41)));
+  expect(work.resources).toEqual(new Set(named(0, 41)));
 });
 
 test("starts and cancels tasks according to an installed snapshot", async () => {
-  registry.leap(jobOf(["a"]));
+  registry.applyAsSnapshot(jobOf(["a"]));
   await vi.waitFor(() => expect(work.held.size).toBe(1));
-  registry.leap({ type: "job.cancel", id: 1 });
+  registry.applyAsSnapshot({ type: "job.cancel", id: 1 });
   await vi.waitFor(() => expect(work.held.size).toBe(0));
   await vi.waitFor(() => expect(statuses()).toEqual(["canceled"]));
 });

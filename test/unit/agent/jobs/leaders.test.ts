@@ -1,26 +1,26 @@
 import { describe, expect, test } from "vitest";
 
 import { HostTasks } from "#agent/jobs/host-tasks.ts";
-import { jobCommand, type StepWish } from "#shared/jobs/wish.ts";
+import { jobCommand, type StepSpec } from "#shared/jobs/wish.ts";
 import { hasEnded, type Job } from "#shared/registry/records/job.ts";
 import { FakeWork } from "#test/support/fake-work.ts";
-import { leaderOf, Replicas, type Host } from "#test/unit/agent/registry/replicas.ts";
+import { leaderOf, RegistryCluster, type Host } from "#test/unit/agent/registry/replicas.ts";
 
 const ADMIN = { name: "admin@example.com" };
 
 /** Three agents that execute job tasks. Resources created on a host survive an agent restart. */
 class Workers {
-  readonly replicas: Replicas;
+  readonly replicas: RegistryCluster;
   readonly things = new Map<string, Set<string>>();
   readonly #tasks = new Map<string, HostTasks>();
   readonly #works = new Map<string, FakeWork>();
 
-  private constructor(replicas: Replicas) {
+  private constructor(replicas: RegistryCluster) {
     this.replicas = replicas;
   }
 
   static async form(): Promise<Workers> {
-    const replicas = await Replicas.form(3);
+    const replicas = await RegistryCluster.form(3);
     const workers = new Workers(replicas);
     for (const { peer } of replicas.hosts) {
       const host = leaderOf(replicas);
@@ -30,11 +30,11 @@ class Workers {
       () => replicas.hosts.every(({ replica }) => replica.state.level === 2),
       60_000,
     );
-    for (const host of replicas.hosts) workers.#employ(host);
+    for (const host of replicas.hosts) workers.#startTasks(host);
     return workers;
   }
 
-  #employ(host: Host): void {
+  #startTasks(host: Host): void {
     const { clock } = this.replicas;
     const things = this.things.get(host.peer) ?? new Set();
     this.things.set(host.peer, things);
@@ -57,7 +57,7 @@ class Workers {
   }
 
   /** Simulates an abrupt host crash by cutting off its network and disk. */
-  cut(host: Host): void {
+  crash(host: Host): void {
     host.up = false;
     this.replicas.mesh.leave(host.peer);
     host.disk.broken = new Error("killed");
@@ -69,7 +69,7 @@ class Workers {
     await this.replicas.restart(host);
     // Catch up before starting the task runner, so it must find its tasks without a change event.
     await this.replicas.settled();
-    this.#employ(host);
+    this.#startTasks(host);
   }
 
   async stop(): Promise<void> {
@@ -78,7 +78,7 @@ class Workers {
 }
 
 /** One job step of each kind, in sequence. A separate write satisfies the `until` condition. */
-const STEPS: readonly StepWish[] = [
+const STEPS: readonly StepSpec[] = [
   { do: "commands", commands: [{ type: "zone.create", name: "begun" }] },
   {
     do: "hosts",
@@ -102,7 +102,7 @@ function hasEndedAt(host: Host): boolean {
 }
 
 /** Runs the job and kills the leader once it has applied the nth job change. Returns whether that change occurred. */
-async function killedAt(nth: number): Promise<boolean> {
+async function runWithLeaderCrash(nth: number): Promise<boolean> {
   const workers = await Workers.form();
   const { replicas } = workers;
   const { clock } = replicas;
@@ -115,7 +115,7 @@ async function killedAt(nth: number): Promise<boolean> {
       if (hasEndedAt(host)) ends.push(host.peer);
       if (host !== leader || !host.up) return;
       changes += 1;
-      if (changes === nth) workers.cut(host);
+      if (changes === nth) workers.crash(host);
     });
   }
   const other = replicas.anyUp(leader);
@@ -147,14 +147,14 @@ async function killedAt(nth: number): Promise<boolean> {
   return changes >= nth;
 }
 
-const ended = (workers: Workers): Promise<void> =>
+const waitForJobEnd = (workers: Workers): Promise<void> =>
   workers.replicas.clock.until(() => workers.replicas.up.every((host) => hasEndedAt(host)), 120_000);
 
 /** Submits a job with one `hosts` step and waits until its tasks are running. */
-async function atWork(workers: Workers, params: object): Promise<void> {
+async function startHostStep(workers: Workers, params: object): Promise<void> {
   const { replicas } = workers;
   const tasks = ["peer-1", "peer-2"].map((peer) => ({ peer, params: { thing: "disk", ...params } }));
-  const steps: StepWish[] = [{ do: "hosts", work: "make", timeout_ms: 20_000, tasks }];
+  const steps: StepSpec[] = [{ do: "hosts", work: "make", timeout_ms: 20_000, tasks }];
   await replicas.write(replicas.anyUp(), jobCommand({ ops: [{ name: "TEST", params: {}, steps }] }, ADMIN));
   await replicas.clock.until(() => replicas.up.every((host) => (jobAt(host)?.log.length ?? 0) >= 2), 10_000);
 }
@@ -167,10 +167,10 @@ describe("a hosts step", () => {
       { peer: "peer-1", params: { thing: "disk" } },
       { peer: "peer-2", params: { thing: "disk", fails: true } },
     ];
-    const steps: StepWish[] = [{ do: "hosts", work: "make", timeout_ms: 20_000, tasks }];
+    const steps: StepSpec[] = [{ do: "hosts", work: "make", timeout_ms: 20_000, tasks }];
     const ops = ["FIRST", "SECOND"].map((name) => ({ name, params: {}, steps }));
     await replicas.write(replicas.anyUp(), jobCommand({ ops }, ADMIN));
-    await ended(workers);
+    await waitForJobEnd(workers);
     const refusal = { kind: "change_refused", facts: { what: "make disk", reason: "there is no room" } };
     expect(jobAt(replicas.anyUp())?.ops).toMatchObject([
       { status: "error", error: refusal },
@@ -182,11 +182,11 @@ describe("a hosts step", () => {
   test("fails if the host does not support the task type", async () => {
     const workers = await Workers.form();
     const { replicas } = workers;
-    const steps: StepWish[] = [
+    const steps: StepSpec[] = [
       { do: "hosts", work: "fly", timeout_ms: 20_000, tasks: [{ peer: "peer-1", params: {} }] },
     ];
     await replicas.write(replicas.anyUp(), jobCommand({ ops: [{ name: "TEST", params: {}, steps }] }, ADMIN));
-    await ended(workers);
+    await waitForJobEnd(workers);
     expect(jobAt(replicas.anyUp())?.ops[0]?.error).toEqual({
       kind: "unknown_command",
       facts: { type: "fly" },
@@ -197,10 +197,10 @@ describe("a hosts step", () => {
   test("is timed out by the new leader, and its tasks stop", async () => {
     const workers = await Workers.form();
     const { replicas } = workers;
-    await atWork(workers, { holds: true });
+    await startHostStep(workers, { holds: true });
     const leader = leaderOf(replicas);
-    workers.cut(leader);
-    await ended(workers);
+    workers.crash(leader);
+    await waitForJobEnd(workers);
     const error = jobAt(replicas.anyUp())?.ops[0]?.error;
     expect(error?.kind).toBe("peer_timeout");
     await replicas.clock.until(() => replicas.up.every(({ peer }) => workers.heldOn(peer) === 0), 10_000);
@@ -213,7 +213,7 @@ describe("a hosts step", () => {
     const { replicas } = workers;
     const first = replicas.anyUp(leaderOf(replicas));
     const tasks = [{ peer: first.peer, params: { thing: "call", holds: true } }];
-    const steps: StepWish[] = [{ do: "hosts", work: "make", timeout_ms: 600_000, lenient: true, tasks }];
+    const steps: StepSpec[] = [{ do: "hosts", work: "make", timeout_ms: 600_000, lenient: true, tasks }];
     await replicas.write(
       leaderOf(replicas),
       jobCommand({ ops: [{ name: "TEST", params: {}, steps }] }, ADMIN),
@@ -222,12 +222,12 @@ describe("a hosts step", () => {
       replicas.up.filter(({ peer }) => workers.heldOn(peer) > 0).map(({ peer }) => peer);
     await replicas.clock.until(() => held().length > 0, 10_000);
     expect(held()).toEqual([first.peer]);
-    workers.cut(first);
+    workers.crash(first);
     // Another host takes over the task long before the assigned host is marked as failed.
     await replicas.clock.until(() => held().length > 0, 10_000);
     expect(held(), "one other").toHaveLength(1);
     workers.release();
-    await ended(workers);
+    await waitForJobEnd(workers);
     expect(jobAt(replicas.anyUp())).toMatchObject({
       status: "success",
       ops: [{ result: [{ thing: "call" }] }],
@@ -240,10 +240,10 @@ describe("a hosts step", () => {
   test("is aborted when its job is canceled", async () => {
     const workers = await Workers.form();
     const { replicas } = workers;
-    await atWork(workers, { holds: true });
+    await startHostStep(workers, { holds: true });
     const { result } = await replicas.write(replicas.anyUp(), { type: "job.cancel", id: 1 });
     expect(result).toEqual({ ok: true, value: { status: "canceling" } });
-    await ended(workers);
+    await waitForJobEnd(workers);
     expect(jobAt(replicas.anyUp())).toMatchObject({
       status: "canceled",
       ops: [{ status: "canceled", error: null }],
@@ -255,9 +255,9 @@ describe("a hosts step", () => {
   test("resumes after its agents were restarted", async () => {
     const workers = await Workers.form();
     const { replicas } = workers;
-    await atWork(workers, { holds: true });
+    await startHostStep(workers, { holds: true });
     for (const host of replicas.hosts) {
-      workers.cut(host);
+      workers.crash(host);
       await workers.restart(host);
     }
     await replicas.clock.until(
@@ -265,7 +265,7 @@ describe("a hosts step", () => {
       10_000,
     );
     workers.release();
-    await ended(workers);
+    await waitForJobEnd(workers);
     const result = [{ thing: "disk" }, { thing: "disk" }];
     expect(jobAt(replicas.anyUp())).toMatchObject({ status: "success", ops: [{ result }] });
     await workers.stop();
@@ -278,7 +278,7 @@ describe("a job whose leader is killed", () => {
     { timeout: 120_000 },
     async () => {
       let nth = 1;
-      while (await killedAt(nth)) nth += 1;
+      while (await runWithLeaderCrash(nth)) nth += 1;
       expect(nth, "submitted, three hosts heard, the condition there, the end").toBeGreaterThan(6);
     },
   );

@@ -10,11 +10,11 @@ import { LocalRegistry } from "#test/support/local-registry.ts";
 import { makeCluster } from "#test/support/registry-log.ts";
 
 /** Registry that records the options of each `submit` call. */
-class AskedRegistry extends LocalRegistry {
-  readonly asked: SubmitOptions[] = [];
+class RecordingRegistry extends LocalRegistry {
+  readonly submitOptions: SubmitOptions[] = [];
 
   override submit<C extends Command>(command: C, options: SubmitOptions): Promise<Submitted<C>> {
-    this.asked.push(options);
+    this.submitOptions.push(options);
     return super.submit(command, options);
   }
 }
@@ -23,31 +23,34 @@ const ALICE = { name: "alice", role: "admin" } as const;
 const LOGIN = { uid: 7, salt: "c2FsdA==" };
 const { signal } = new AbortController();
 
-let registry: AskedRegistry;
+let registry: RecordingRegistry;
 let commands: Commands;
 /** Calls received by the stubbed dependencies. */
 let calls: unknown[][];
 
 beforeEach(async () => {
-  registry = new AskedRegistry();
+  registry = new RecordingRegistry();
   await registry.submit(makeCluster(), { by: "agent" });
-  registry.asked.length = 0;
+  registry.submitOptions.length = 0;
   calls = [];
-  const noted =
-    <T>(name: string, answer: T) =>
+  const recordingStub =
+    <T>(name: string, response: T) =>
     async (...args: unknown[]): Promise<T> => {
       calls.push([name, ...args]);
-      return answer;
+      return response;
     };
   commands = apiCommands({
     registry,
     logins: registry,
-    voting: { lead: noted("lead", "peer-2") },
-    bootstrap: { start: noted("start", undefined), validate: noted("validate", { ok: true } as const) },
+    voting: { lead: recordingStub("lead", "peer-2") },
+    bootstrap: {
+      start: recordingStub("start", undefined),
+      validate: recordingStub("validate", { ok: true } as const),
+    },
     departure: {
-      leave: noted("leave", undefined),
-      remove: noted("remove", undefined),
-      giveWay: noted("giveWay", { to: 2, hosts: [], notReached: [] }),
+      leave: recordingStub("leave", undefined),
+      remove: recordingStub("remove", undefined),
+      yieldIncarnation: recordingStub("giveWay", { to: 2, hosts: [], notReached: [] }),
     },
     passwords: new FakePasswords(),
     tokens: joinProofs().tokens,
@@ -62,18 +65,18 @@ describe("submitting a registry command", () => {
     const { index, result } = await commands.submit(command, { by: ALICE });
     expect(result).toMatchObject({ ok: true });
     expect(index).toBe(registry.state.index);
-    expect(registry.asked).toStrictEqual([{ by: "alice" }]);
+    expect(registry.submitOptions).toStrictEqual([{ by: "alice" }]);
   });
 
   test("forwards all request options", async () => {
     const expectation = { topic: "zones", id: "", version: 0 } as const;
     await commands.submit(command, { by: ALICE, key: "k", expect: expectation, signal });
-    expect(registry.asked).toStrictEqual([{ by: "alice", key: "k", expect: expectation, signal }]);
+    expect(registry.submitOptions).toStrictEqual([{ by: "alice", key: "k", expect: expectation, signal }]);
   });
 
   test("forwards the caller's login", async () => {
     await commands.submit(command, { by: { ...ALICE, login: LOGIN } });
-    expect(registry.asked).toStrictEqual([{ by: "alice", login: LOGIN }]);
+    expect(registry.submitOptions).toStrictEqual([{ by: "alice", login: LOGIN }]);
   });
 
   test("throws if the registry rejects the command", async () => {
@@ -87,11 +90,11 @@ describe("submitting a registry command", () => {
 });
 
 test("creates a join token with the caller's name and idempotency key", async () => {
-  const wish = { ttlMs: 60_000, note: "rack b" };
-  const { id, token } = await commands.createToken(wish, { by: ALICE, key: "k" });
+  const spec = { ttlMs: 60_000, note: "rack b" };
+  const { id, token } = await commands.createToken(spec, { by: ALICE, key: "k" });
   expect(token).toMatch(/^muster1\./);
   expect(registry.state.tokens.get(id)).toMatchObject({ note: "rack b", createdBy: "alice" });
-  expect(registry.asked).toStrictEqual([{ by: "alice", key: "k" }]);
+  expect(registry.submitOptions).toStrictEqual([{ by: "alice", key: "k" }]);
 });
 
 test("passes the caller and force flag to leave and remove", async () => {

@@ -60,8 +60,8 @@ test("suggests muster config check for permission errors of a service", () => {
   const asService = true;
   const hint = "; muster config check tells what the service has to be allowed";
   const cause = "EACCES: permission denied, mkdir '/srv/muster'";
-  const folder = new AppError("path_error", { path: "/srv/muster", cause });
-  expect(explainFailure(folder, { asService })).toBe(`/srv/muster: permission denied${hint}`);
+  const directory = new AppError("path_error", { path: "/srv/muster", cause });
+  expect(explainFailure(directory, { asService })).toBe(`/srv/muster: permission denied${hint}`);
   const port = new AppError("config_error", {
     field: "mesh_listen",
     rule: "cannot listen: listen EACCES: permission denied 0.0.0.0:944",

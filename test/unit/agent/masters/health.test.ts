@@ -6,7 +6,7 @@ import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
 import { HealthChecks } from "#agent/masters/health.ts";
 import type { EngineStatus } from "#shared/model/engines.ts";
-import { issue } from "#test/support/certificates.ts";
+import { issueTestCertificate } from "#test/support/certificates.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 import { FakeMembership } from "#test/support/fake-membership.ts";
 import { freePort } from "#test/support/free-port.ts";
@@ -32,7 +32,7 @@ async function start() {
   await registry.submit({ ...granted, replicaset: SET, term: 0 }, { by: "agent" });
   await registry.submit({ type: "master.writes", replicaset: SET, term: term() }, { by: "agent" });
   const [clock, log] = [new FakeClock(), new RecordingLog()];
-  const say = { takesWrites: false, position: { a: "h:100", b: "h:350", c: "h:0" } };
+  const engineState = { takesWrites: false, position: { a: "h:100", b: "h:350", c: "h:0" } };
   const of = vi.fn(async (peer: string): Promise<readonly EngineStatus[]> => {
     const uuid = ({ "peer-1": "a", "peer-2": "b" } as const)[peer] ?? "c";
     return [
@@ -44,8 +44,8 @@ async function start() {
           uuid,
           version: "7.0.15",
           configured: true,
-          takesWrites: uuid === "a" ? say.takesWrites : false,
-          position: say.position[uuid],
+          takesWrites: uuid === "a" ? engineState.takesWrites : false,
+          position: engineState.position[uuid],
           requestsPerSecond: 0,
           connections: 0,
           uptimeS: 0,
@@ -61,10 +61,10 @@ async function start() {
     ),
   );
   await health.start();
-  return { port, registry, clock, say, of, health };
+  return { port, registry, clock, say: engineState, of, health };
 }
 
-const ask = (port: number, path: string, { method = "GET", tls = false } = {}) =>
+const probe = (port: number, path: string, { method = "GET", tls = false } = {}) =>
   new Promise<{ status: number; text: string }>((resolve, reject) => {
     const call = (tls ? requestTls : request)(
       { host: HOST, port, path, method, agent: false, ...(tls ? { rejectUnauthorized: false } : {}) },
@@ -81,9 +81,9 @@ const ask = (port: number, path: string, { method = "GET", tls = false } = {}) =
   });
 
 test("serves checks from a cache that is refreshed only while requests arrive", async () => {
-  const { port, clock, say, of } = await start();
-  expect(await ask(port, "/primary")).toMatchObject({ status: 503 });
-  expect(JSON.parse((await ask(port, "/replica")).text)).toEqual({
+  const { port, clock, say: engineState, of } = await start();
+  expect(await probe(port, "/primary")).toMatchObject({ status: 503 });
+  expect(JSON.parse((await probe(port, "/replica")).text)).toEqual({
     state: "running",
     role: "replica",
     replicaset: SET,
@@ -91,9 +91,9 @@ test("serves checks from a cache that is refreshed only while requests arrive", 
     server_version: "7.0.15",
   });
   expect(of).toHaveBeenCalledTimes(1);
-  say.takesWrites = true;
+  engineState.takesWrites = true;
   await clock.advance(500);
-  expect(await ask(port, `/${SET}/primary`)).toMatchObject({ status: 200 });
+  expect(await probe(port, `/${SET}/primary`)).toMatchObject({ status: 200 });
   expect(of).toHaveBeenCalledTimes(2);
   await clock.advance(600_000);
   expect(of.mock.calls.length).toBeLessThan(200);
@@ -101,21 +101,21 @@ test("serves checks from a cache that is refreshed only while requests arrive", 
 
 test("computes lag as the distance from the primary's position", async () => {
   const { port, clock } = await start();
-  await ask(port, "/replica?lag=1MB");
+  await probe(port, "/replica?lag=1MB");
   await clock.advance(500);
-  expect(await ask(port, "/replica?lag=250")).toMatchObject({ status: 200 });
-  expect(await ask(port, "/replica?lag=249")).toMatchObject({ status: 503 });
-  expect((await ask(port, "/replica")).text).toContain('"lag":250,"lag_unit":"bytes"');
+  expect(await probe(port, "/replica?lag=250")).toMatchObject({ status: 200 });
+  expect(await probe(port, "/replica?lag=249")).toMatchObject({ status: 503 });
+  expect((await probe(port, "/replica")).text).toContain('"lag":250,"lag_unit":"bytes"');
 });
 
 test("accepts HEAD, OPTIONS, HTTP/1.0 without Host, and TLS, but rejects POST", async () => {
   const { port, health } = await start();
   for (const method of ["HEAD", "OPTIONS"])
-    expect(await ask(port, "/replica", { method })).toEqual({ status: 200, text: "" });
-  expect(await ask(port, "/replica", { method: "POST" })).toMatchObject({ status: 405 });
-  const certificate = await issue({ name: "host-1.example" });
+    expect(await probe(port, "/replica", { method })).toEqual({ status: 200, text: "" });
+  expect(await probe(port, "/replica", { method: "POST" })).toMatchObject({ status: 405 });
+  const certificate = await issueTestCertificate({ name: "host-1.example" });
   health.secure(certificate);
-  expect(await ask(port, "/replica", { tls: true })).toMatchObject({ status: 200 });
+  expect(await probe(port, "/replica", { tls: true })).toMatchObject({ status: 200 });
   const socket = connect({ host: HOST, port });
   stack.defer(() => void socket.destroy());
   let text = "";
@@ -128,13 +128,13 @@ test("accepts HEAD, OPTIONS, HTTP/1.0 without Host, and TLS, but rejects POST", 
 
 test("lists the writable node for cartridge-java discovery", async () => {
   const { port, registry } = await start();
-  const found = async () => JSON.parse((await ask(port, `/${SET}/endpoints`)).text) as unknown;
-  expect(await found()).toEqual({ b: { uuid: "b", uri: "b:3301", status: "healthy" } });
-  expect(await ask(port, "/other/endpoints")).toMatchObject({ status: 404 });
+  const endpoints = async () => JSON.parse((await probe(port, `/${SET}/endpoints`)).text) as unknown;
+  expect(await endpoints()).toEqual({ b: { uuid: "b", uri: "b:3301", status: "healthy" } });
+  expect(await probe(port, "/other/endpoints")).toMatchObject({ status: 404 });
   const { term = 0 } = registry.state.masters.get(SET) ?? {};
   await registry.submit(
     { type: "master.release", replicaset: SET, term, next: null, version: 1 },
     { by: "agent" },
   );
-  expect(await found()).toEqual({});
+  expect(await endpoints()).toEqual({});
 });

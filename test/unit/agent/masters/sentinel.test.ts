@@ -10,8 +10,8 @@ import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { Sentinel } from "#agent/masters/sentinel.ts";
 import type { EngineStatus } from "#shared/model/engines.ts";
 import { LocalRegistry } from "#test/support/local-registry.ts";
-import { askSentinel } from "#test/support/ask-sentinel.ts";
-import { issue } from "#test/support/certificates.ts";
+import { sendSentinelCommand } from "#test/support/ask-sentinel.ts";
+import { issueTestCertificate } from "#test/support/certificates.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 import { FakeMembership } from "#test/support/fake-membership.ts";
 import { freePorts } from "#test/support/free-port.ts";
@@ -56,7 +56,7 @@ async function start({ passwordFile = null as string | null, ports = 2 } = {}) {
     await registry.submit({ type: "master.writes", replicaset: SET, term: term() }, by);
   };
   await lead("a");
-  const isOpen = () => vi.waitFor(() => askSentinel(HOST, "PING", port));
+  const isOpen = () => vi.waitFor(() => sendSentinelCommand(HOST, "PING", port));
   return { port, registry, clock, log, sentinel, lead, isOpen };
 }
 
@@ -77,7 +77,7 @@ function replicaStatus(uuid: string): EngineStatus {
 }
 
 /** Collects everything that a client socket receives. */
-function listen(socket: Socket): { readonly text: () => string } {
+function captureOutput(socket: Socket): { readonly text: () => string } {
   let text = "";
   socket.on("data", (bytes) => {
     text += String(bytes);
@@ -87,21 +87,21 @@ function listen(socket: Socket): { readonly text: () => string } {
 
 test("notifies subscribers of a new primary over plaintext and TLS on the same port", async () => {
   const { port, sentinel, lead, isOpen } = await start();
-  const tls = await issue({ name: "host-1.example" });
+  const tls = await issueTestCertificate({ name: "host-1.example" });
   sentinel.secure(tls);
   await sentinel.start();
   await isOpen();
   const plain = connect({ port, host: HOST });
   const secure = connectTls({ port, host: HOST, ca: tls.certificate, checkServerIdentity: () => undefined });
-  const heard = [plain, secure].map(listen);
+  const received = [plain, secure].map(captureOutput);
   for (const socket of [plain, secure]) {
     stack.defer(() => void socket.destroy());
     socket.write("SUBSCRIBE +switch-master\r\n");
   }
-  await vi.waitFor(() => expect(heard.map(({ text }) => text().endsWith(":1\r\n"))).toEqual([true, true]));
+  await vi.waitFor(() => expect(received.map(({ text }) => text().endsWith(":1\r\n"))).toEqual([true, true]));
   await lead("b");
-  const news = expect.stringContaining(`${SET} a 3301 b 3301`) as unknown;
-  await vi.waitFor(() => expect(heard.map(({ text }) => text())).toEqual([news, news]));
+  const switchEvent = expect.stringContaining(`${SET} a 3301 b 3301`) as unknown;
+  await vi.waitFor(() => expect(received.map(({ text }) => text())).toEqual([switchEvent, switchEvent]));
 });
 
 test("refuses clients until quorum is restored", async () => {
@@ -114,7 +114,7 @@ test("refuses clients until quorum is restored", async () => {
   registry.quorum = false;
   await clock.advance(1000);
   await closed;
-  await expect(askSentinel(HOST, "PING", port)).rejects.toThrow("ECONNREFUSED");
+  await expect(sendSentinelCommand(HOST, "PING", port)).rejects.toThrow("ECONNREFUSED");
   registry.quorum = true;
   await clock.advance(1000);
   await isOpen();
@@ -127,10 +127,10 @@ test("serves clients for a limited time during a leader election", async () => {
   const electing = { ...registry.status(), leader: null, quorum: false, electing: true };
   const status = vi.spyOn(registry, "status").mockReturnValue({ ...electing, ageMs: 5000 });
   await clock.advance(2000);
-  expect(await askSentinel(HOST, `SENTINEL master ${SET}`, port)).toContain("master");
+  expect(await sendSentinelCommand(HOST, `SENTINEL master ${SET}`, port)).toContain("master");
   status.mockReturnValue({ ...electing, ageMs: 11_000 });
   await clock.advance(1000);
-  await expect(askSentinel(HOST, "PING", port)).rejects.toThrow("ECONNREFUSED");
+  await expect(sendSentinelCommand(HOST, "PING", port)).rejects.toThrow("ECONNREFUSED");
 });
 
 test("logs a port in use once and serves on the other port", async () => {
@@ -139,7 +139,7 @@ test("logs a port in use once and serves on the other port", async () => {
   await once(other, "listening");
   stack.defer(() => void other.close());
   await sentinel.start();
-  await vi.waitFor(() => askSentinel(HOST, "PING", port + 1));
+  await vi.waitFor(() => sendSentinelCommand(HOST, "PING", port + 1));
   for (let n = 0; n < 3; n += 1) await clock.advance(1000);
   expect(log.matching("clients of Redis cannot ask here").map(({ fields }) => fields)).toEqual([
     { listen: `${HOST}:${port}`, cause: "another program has the port" },
@@ -148,29 +148,31 @@ test("logs a port in use once and serves on the other port", async () => {
 });
 
 test("requires the configured password, and does not listen if it is unreadable", async () => {
-  const folder = await mkdtemp(join(tmpdir(), "muster-sentinel-"));
-  stack.defer(() => rm(folder, { recursive: true }));
-  const passwordFile = join(folder, "password");
+  const directory = await mkdtemp(join(tmpdir(), "muster-sentinel-"));
+  stack.defer(() => rm(directory, { recursive: true }));
+  const passwordFile = join(directory, "password");
   const closed = await start({ passwordFile });
   await closed.sentinel.start();
-  expect(closed.log.matching("the password for it cannot be read")).toHaveLength(1);
+  expect(closed.log.matching("cannot read its password file")).toHaveLength(1);
   await writeFile(passwordFile, "\uFEFFsecret\r\n");
   const { port, sentinel, isOpen } = await start({ passwordFile });
   await sentinel.start();
   await isOpen();
-  expect(await askSentinel(HOST, "SENTINEL masters", port)).toMatch(/^-NOAUTH/);
-  expect(await askSentinel(HOST, "AUTH secret\r\nSENTINEL masters", port)).toContain(SET);
-  for (let n = 0; n < 10; n += 1) await askSentinel(HOST, `HELLO 2 AUTH default guess${n}`, port);
-  expect(await askSentinel(HOST, "AUTH secret", port)).toMatch(/^-ERR 10 or more wrong passwords/);
+  expect(await sendSentinelCommand(HOST, "SENTINEL masters", port)).toMatch(/^-NOAUTH/);
+  expect(await sendSentinelCommand(HOST, "AUTH secret\r\nSENTINEL masters", port)).toContain(SET);
+  for (let n = 0; n < 10; n += 1) await sendSentinelCommand(HOST, `HELLO 2 AUTH default guess${n}`, port);
+  expect(await sendSentinelCommand(HOST, "AUTH secret", port)).toMatch(/^-ERR 10 or more wrong passwords/);
 });
 
 test("reports replica status from the hosts without blocking on them", async () => {
   const { port, sentinel, isOpen } = await start();
   await sentinel.start();
   await isOpen();
-  expect(await askSentinel(HOST, `SENTINEL replicas ${SET}`, port)).toContain("slave-repl-offset\r\n$1\r\n0");
+  expect(await sendSentinelCommand(HOST, `SENTINEL replicas ${SET}`, port)).toContain(
+    "slave-repl-offset\r\n$1\r\n0",
+  );
   await vi.waitFor(async () =>
-    expect(await askSentinel(HOST, `SENTINEL replicas ${SET}`, port)).toContain(
+    expect(await sendSentinelCommand(HOST, `SENTINEL replicas ${SET}`, port)).toContain(
       "slave-repl-offset\r\n$2\r\n77",
     ),
   );

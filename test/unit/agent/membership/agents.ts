@@ -87,9 +87,9 @@ export class Agents {
       every: (ms, callback) => {
         let knownMs = 0;
         return clock.every(ms, () => {
-          const stoodMs = (this.lateMs.get(id) ?? 0) - knownMs;
-          knownMs += stoodMs;
-          callback(stoodMs);
+          const stalledMs = (this.lateMs.get(id) ?? 0) - knownMs;
+          knownMs += stalledMs;
+          callback(stalledMs);
         });
       },
     };

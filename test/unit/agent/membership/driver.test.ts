@@ -1,6 +1,6 @@
 import { expect, test, vi } from "vitest";
 
-import { Metronome } from "#agent/clock/metronome.ts";
+import { Ticker } from "#agent/clock/metronome.ts";
 import { MembershipDriver } from "#agent/membership/driver.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
@@ -64,8 +64,8 @@ test("logs clock skew and its recovery once each, with hysteresis", async () => 
   agents.skewMs.set("b", -250);
   await agents.clock.until(() => alarm("b"), 30_000);
   expect([alarm("a"), alarm("c")]).toEqual([false, false]);
-  const told = log.matching("far apart");
-  expect(told.map(({ level, fields }) => ({ level, fields }))).toEqual([
+  const reported = log.matching("large clock skew");
+  expect(reported.map(({ level, fields }) => ({ level, fields }))).toEqual([
     { level: "warn", fields: { peer: "b", member: "name of b", offset_ms: -250, rtt_ms: 0 } },
   ]);
   for (const skewMs of [-240, -260, -201]) {
@@ -73,11 +73,11 @@ test("logs clock skew and its recovery once each, with hysteresis", async () => 
     await agents.clock.advance(30_000);
     expect(alarm("b")).toBe(true);
   }
-  expect(log.matching("far apart")).toHaveLength(1);
+  expect(log.matching("large clock skew")).toHaveLength(1);
 
   agents.skewMs.set("b", 199);
   await agents.clock.until(() => !alarm("b"), 30_000);
-  expect(log.matching("agree again").map(({ level }) => level)).toEqual(["info"]);
+  expect(log.matching("back within the limit").map(({ level }) => level)).toEqual(["info"]);
 });
 
 test("a single outlier sample raises no clock alarm", async () => {
@@ -87,7 +87,7 @@ test("a single outlier sample raises no clock alarm", async () => {
   await agents.clock.until(() => driver.view("b").rttMs !== null);
   agents.skewMs.set("b", 0);
   await agents.clock.advance(60_000);
-  expect(log.matching("far apart")).toEqual([]);
+  expect(log.matching("large clock skew")).toEqual([]);
 });
 
 test("clears the clock alarm of a removed member", async () => {
@@ -149,13 +149,13 @@ test("an agent with late timers reports the delay and a worse health score until
 
 test("marks a killed member dead within seconds and a restarted one alive immediately", async () => {
   const agents = Agents.of("a", "b", "c", "d");
-  const told: string[] = [];
-  agents.get("a").driver.onChange((peer) => told.push(peer));
+  const reported: string[] = [];
+  agents.get("a").driver.onChange((peer) => reported.push(peer));
   await agents.clock.advance(3000);
   expect(agents.liveness("d")).toEqual(["alive", "alive", "alive", "alive"]);
   agents.kill("d");
   await agents.clock.until(() => agents.liveness("d").every((liveness) => liveness === "dead"), 6000);
-  expect(told).toContain("d");
+  expect(reported).toContain("d");
   expect(agents.get("a").driver.isAlive("d")).toBe(false);
   expect(
     agents
@@ -274,12 +274,12 @@ test.each([0, 130, 500, 870])(
   (beganMs) => {
     using _real = { [Symbol.dispose]: () => vi.useRealTimers() };
     vi.useFakeTimers({ now: beganMs, toFake: ["setTimeout", "clearTimeout", "setImmediate", "Date"] });
-    const metronome = new Metronome({ nowMs: Date.now });
+    const ticker = new Ticker({ nowMs: Date.now });
     const wakeUps = new Set<number>();
     const clock: Clock = Object.assign(new FakeClock(), {
       monotonicMs: Date.now,
       every: (ms: number, callback: (lateMs: number) => void) =>
-        metronome.every(ms, (lateMs) => {
+        ticker.every(ms, (lateMs) => {
           wakeUps.add(Date.now() - 1); // Timers are scheduled 1 ms after their due time.
           callback(lateMs);
         }),

@@ -79,17 +79,17 @@ test("sends only the differing buckets of a large table", async () => {
   for (const id of ids) agents.publish(id, "k");
   await agents.clock.until(() => ids.every((id) => agents.allHold(id, "k")), 10_000);
   await agents.clock.advance(10_000);
-  const told: number[] = [];
+  const digestSizes: number[] = [];
   agents.mesh.filter = ({ name, body }) => {
     if (name !== "facts.digest") return true;
     const { versions, buckets } = body as { versions: object; buckets: readonly number[] };
-    if (buckets.length > 0) told.push(Object.keys(versions).length);
-    return buckets.length > 0 || told.length > 0; // Drop the initial announcement to all peers.
+    if (buckets.length > 0) digestSizes.push(Object.keys(versions).length);
+    return buckets.length > 0 || digestSizes.length > 0; // Drop the initial announcement to all peers.
   };
   agents.publish("h7", "later");
   await agents.clock.until(() => agents.allHold("h7", "later"), 20_000);
-  expect(told.length).toBeGreaterThan(0);
-  expect(Math.max(...told)).toBeLessThan(10);
+  expect(digestSizes.length).toBeGreaterThan(0);
+  expect(Math.max(...digestSizes)).toBeLessThan(10);
 });
 
 test("transfers many large reports in batches", async () => {
@@ -118,18 +118,18 @@ test("skips malformed, non-member and own records but accepts the rest of the ba
   const agents = Agents.of("a", "b", "good", "bad");
   await agents.clock.advance(1000);
   for (const id of ["b", "good", "bad"]) agents.kill(id);
-  const liar = agents.mesh.join("b");
+  const forger = agents.mesh.join("b");
   const record = (peer: string, change: object = {}): Wire => ({
     version: [9, 9],
     report: { ...reportOf(peer, "forged"), ...change },
   });
-  liar.onRequest("facts.pull", () =>
+  forger.onRequest("facts.pull", () =>
     Promise.resolve({
       records: [record("bad", { facts: {} }), record("stranger"), record("a"), null, record("good")],
     }),
   );
   const versions = { bad: [9, 9], good: [9, 9], stranger: [9, 9] };
-  liar.send("a", "control", "facts.digest", { versions, buckets: [] });
+  forger.send("a", "control", "facts.digest", { versions, buckets: [] });
   const { driver, log } = agents.get("a");
   await agents.clock.until(() => driver.view("good").report !== null, 1000);
   expect(driver.view("bad").report).toBeNull();
@@ -143,33 +143,33 @@ test("ignores an unknown system kind locally but relays the report unchanged", a
   const agents = Agents.of("a", "b", "new");
   await agents.clock.advance(1000);
   for (const id of ["b", "new"]) agents.kill(id);
-  const teller = agents.mesh.join("b");
+  const sender = agents.mesh.join("b");
   const offers = { shared: null, limits: "cgroup", used: 0, instances: [] };
   const web = { name: "web", kind: "process" };
   const instances = { ...offers, systems: [web, { name: "guest", kind: "of the next version" }] };
   const record: Wire = { version: [9, 9], report: { ...reportOf("new", "k"), instances } };
-  teller.onRequest("facts.pull", () => Promise.resolve({ records: [record] }));
-  teller.send("a", "control", "facts.digest", { versions: { new: [9, 9] }, buckets: [] });
+  sender.onRequest("facts.pull", () => Promise.resolve({ records: [record] }));
+  sender.send("a", "control", "facts.digest", { versions: { new: [9, 9] }, buckets: [] });
   const { driver } = agents.get("a");
   await agents.clock.until(() => driver.view("new").report !== null, 1000);
   expect(driver.view("new").report?.instances?.systems).toEqual([web]);
-  const asked = teller.request("a", "bulk", "facts.pull", { peers: ["new"] }, { timeoutMs: 1000 });
-  expect(await asked).toEqual({ records: [record] });
+  const pulled = sender.request("a", "bulk", "facts.pull", { peers: ["new"] }, { timeoutMs: 1000 });
+  expect(await pulled).toEqual({ records: [record] });
 });
 
 test("drops an oversized report even if each field is valid", async () => {
   const agents = Agents.of("a", "b", "small", "large");
   await agents.clock.advance(1000);
   for (const id of ["b", "small", "large"]) agents.kill(id);
-  const teller = agents.mesh.join("b");
+  const sender = agents.mesh.join("b");
   /** A report with two such lists just exceeds the size limit; with one it is well below. */
   const long = Array.from({ length: 256 }, () => "x".repeat(512));
   const records: Wire[] = [
     { version: [9, 9], report: { ...reportOf("large", "k", long), meshAddrs: long } },
     { version: [9, 9], report: { ...reportOf("small", "k", long) } },
   ];
-  teller.onRequest("facts.pull", () => Promise.resolve({ records }));
-  teller.send("a", "control", "facts.digest", { versions: { large: [9, 9], small: [9, 9] }, buckets: [] });
+  sender.onRequest("facts.pull", () => Promise.resolve({ records }));
+  sender.send("a", "control", "facts.digest", { versions: { large: [9, 9], small: [9, 9] }, buckets: [] });
   const { driver, log } = agents.get("a");
   await agents.clock.until(() => driver.view("small").report !== null, 1000);
   expect(driver.view("large").report).toBeNull();
@@ -188,13 +188,13 @@ test("drops malformed digests and pulls, and messages from non-members", async (
   await expect(
     transport.request("a", "bulk", "facts.pull", { peers: 7 }, { timeoutMs: 1000 }),
   ).rejects.toThrow("peers");
-  const stranger = agents.mesh.join("stranger");
-  stranger.send("a", "control", "facts.digest", { versions: { b: [1, 1] }, buckets: [] });
-  const heard: string[] = [];
-  stranger.onMessage("facts.digest", (from) => heard.push(from));
-  stranger.send("a", "control", "facts.compare", { table: Array.from({ length: 64 }, () => 1) });
+  const nonMember = agents.mesh.join("stranger");
+  nonMember.send("a", "control", "facts.digest", { versions: { b: [1, 1] }, buckets: [] });
+  const received: string[] = [];
+  nonMember.onMessage("facts.digest", (from) => received.push(from));
+  nonMember.send("a", "control", "facts.compare", { table: Array.from({ length: 64 }, () => 1) });
   await agents.clock.advance(100);
-  expect(heard).toEqual([]);
+  expect(received).toEqual([]);
   expect(agents.get("a").driver.view("b").report).toBeNull();
 });
 
@@ -206,5 +206,5 @@ test("logs an invalid local report and does not publish it", async () => {
   driver.publish(reportOf("b", "k"));
   driver.publish(reportOf("a", "k".repeat(2000)));
   expect(driver.view("a").report === null).toBe(true);
-  expect(log.matching("not fit to be published").length).toBe(3);
+  expect(log.matching("was not published").length).toBe(3);
 });

@@ -38,9 +38,9 @@ test("every agent sees every member as alive and recently seen", async () => {
 });
 
 test("a host report reaches all members with few redundant digests", async () => {
-  let told = 0;
+  let digestCount = 0;
   agents.mesh.filter = ({ name }) => {
-    if (name === "facts.digest") told += 1;
+    if (name === "facts.digest") digestCount += 1;
     return true;
   };
   agents.publish(MOVED, "6.1.0");
@@ -48,7 +48,7 @@ test("a host report reaches all members with few redundant digests", async () =>
   agents.mesh.filter = null;
   expect(agents.allHold(MOVED, "6.1.0")).toBe(true);
   // Each agent has ten neighbours, and each pair of neighbours needs only one digest.
-  expect(told).toBeLessThan(IDS.length * 7);
+  expect(digestCount).toBeLessThan(IDS.length * 7);
 });
 
 describe("a killed member", () => {
@@ -97,11 +97,11 @@ test("an agent that reaches none of its neighbours eventually tries all members"
   const [lone = ""] = IDS.slice(-3);
   const others = IDS.filter((id) => id !== lone);
   const { transport } = agents.get(lone);
-  const [stranger = ""] = others.filter((id) => !linksOf(lone).includes(id));
+  const [nonNeighbour = ""] = others.filter((id) => !linksOf(lone).includes(id));
   agents.mesh.cut([lone], others);
   await agents.clock.advance(5000);
-  agents.mesh.heal([lone], [stranger]);
+  agents.mesh.heal([lone], [nonNeighbour]);
   expect(transport.connected()).toEqual([]);
   await agents.clock.advance(75_000);
-  expect(transport.connected()).toEqual([stranger]);
+  expect(transport.connected()).toEqual([nonNeighbour]);
 });

@@ -17,5 +17,5 @@ membershipSuite("MembershipDriver", async () => {
 
 membershipSuite("FakeMembership", async () => {
   const membership = new FakeMembership("a");
-  return { membership, reportOf, publishedByB: async (report) => membership.hear(report) };
+  return { membership, reportOf, publishedByB: async (report) => membership.receive(report) };
 });

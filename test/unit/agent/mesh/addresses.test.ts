@@ -1,6 +1,6 @@
 import { describe, expect, test } from "vitest";
 
-import { dialMultiaddr, ipv4Places, listenMultiaddr, reachableAddrs } from "#agent/mesh/addresses.ts";
+import { dialMultiaddr, ipv4Endpoints, listenMultiaddr, reachableAddrs } from "#agent/mesh/addresses.ts";
 
 const PEER = "12D3KooWBqXTMWQSLFmnyiv1DWBpTGtXfVVmyULYD7eFNgVBDK5h";
 
@@ -45,7 +45,7 @@ describe("mesh addresses", () => {
       "/ip6/2001:db8::7/tcp/9444",
       "/dns4/host/tcp/9444",
     ];
-    expect(ipv4Places(actual)).toEqual([
+    expect(ipv4Endpoints(actual)).toEqual([
       { address: "10.0.0.1", port: 9444 },
       { address: "192.168.7.1", port: 9500 },
     ]);

@@ -24,10 +24,10 @@ describe("frames", () => {
         const frames = sent.flatMap((value) => [encodeFrame(JSON.stringify(value), LIMIT), heartbeatFrame()]);
         const bytes = Buffer.concat(frames);
         const bounds = [0, ...at.filter((n) => n < bytes.length).toSorted((x, y) => x - y), bytes.length];
-        const pieces = bounds.slice(1).map((end, i) => bytes.subarray(bounds[i], end));
+        const chunks = bounds.slice(1).map((end, i) => bytes.subarray(bounds[i], end));
         const { values: got, decoder: reader } = decoder();
-        if (asList) reader.push(new Uint8ArrayList(...pieces));
-        else for (const piece of pieces) reader.push(piece);
+        if (asList) reader.push(new Uint8ArrayList(...chunks));
+        else for (const chunk of chunks) reader.push(chunk);
         expect(got).toEqual(JSON.parse(JSON.stringify(sent)));
       }),
     );

@@ -1,9 +1,9 @@
 import { beforeEach, expect, test } from "vitest";
 
-import { type Twin, Twins } from "#agent/mesh/twins.ts";
+import { type KeyHolder, DuplicateIdentities } from "#agent/mesh/twins.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 
-const twin = (boot: string, host: string, listens = host): Twin => ({
+const twin = (boot: string, host: string, listens = host): KeyHolder => ({
   boot,
   meshAddrs: [`/ip4/${listens}/tcp/9444`],
   remoteAddr: `/ip4/${host}/tcp/40000`,
@@ -13,15 +13,15 @@ const COPY = twin("copy", "10.0.0.9");
 
 let clock: FakeClock;
 /** Addresses at which a host with the duplicated peer key responds. */
-let there: Set<string>;
-let twins: Twins;
+let reachable: Set<string>;
+let twins: DuplicateIdentities;
 
 beforeEach(() => {
   clock = new FakeClock();
-  there = new Set([REAL, COPY].flatMap(({ meshAddrs }) => meshAddrs));
-  twins = new Twins({
+  reachable = new Set([REAL, COPY].flatMap(({ meshAddrs }) => meshAddrs));
+  twins = new DuplicateIdentities({
     clock,
-    isAt: async (addresses) => addresses.some((address) => there.has(address)),
+    isAt: async (addresses) => addresses.some((address) => reachable.has(address)),
   });
   twins.add(REAL);
   twins.add(COPY);
@@ -38,19 +38,19 @@ test("reports a duplicate identity as long as both hosts are reachable and keep 
 
 test("clears the conflict on the next dial once the duplicate is gone", async () => {
   for (let calls = 0; calls < 10; calls += 1) expect(await twins.hasOther(REAL)).toBe(true);
-  there.delete(COPY.meshAddrs[0]!);
+  reachable.delete(COPY.meshAddrs[0]!);
   expect(await twins.hasOther(REAL)).toBe(false);
   expect(twins.areKnown).toBe(false);
 });
 
 test("does not treat a restarted agent as its own duplicate", async () => {
-  there.delete(COPY.meshAddrs[0]!);
+  reachable.delete(COPY.meshAddrs[0]!);
   expect(await twins.hasOther(twin("real, again", "10.0.0.1"))).toBe(false);
 });
 
 test("counts hosts advertising the same address as duplicates until one stops dialing", async () => {
   const [one, two] = [twin("one", "10.0.0.1", "172.17.0.2"), twin("two", "10.0.0.9", "172.17.0.2")];
-  twins = new Twins({ clock, isAt: async () => false });
+  twins = new DuplicateIdentities({ clock, isAt: async () => false });
   twins.add(one);
   twins.add(two);
   await clock.advance(34_000);

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import { unreachable } from "#agent/mesh/unreachable.ts";
+import { peerUnreachableError } from "#agent/mesh/unreachable.ts";
 
 const refused = Object.assign(new Error("connect ECONNREFUSED"), { code: "ECONNREFUSED" });
 const other = new Error("Payload identity key A does not match expected remote identity key B");
@@ -23,5 +23,9 @@ test.each<[string, unknown, string]>([
   ["something else", new Error("out of order"), "B cannot be reached"],
   ["no error at all", "?", "B cannot be reached"],
 ])("%s", (_what, error, message) => {
-  expect(unreachable("B", error)).toMatchObject({ kind: "peer_unreachable", facts: { peer: "B" }, message });
+  expect(peerUnreachableError("B", error)).toMatchObject({
+    kind: "peer_unreachable",
+    facts: { peer: "B" },
+    message,
+  });
 });

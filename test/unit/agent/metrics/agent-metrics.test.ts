@@ -1,19 +1,21 @@
 import { describe, expect, test } from "vitest";
 
+import type { Engine } from "#agent/databases/engines/engine.ts";
+import type { Driver } from "#agent/instances/drivers/driver.ts";
 import { AgentMetrics } from "#agent/metrics/agent-metrics.ts";
-import { WorkMetrics } from "#agent/metrics/work-metrics.ts";
-import type { SetBackupTold } from "#agent/ports/database-backups.ts";
+import { TimingMetrics } from "#agent/metrics/work-metrics.ts";
+import type { SetBackupStatus } from "#agent/ports/database-backups.ts";
 import type { Split } from "#shared/bootstrap/split.ts";
 import { jobCommand } from "#shared/jobs/wish.ts";
 import { epochMs, type EpochMs } from "#shared/lib/time.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
-import { LEVEL_KNOWN } from "#shared/registry/level.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/level.ts";
 import { FakeBootstrap } from "#test/support/fake-bootstrap.ts";
 import { FakeMembership } from "#test/support/fake-membership.ts";
 import { LocalRegistry } from "#test/support/local-registry.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
 
-async function made() {
+async function createFixture() {
   const registry = new LocalRegistry();
   const membership = new FakeMembership("peer-1");
   const bootstrap = new FakeBootstrap({ at: 0 as never });
@@ -28,8 +30,8 @@ async function made() {
   };
   const certificate: { notAfter: EpochMs | null } = { notAfter: null };
   const split: { current: Split | null } = { current: null };
-  const databaseBackups = { told: new Map<string, SetBackupTold>() };
-  const work = new WorkMetrics();
+  const databaseBackups = { statuses: new Map<string, SetBackupStatus>() };
+  const work = new TimingMetrics();
   const own = { registry, membership, bootstrap, transport, backups, databaseBackups, certificate, split };
   const deps = { ...own, others: work.all };
   const metrics = new AgentMetrics(deps, { version: "1.2.3" });
@@ -49,7 +51,7 @@ async function samples(metrics: AgentMetrics): Promise<ReadonlyMap<string, numbe
 
 describe("agent metrics", () => {
   test("report the local registry status", async () => {
-    const { registry, metrics } = await made();
+    const { registry, metrics } = await createFixture();
     const now = await samples(metrics);
     expect(now.get("muster_registry_leader")).toBe(registry.status().role === "leader" ? 1 : 0);
     expect(now.get("muster_registry_applied_index")).toBe(registry.state.index);
@@ -61,12 +63,12 @@ describe("agent metrics", () => {
   });
 
   test("report durations in seconds", async () => {
-    const { registry, membership, metrics } = await made();
+    const { registry, membership, metrics } = await createFixture();
     membership.health = { score: 3, loopDelayMs: 250 };
-    const well = registry.status();
-    registry.status = () => ({ ...well, ageMs: 1500 });
-    metrics.answered({ dialect: "native", method: "GET", status: 200, seconds: 0.25 });
-    metrics.answered({ dialect: "native", method: "GET", status: 200, seconds: 4 });
+    const healthy = registry.status();
+    registry.status = () => ({ ...healthy, ageMs: 1500 });
+    metrics.recordRequest({ dialect: "native", method: "GET", status: 200, seconds: 0.25 });
+    metrics.recordRequest({ dialect: "native", method: "GET", status: 200, seconds: 4 });
     await metrics.render(); // An extra scrape must not inflate the values.
     const { user, system } = process.cpuUsage();
     const now = await samples(metrics);
@@ -82,7 +84,7 @@ describe("agent metrics", () => {
   });
 
   test("omit unknown values", async () => {
-    const { registry, metrics } = await made();
+    const { registry, metrics } = await createFixture();
     expect((await samples(metrics)).has("muster_registry_age_seconds")).toBe(true);
     registry.quorum = false;
     const now = await samples(metrics);
@@ -92,7 +94,7 @@ describe("agent metrics", () => {
   });
 
   test("report each peer until it is removed", async () => {
-    const { registry, membership, metrics } = await made();
+    const { registry, membership, metrics } = await createFixture();
     const view = {
       ...membership.view("peer-2"),
       liveness: "alive",
@@ -113,7 +115,7 @@ describe("agent metrics", () => {
   });
 
   test("report the last backup time and the failure count", async () => {
-    const { backups, metrics } = await made();
+    const { backups, metrics } = await createFixture();
     const before = await samples(metrics);
     expect(before.has("muster_backup_last_success_timestamp_seconds")).toBe(false);
     expect(before.get("muster_backup_failures_total")).toBe(0);
@@ -126,7 +128,7 @@ describe("agent metrics", () => {
   });
 
   test("report the API certificate's expiry", async () => {
-    const { certificate, metrics } = await made();
+    const { certificate, metrics } = await createFixture();
     const name = "muster_api_certificate_expiry_timestamp_seconds";
     expect((await samples(metrics)).has(name)).toBe(false);
     certificate.notAfter = epochMs(1_900_000_000_000);
@@ -134,7 +136,7 @@ describe("agent metrics", () => {
   });
 
   test("report the last backup success and failure of each replica set", async () => {
-    const { databaseBackups, metrics } = await made();
+    const { databaseBackups, metrics } = await createFixture();
     const good = { newestMs: 1_700_000_000_000, ownMs: null, isLate: false, error: null };
     const failed = {
       newestMs: null,
@@ -143,7 +145,7 @@ describe("agent metrics", () => {
       error: "no room",
       failedMs: 1_700_000_005_000,
     };
-    databaseBackups.told.set("a", good).set("b", failed);
+    databaseBackups.statuses.set("a", good).set("b", failed);
     const now = await samples(metrics);
     const of = (name: string, set: string) => now.get(`muster_database_backup_${name}{replicaset="${set}"}`);
     const names = ["last_success_timestamp_seconds", "last_failure_timestamp_seconds", "late"];
@@ -152,17 +154,17 @@ describe("agent metrics", () => {
   });
 
   test("report a full disk and the registry as not writable", async () => {
-    const { registry, metrics } = await made();
+    const { registry, metrics } = await createFixture();
     expect((await samples(metrics)).get("muster_registry_disk_full")).toBe(0);
-    const well = registry.status();
+    const healthy = registry.status();
     const diskFull = { host: "host-1", path: "/data", free_bytes: 1, needed_bytes: 2 };
-    registry.status = () => ({ ...well, diskFull });
+    registry.status = () => ({ ...healthy, diskFull });
     const now = await samples(metrics);
     expect([now.get("muster_registry_disk_full"), now.get("muster_registry_writable")]).toEqual([1, 0]);
   });
 
   test("report failed members and the bootstrap state", async () => {
-    const { registry, bootstrap, metrics } = await made();
+    const { registry, bootstrap, metrics } = await createFixture();
     await registry.submit({ type: "member.activate", peer: "peer-2" }, { by: "agent" });
     await registry.submit({ type: "member.set_failed", peer: "peer-2", failed: true }, { by: "agent" });
     const now = await samples(metrics);
@@ -171,32 +173,32 @@ describe("agent metrics", () => {
   });
 
   test("report whether the cluster is split", async () => {
-    const { split, metrics } = await made();
+    const { split, metrics } = await createFixture();
     expect((await samples(metrics)).get("muster_cluster_split")).toBe(0);
     split.current = { incarnation: 2, peer: "peer-2", partedAt: null };
     expect((await samples(metrics)).get("muster_cluster_split")).toBe(1);
   });
 
   test("count completed HTTP requests", async () => {
-    const { metrics } = await made();
+    const { metrics } = await createFixture();
     const request = { dialect: "native", method: "GET", status: 200 };
-    metrics.answered({ ...request, seconds: 0.004 });
-    metrics.answered({ ...request, seconds: 0.2 });
+    metrics.recordRequest({ ...request, seconds: 0.004 });
+    metrics.recordRequest({ ...request, seconds: 0.2 });
     const now = await samples(metrics);
     expect(now.get('muster_http_requests_total{dialect="native",method="GET",status="200"}')).toBe(2);
     expect(now.get('muster_http_request_duration_seconds_bucket{le="0.005",dialect="native"}')).toBe(1);
     expect(now.get('muster_http_request_duration_seconds_count{dialect="native"}')).toBe(2);
-    for (let i = 0; i < 1234; i += 1) metrics.answered({ ...request, seconds: 0.004 });
+    for (let i = 0; i < 1234; i += 1) metrics.recordRequest({ ...request, seconds: 0.004 });
     const later = await samples(metrics);
     expect(later.get('muster_http_requests_total{dialect="native",method="GET",status="200"}')).toBe(1236);
   });
 
   test("report job counts and the durations of finished jobs and steps", async () => {
-    const { registry, metrics, work } = await made();
+    const { registry, metrics, work } = await createFixture();
     const program = { software_version: SOFTWARE_VERSION };
     for (const peer of ["peer-1", "peer-2"])
       await registry.submit({ type: "member.update", peer, ...program }, { by: "agent" });
-    for (let to = 2; to <= LEVEL_KNOWN; to += 1)
+    for (let to = 2; to <= SUPPORTED_LEVEL; to += 1)
       await registry.submit({ type: "level.raise", to }, { by: "agent" });
     using _watch = work.watchJobs(registry);
     const pause = { name: "TEST", params: {}, steps: [{ do: "pause", ms: 1000 } as const] };
@@ -217,12 +219,51 @@ describe("agent metrics", () => {
     expect(now.get('muster_job_step_duration_seconds_count{kind="pause"}')).toBe(1);
   });
 
+  test("keep the released `call` label of every driver method", async () => {
+    type Method = Exclude<keyof Engine | keyof Driver, symbol | "kind" | "promotesWithoutConfigure">;
+    const labels: Record<Method, string> = {
+      clearState: "forget",
+      configure: "configure",
+      disconnectWriters: "dismissWriters",
+      diskUsageBytes: "taken",
+      drainReplica: "drainReplica",
+      dump: "dump",
+      fenceWrites: "seal",
+      finishMigration: "conclude",
+      flush: "writeOut",
+      hotPlug: "adjust",
+      inspect: "see",
+      install: "install",
+      kill: "kill",
+      killAndKeepStopped: "end",
+      list: "known",
+      load: "load",
+      promote: "promote",
+      releaseDump: "releaseDump",
+      remove: "remove",
+      renewLease: "prolong",
+      report: "report",
+      requestStop: "ask",
+      resetDataState: "forget",
+      setLimits: "limit",
+      start: "start",
+      usage: "usage",
+      validateOptions: "judge",
+    };
+    const { metrics, work } = await createFixture();
+    for (const method of Object.keys(labels))
+      work.recordDriverCall(method, method, { seconds: 1, ok: false });
+    const series = [...(await samples(metrics)).keys()];
+    for (const [method, label] of Object.entries(labels))
+      expect(series).toContain(`muster_driver_call_failures_total{driver="${method}",call="${label}"}`);
+  });
+
   test("report controller and driver call durations", async () => {
-    const { metrics, work } = await made();
-    work.ran("jobs", 0.002);
-    work.changed("jobs", 0.25);
-    work.called("redis", "promote", { seconds: 0.5, ok: true });
-    work.called("redis", "promote", { seconds: 2, ok: false });
+    const { metrics, work } = await createFixture();
+    work.recordControllerRun("jobs", 0.002);
+    work.recordControllerChange("jobs", 0.25);
+    work.recordDriverCall("redis", "promote", { seconds: 0.5, ok: true });
+    work.recordDriverCall("redis", "promote", { seconds: 2, ok: false });
     const now = await samples(metrics);
     expect(now.get('muster_duty_run_duration_seconds_sum{duty="jobs"}')).toBe(0.002);
     expect(now.get('muster_duty_change_duration_seconds_sum{duty="jobs"}')).toBe(0.25);

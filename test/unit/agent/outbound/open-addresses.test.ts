@@ -1,10 +1,10 @@
 import { expect, test } from "vitest";
 
-import { openAddresses } from "#agent/outbound/open-addresses.ts";
+import { outboundAddressFilter } from "#agent/outbound/open-addresses.ts";
 
 // These addresses are only classified; the test never connects to them.
 
-const CLOSED = [
+const BLOCKED = [
   "127.0.0.1",
   "127.8.9.1",
   "0.0.0.0",
@@ -21,8 +21,8 @@ const CLOSED = [
 ];
 
 test("blocks loopback, link-local and cloud metadata addresses and allows others", () => {
-  const isOpen = openAddresses([]);
-  expect(CLOSED.filter((address) => isOpen(address))).toEqual([]);
+  const isOpen = outboundAddressFilter([]);
+  expect(BLOCKED.filter((address) => isOpen(address))).toEqual([]);
   const others = [
     "10.0.0.7",
     "192.168.1.1",
@@ -36,10 +36,10 @@ test("blocks loopback, link-local and cloud metadata addresses and allows others
 });
 
 test("allows blocked addresses in networks configured by the operator", () => {
-  const isOpen = openAddresses([
+  const isOpen = outboundAddressFilter([
     { family: "ipv4", address: "127.0.0.0", prefixLength: 8 },
     { family: "ipv6", address: "::1", prefixLength: 128 },
   ]);
-  const open = CLOSED.filter((address) => isOpen(address));
+  const open = BLOCKED.filter((address) => isOpen(address));
   expect(open).toEqual(["127.0.0.1", "127.8.9.1", "::1", "::ffff:127.0.0.1"]);
 });

@@ -4,14 +4,18 @@ import { join } from "node:path";
 
 import { expect, onTestFinished, test } from "vitest";
 
-import { demandAllowed, isFact, readDefinition } from "#agent/privileged/definitions.ts";
+import {
+  requireAllowedDefinition,
+  isAllowedScriptVariable,
+  readDefinition,
+} from "#agent/privileged/definitions.ts";
 import { parametersFor, systemsOfDefinition } from "#shared/instances/os-definitions.ts";
 
-async function folderWith(files: Readonly<Record<string, string>>): Promise<string> {
-  const folder = await mkdtemp(join(tmpdir(), "muster-definition-"));
-  onTestFinished(() => rm(folder, { recursive: true }));
-  for (const [name, text] of Object.entries(files)) await writeFile(join(folder, name), text);
-  return folder;
+async function directoryWith(files: Readonly<Record<string, string>>): Promise<string> {
+  const directory = await mkdtemp(join(tmpdir(), "muster-definition-"));
+  onTestFinished(() => rm(directory, { recursive: true }));
+  for (const [name, text] of Object.entries(files)) await writeFile(join(directory, name), text);
+  return directory;
 }
 
 const FILES = {
@@ -27,9 +31,9 @@ test.each([
   ["5\n10\n", 10, [], null],
 ])(
   "reads lists with BOM and CRLF, using the newest supported API version: %j",
-  async (said, apiVersion, variants, parameters) => {
-    const folder = await folderWith({ ...FILES, ganeti_api_version: said });
-    expect(readDefinition(folder)).toEqual({ apiVersion, variants, parameters });
+  async (versionFile, apiVersion, variants, parameters) => {
+    const directory = await directoryWith({ ...FILES, ganeti_api_version: versionFile });
+    expect(readDefinition(directory)).toEqual({ apiVersion, variants, parameters });
   },
 );
 
@@ -39,15 +43,15 @@ test.each([
   [{ ganeti_api_version: "20", create: "" }, "it has no verify"],
   [{ ganeti_api_version: "5", create: "" }, "none of the versions 20, 15, 10"],
 ])("rejects an invalid OS definition: %j", async (files, reason) => {
-  const folder = await folderWith(files);
-  expect(() => readDefinition(folder)).toThrow(reason);
+  const directory = await directoryWith(files);
+  expect(() => readDefinition(directory)).toThrow(reason);
 });
 
 test("allows only directories named in a root-owned allowlist", async () => {
-  const list = join(await folderWith({ list: "/srv/os/\r\n" }), "list");
-  for (const folder of ["/srv", "/srv/os/below"])
-    expect(() => demandAllowed(folder, list)).toThrow(`echo ${folder} >>${list}`);
-  expect(() => demandAllowed("/srv/os", list)).toThrow("has to belong to root");
+  const list = join(await directoryWith({ list: "/srv/os/\r\n" }), "list");
+  for (const directory of ["/srv", "/srv/os/below"])
+    expect(() => requireAllowedDefinition(directory, list)).toThrow(`echo ${directory} >>${list}`);
+  expect(() => requireAllowedDefinition("/srv/os", list)).toThrow("has to belong to root");
 });
 
 test.each([
@@ -61,8 +65,8 @@ test.each([
   ["INSTANCE_HV_kernel_path", "/etc/shadow", false],
   ["DISK_0_PATH", "sda", false],
   ["BASH_ENV", "a", false],
-])("validates the agent-supplied variable %s=%j", (name, value, may) => {
-  expect(isFact(name, value)).toBe(may);
+])("validates the agent-supplied variable %s=%j", (name, value, isAllowed) => {
+  expect(isAllowedScriptVariable(name, value)).toBe(isAllowed);
 });
 
 test("expands a definition to all its variants, or to the one in its name", () => {

@@ -1,19 +1,19 @@
 import { expect, test } from "vitest";
 
-import { readOrder } from "#agent/privileged/orders.ts";
+import { parseHelperRequest } from "#agent/privileged/orders.ts";
 import {
   fenceArguments,
   pinArguments,
   quotaArguments,
-  runOf,
+  unitCommandOf,
   startArguments,
   toolArguments,
   userOf,
   variablesText,
 } from "#agent/privileged/units.ts";
-import type { StartOrder } from "#agent/ports/privileged.ts";
+import type { StartUnitRequest } from "#agent/ports/privileged.ts";
 
-const START: StartOrder = {
+const START: StartUnitRequest = {
   do: "start",
   unit: "database-cache",
   command: ["redis-server", "/srv/a b.conf", "--port", "6379"],
@@ -25,7 +25,7 @@ const START: StartOrder = {
 const stage = "/run/stage";
 
 test("accepts a valid request unchanged", () => {
-  expect(readOrder(JSON.stringify(START))).toEqual(START);
+  expect(parseHelperRequest(JSON.stringify(START))).toEqual(START);
 });
 
 test.each([
@@ -51,7 +51,7 @@ test.each([
   ["a place in the journal that is none", { do: "tell", after: "s=1 --merge" }],
   ["another signal", { do: "signal", signal: "SIGSTOP" }],
 ])("rejects a request with %s", (_what, change) => {
-  expect(() => readOrder(JSON.stringify({ ...START, ...change }))).toThrow("not understood");
+  expect(() => parseHelperRequest(JSON.stringify({ ...START, ...change }))).toThrow("not understood");
 });
 
 test.each([
@@ -60,21 +60,21 @@ test.each([
   ["a disk that is none", { disks: [null] }],
 ])("rejects an install request with %s", (_what, change) => {
   const order = { do: "install", folder: "/srv/os", disks: [{ path: "/srv/a disk", size: 1 }] };
-  expect(readOrder(JSON.stringify(order))).toEqual(order);
-  expect(() => readOrder(JSON.stringify({ ...order, ...change }))).toThrow("not understood");
+  expect(parseHelperRequest(JSON.stringify(order))).toEqual(order);
+  expect(() => parseHelperRequest(JSON.stringify({ ...order, ...change }))).toThrow("not understood");
 });
 
 test.each(["/srv/cache/data", "/var/lib/muster/engines/cache"])(
   "the working directory may be %s",
   (workDir) => {
-    expect(readOrder(JSON.stringify({ ...START, workDir }))).toMatchObject({ workDir });
+    expect(parseHelperRequest(JSON.stringify({ ...START, workDir }))).toMatchObject({ workDir });
   },
 );
 
 test.each(["/srv/cache2", "/srv/cach", "/srv", "/mnt/srv/cache", "/srv/cache/../other"])(
   "the working directory %s is outside /srv/cache",
   (workDir) => {
-    expect(() => readOrder(JSON.stringify({ ...START, workDir }))).toThrow("it starts in none of");
+    expect(() => parseHelperRequest(JSON.stringify({ ...START, workDir }))).toThrow("it starts in none of");
   },
 );
 
@@ -103,7 +103,7 @@ test("escapes dollar signs in the arguments of every unit", () => {
 test("a sandbox accepts any directory name and keeps it out of the unit properties", () => {
   const path = '/srv/a:"b" 100%';
   const order = { ...START, unit: "sandbox-1", command: ["true"], workDir: path, folders: [{ path }] };
-  expect(readOrder(JSON.stringify(order))).toEqual(order);
+  expect(parseHelperRequest(JSON.stringify(order))).toEqual(order);
   expect(startArguments(order, { stage, closed: ["/srv"] }).join(" ")).not.toContain("/srv");
 });
 
@@ -127,7 +127,7 @@ test.each([
   "vgreduce --removemissing -- xenvg",
 ])("allows the LVM command %s", (line) => {
   const order = { do: "lvm", command: line.split(" ") } as const;
-  expect(readOrder(JSON.stringify(order))).toEqual(order);
+  expect(parseHelperRequest(JSON.stringify(order))).toEqual(order);
   expect(toolArguments(order.command).join(" ")).toMatch(new RegExp(`-- ${line}$`));
 });
 
@@ -142,12 +142,14 @@ test.each([
   "vgreduce --removemissing --force -- xenvg",
   "sh -c id",
 ])("rejects the LVM command %s", (line) => {
-  expect(() => readOrder(JSON.stringify({ do: "lvm", command: line.split(" ") }))).toThrow("not understood");
+  expect(() => parseHelperRequest(JSON.stringify({ do: "lvm", command: line.split(" ") }))).toThrow(
+    "not understood",
+  );
 });
 
 test("does not treat an argument containing a space as two arguments", () => {
   const command = ["vgreduce", "--removemissing -- xenvg"];
-  expect(() => readOrder(JSON.stringify({ do: "lvm", command }))).toThrow("not understood");
+  expect(() => parseHelperRequest(JSON.stringify({ do: "lvm", command }))).toThrow("not understood");
 });
 
 test("sets a per-user disk quota in KiB", () => {
@@ -155,12 +157,12 @@ test("sets a per-user disk quota in KiB", () => {
 });
 
 test("grants devices and the KVM group only to VMs", () => {
-  const rights = (order: StartOrder) =>
+  const deviceArguments = (order: StartUnitRequest) =>
     startArguments(order, { stage, host: { kvmGroup: 104, resolver: "" } }).filter((one) =>
       /Device|SupplementaryGroups/.test(one),
     );
-  expect(rights(START)).toEqual(["--property=PrivateDevices=yes"]);
-  expect(rights({ ...START, isMachine: true })).toEqual([
+  expect(deviceArguments(START)).toEqual(["--property=PrivateDevices=yes"]);
+  expect(deviceArguments({ ...START, isMachine: true })).toEqual([
     "--property=DevicePolicy=closed",
     "--property=DeviceAllow=/dev/kvm rw",
     "--property=DeviceAllow=/dev/net/tun rw",
@@ -188,11 +190,11 @@ test.each([
   ["a VLAN that is none", { to: { bridge: "br0", vlan: "1 self" } }],
   ["nothing to connect it to", { to: undefined }],
 ])("rejects a tap request with %s", (_what, change) => {
-  expect(readOrder(JSON.stringify(TAP))).toEqual(TAP);
-  expect(() => readOrder(JSON.stringify({ ...TAP, ...change }))).toThrow("not understood");
+  expect(parseHelperRequest(JSON.stringify(TAP))).toEqual(TAP);
+  expect(() => parseHelperRequest(JSON.stringify({ ...TAP, ...change }))).toThrow("not understood");
 });
 
-const CARD = {
+const NIC = {
   ...TAP.to,
   name: TAP.name,
   mac: "aa:00:00:00:00:01",
@@ -203,7 +205,7 @@ const CONTAINER = {
   runtime: "runc",
   hostname: "a",
   disks: ["/srv/cache/disk-1"],
-  cards: [CARD],
+  cards: [NIC],
   nameServers: ["10.0.0.1"],
   untilS: 7,
 } as const;
@@ -218,22 +220,22 @@ test.each([
   ["no disk", { disks: [] }],
   ["a line more in its hosts", { hostname: "a\nb" }],
   ["a time that is a sum", { untilS: "a[$(id)]" }],
-  ["a card that is the host's", { cards: [{ ...CARD, name: "eth0" }] }],
-  ["more words for ip", { cards: [{ ...CARD, address: "10.0.0.2/24 dev lo" }] }],
-  ["more words after its gateway", { cards: [{ ...CARD, gateway: "fe80::1%a b" }] }],
+  ["a card that is the host's", { cards: [{ ...NIC, name: "eth0" }] }],
+  ["more words for ip", { cards: [{ ...NIC, address: "10.0.0.2/24 dev lo" }] }],
+  ["more words after its gateway", { cards: [{ ...NIC, gateway: "fe80::1%a b" }] }],
 ])("rejects a container with %s", (_what, change) => {
   const order = { ...START, container: CONTAINER };
-  expect(readOrder(JSON.stringify(order))).toEqual(order);
+  expect(parseHelperRequest(JSON.stringify(order))).toEqual(order);
   const other = { ...order, container: { ...CONTAINER, ...change } };
-  expect(() => readOrder(JSON.stringify(other))).toThrow("not understood");
+  expect(() => parseHelperRequest(JSON.stringify(other))).toThrow("not understood");
 });
 
 test("keeps the agent's command and variables out of the root container launcher", () => {
   const order = { ...START, variables: { BASH_ENV: "/srv/cache/mine" }, container: CONTAINER };
-  const said = startArguments(order, { stage, closed: ["/srv"] });
-  expect(said.join(" ")).not.toContain("/srv");
-  expect(said.slice(said.indexOf("--"))).not.toContain("redis-server");
-  const { BASH_ENV, MUSTER_CONTAINER = "" } = runOf(order).variables;
+  const args = startArguments(order, { stage, closed: ["/srv"] });
+  expect(args.join(" ")).not.toContain("/srv");
+  expect(args.slice(args.indexOf("--"))).not.toContain("redis-server");
+  const { BASH_ENV, MUSTER_CONTAINER = "" } = unitCommandOf(order).variables;
   expect(BASH_ENV).toBeUndefined();
   expect(JSON.parse(MUSTER_CONTAINER).process).toMatchObject({
     args: ["/dev/init", "--", ...START.command],

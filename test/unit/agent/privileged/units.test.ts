@@ -1,15 +1,15 @@
 import { expect, test } from "vitest";
 
-import type { StartOrder } from "#agent/ports/privileged.ts";
+import type { StartUnitRequest } from "#agent/ports/privileged.ts";
 import {
   fenceArguments,
   pinArguments,
-  runOf,
+  unitCommandOf,
   startArguments,
   toolArguments,
 } from "#agent/privileged/units.ts";
 
-const DATABASE: StartOrder = {
+const DATABASE: StartUnitRequest = {
   do: "start",
   unit: "database-cache",
   command: ["server"],
@@ -17,10 +17,10 @@ const DATABASE: StartOrder = {
   folders: [{ path: "/srv/cache" }],
   variables: {},
 };
-const BALANCER: StartOrder = { ...DATABASE, unit: "balancer-a", lowPorts: true };
-const MACHINE: StartOrder = { ...DATABASE, unit: "instance-vm", isMachine: true };
-const SANDBOX: StartOrder = { ...DATABASE, unit: "sandbox-a" };
-const CONTAINER: StartOrder = {
+const BALANCER: StartUnitRequest = { ...DATABASE, unit: "balancer-a", lowPorts: true };
+const MACHINE: StartUnitRequest = { ...DATABASE, unit: "instance-vm", isMachine: true };
+const SANDBOX: StartUnitRequest = { ...DATABASE, unit: "sandbox-a" };
+const CONTAINER: StartUnitRequest = {
   ...DATABASE,
   unit: "instance-container",
   container: {
@@ -43,7 +43,7 @@ function propertiesOf(args: readonly string[]): Record<string, string> {
   return properties;
 }
 
-const unitOf = (order: StartOrder) => propertiesOf(startArguments(order, { stage: "/run/stage" }));
+const unitOf = (order: StartUnitRequest) => propertiesOf(startArguments(order, { stage: "/run/stage" }));
 
 test.each([DATABASE, BALANCER, MACHINE, SANDBOX, CONTAINER])(
   "$unit cannot gain privileges, change the system or read the agent's files",
@@ -75,7 +75,7 @@ test.each([DATABASE, BALANCER, MACHINE, SANDBOX])("$unit has restricted access t
     RestrictNamespaces: "yes",
     RestrictSUIDSGID: "yes",
   });
-  expect(runOf(order).command).toEqual(["setpriv", "--no-new-privs", "--", "server"]);
+  expect(unitCommandOf(order).command).toEqual(["setpriv", "--no-new-privs", "--", "server"]);
 });
 
 test("a program has no capabilities, except to bind low ports on request", () => {
@@ -99,7 +99,7 @@ test("a container's launcher may open only loop devices", () => {
 });
 
 test("a container's processes run in a user namespace and cannot gain privileges", () => {
-  const config = JSON.parse(runOf(CONTAINER).variables["MUSTER_CONTAINER"] ?? "");
+  const config = JSON.parse(unitCommandOf(CONTAINER).variables["MUSTER_CONTAINER"] ?? "");
   expect(config.process.noNewPrivileges).toBe(true);
   expect(config.linux.namespaces).toContainEqual({ type: "user" });
   expect(config.linux.uidMappings).toEqual([{ containerID: 0, hostID: 0x6f_ff_00_00, size: 65_536 }]);

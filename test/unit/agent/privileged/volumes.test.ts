@@ -1,9 +1,9 @@
 import { expect, test } from "vitest";
 
-import type { VolumeOrder } from "#agent/ports/privileged.ts";
-import { readOrder } from "#agent/privileged/orders.ts";
+import type { VolumeRequest } from "#agent/ports/privileged.ts";
+import { parseHelperRequest } from "#agent/privileged/orders.ts";
 import { startArguments } from "#agent/privileged/units.ts";
-import { demandAllowedGroup, volumeCommand } from "#agent/privileged/volumes.ts";
+import { requireAllowedGroup, volumeCommand } from "#agent/privileged/volumes.ts";
 
 const FILL = {
   do: "volume",
@@ -42,11 +42,11 @@ test.each([
   { to: "make", size: 0 },
   { to: "make", size: "100%FREE" },
 ])("rejects a volume request with %j", (change) => {
-  expect(() => volumeCommand({ ...FILL, ...change } as VolumeOrder, USERS)).toThrow("not understood");
+  expect(() => volumeCommand({ ...FILL, ...change } as VolumeRequest, USERS)).toThrow("not understood");
 });
 
 test("requires the volume group to be in root's allowlist", () => {
-  expect(() => demandAllowedGroup("guests", "/nowhere/list")).toThrow("echo guests >>/nowhere/list");
+  expect(() => requireAllowedGroup("guests", "/nowhere/list")).toThrow("echo guests >>/nowhere/list");
 });
 
 const start = (...volumes: string[]) => {
@@ -63,7 +63,7 @@ const start = (...volumes: string[]) => {
 
 test("allows a VM to open its own volumes", () => {
   const order = start("/dev/muster-volumes/guests/i-1.d-1");
-  expect(readOrder(JSON.stringify(order))).toEqual(order);
+  expect(parseHelperRequest(JSON.stringify(order))).toEqual(order);
   expect(startArguments(order, { stage: "/run/stage" })).toContain(
     "--property=DeviceAllow=/dev/muster-volumes/guests/i-1.d-1 rw",
   );
@@ -81,16 +81,16 @@ test.each([
   "/dev/muster-volumes/guests/i-1.d-1/../../../sda",
   "/dev/others-volumes/guests/i-1.d-1",
 ])("denies a VM access to %s", (path) => {
-  expect(() => readOrder(JSON.stringify(start(path)))).toThrow("no volumes of its own");
+  expect(() => parseHelperRequest(JSON.stringify(start(path)))).toThrow("no volumes of its own");
 });
 
 test("a foreign volume is refused in any position among the instance's own", () => {
   const [own, foreign] = ["/dev/muster-volumes/guests/i-1.d-1", "/dev/muster-volumes/guests/i-2.d-1"];
   for (const order of [start(own, foreign), start(foreign, own)])
-    expect(() => readOrder(JSON.stringify(order))).toThrow("no volumes of its own");
+    expect(() => parseHelperRequest(JSON.stringify(order))).toThrow("no volumes of its own");
 });
 
 test("a database cannot open the volumes of an instance with the same name", () => {
   const order = { ...start("/dev/muster-volumes/guests/i-1.d-1"), unit: "database-i-1" };
-  expect(() => readOrder(JSON.stringify(order))).toThrow("no volumes of its own");
+  expect(() => parseHelperRequest(JSON.stringify(order))).toThrow("no volumes of its own");
 });

@@ -1,10 +1,10 @@
 import { afterEach, expect, test, vi } from "vitest";
 
-import { OUTPUT_BYTES_MAX, variablesFor } from "#agent/programs/surroundings.ts";
+import { OUTPUT_BYTES_MAX, childEnvironment } from "#agent/programs/surroundings.ts";
 import { runTool } from "#agent/programs/tool.ts";
 
 /** Example environment of the agent process, including secrets that child processes must not inherit. */
-const OWN = {
+const AGENT_ENV = {
   PATH: process.env["PATH"] ?? "",
   LANG: "de_DE.UTF-8",
   LC_ALL: "de_DE.UTF-8",
@@ -14,9 +14,9 @@ const OWN = {
   NODE_OPTIONS: "--max-old-space-size=4096",
   AWS_SECRET_ACCESS_KEY: "secret",
 };
-const { PATH, LANG, LC_ALL, TZ } = OWN;
+const { PATH, LANG, LC_ALL, TZ } = AGENT_ENV;
 
-function startedWith(variables: Readonly<Record<string, string>>): void {
+function stubEnvironment(variables: Readonly<Record<string, string>>): void {
   for (const name of Object.keys(process.env)) vi.stubEnv(name, undefined);
   for (const [name, value] of Object.entries(variables)) vi.stubEnv(name, value);
 }
@@ -24,14 +24,14 @@ function startedWith(variables: Readonly<Record<string, string>>): void {
 afterEach(() => vi.unstubAllEnvs());
 
 test("hosted programs get only PATH, locale, time zone and their own variables", () => {
-  startedWith(OWN);
-  expect(variablesFor("hosted", { HOME: "/srv" })).toEqual({ PATH, LANG, LC_ALL, TZ, HOME: "/srv" });
-  startedWith({ PATH });
-  expect(variablesFor("hosted")).toEqual({ PATH });
+  stubEnvironment(AGENT_ENV);
+  expect(childEnvironment("hosted", { HOME: "/srv" })).toEqual({ PATH, LANG, LC_ALL, TZ, HOME: "/srv" });
+  stubEnvironment({ PATH });
+  expect(childEnvironment("hosted")).toEqual({ PATH });
 });
 
 test("tools get only PATH, the C locale and their own variables", async () => {
-  startedWith(OWN);
+  stubEnvironment(AGENT_ENV);
   const { stdout } = await runTool(["env"], { env: { ONLY: "its own" } });
   expect(stdout.trim().split("\n").toSorted()).toEqual(["LC_ALL=C", "ONLY=its own", `PATH=${PATH}`]);
 });

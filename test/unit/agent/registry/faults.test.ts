@@ -3,13 +3,13 @@ import { describe, expect, test } from "vitest";
 import { isKind } from "#shared/errors/app-error.ts";
 import { Prng } from "#shared/lib/prng.ts";
 
-import { Replicas } from "./replicas.ts";
+import { RegistryCluster } from "./replicas.ts";
 
 /**
  * Applies a random event between writes: a kill, restart, partition, heal or delay. The test restarts all hosts and
  * heals all partitions at the end.
  */
-async function disturb(replicas: Replicas, random: Prng): Promise<void> {
+async function injectRandomFault(replicas: RegistryCluster, random: Prng): Promise<void> {
   const peers = replicas.hosts.map(({ peer }) => peer);
   const down = replicas.hosts.filter(({ up }) => !up);
   switch (random.below(5)) {
@@ -44,7 +44,7 @@ describe("under random faults", () => {
     async (seed) => {
       const random = new Prng(seed);
       const options = { snapshotEntries: 15, logTailEntries: 4, deadVoterMs: 5000 };
-      const replicas = await Replicas.form(4 + (seed % 3), options);
+      const replicas = await RegistryCluster.form(4 + (seed % 3), options);
       const acknowledged = new Set<string>();
       const doubled: string[] = [];
       const writes: Promise<void>[] = [];
@@ -66,7 +66,7 @@ describe("under random faults", () => {
       for (let round = 0; round < 40; round += 1) {
         for (let i = random.below(4); i > 0; i -= 1) writes.push(write(`${round}-${i}`));
         replicas.mesh.latencyMs = random.pick([0, 0, 5, 40]);
-        await disturb(replicas, random);
+        await injectRandomFault(replicas, random);
       }
       replicas.mesh.latencyMs = 0;
       replicas.mesh.heal();

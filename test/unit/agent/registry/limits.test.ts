@@ -17,12 +17,12 @@ import { FakeClock } from "#test/support/fake-clock.ts";
 import { openMemoryStores, MemoryDisk } from "#test/support/memory-store.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 
-import { Replicas, type Host } from "./replicas.ts";
+import { RegistryCluster, type Host } from "./replicas.ts";
 
 // Verifies that each registry limit is enforced and that completed work frees its capacity.
 
 test("limits one user to half of an agent's pending commands", async () => {
-  const replicas = await Replicas.form(2);
+  const replicas = await RegistryCluster.form(2);
   const follower = replicas.anyUp(replicas.leader ?? undefined);
   const submit = (n: number, by = "admin"): Promise<unknown> =>
     follower.replica.submit({ type: "zone.create", name: `z${n}` }, { by, timeoutMs: 1000 });
@@ -35,28 +35,28 @@ test("limits one user to half of an agent's pending commands", async () => {
 
   replicas.mesh.heal();
   await replicas.settled();
-  expect((await replicas.zone(follower, "afterwards")).result.ok).toBe(true);
+  expect((await replicas.createZone(follower, "afterwards")).result.ok).toBe(true);
 });
 
 test("rejects an oversized command", async () => {
-  const replicas = new Replicas();
-  const founder = await replicas.found();
+  const replicas = new RegistryCluster();
+  const firstHost = await replicas.createCluster();
   const cfg = { filler: "x".repeat(COMMAND_BYTES_MAX) };
   const node = { type: "node.register", uuid: "u", zone_id: 1, uri: "h:1", cfg } as const;
-  await expect(replicas.write(founder, node)).rejects.toMatchObject({
+  await expect(replicas.write(firstHost, node)).rejects.toMatchObject({
     kind: "too_large",
     facts: { limit_bytes: COMMAND_BYTES_MAX },
   });
 });
 
 test("rejects large commands while the registry is at its size limit", async () => {
-  const replicas = await Replicas.form(1, { fullBytes: 40_000 });
-  const [founder] = replicas.hosts as [Host];
-  const uuid = founder.replica.state.members.get(founder.peer)?.uuid ?? "";
+  const replicas = await RegistryCluster.form(1, { fullBytes: 40_000 });
+  const [firstHost] = replicas.hosts as [Host];
+  const uuid = firstHost.replica.state.members.get(firstHost.peer)?.uuid ?? "";
   const node = { uuid, uri: "h:1", cfg: { filler: "x".repeat(30_000) } };
   const write = async (command: Command): Promise<boolean> =>
-    (await replicas.write(founder, command)).result.ok;
-  await replicas.zone(founder, "zone");
+    (await replicas.write(firstHost, command)).result.ok;
+  await replicas.createZone(firstHost, "zone");
   expect(await write({ type: "node.register", zone_id: 1, ...node })).toBe(true);
   // Rewriting the same record does not grow the registry, whose size is measured by snapshots.
   for (let i = 0; i < 4; i += 1) {
@@ -70,33 +70,33 @@ test("rejects large commands while the registry is at its size limit", async () 
 
   expect(await write({ type: "node.unregister", uuid })).toBe(true);
   await replicas.clock.advance(61_000);
-  expect((await replicas.zone(founder, "small")).result.ok).toBe(true);
+  expect((await replicas.createZone(firstHost, "small")).result.ok).toBe(true);
   await replicas.clock.advance(1000);
   expect(await write({ type: "node.register", zone_id: 1, ...node })).toBe(true);
 });
 
 test("limits the number of waiting log pulls", async () => {
-  const replicas = new Replicas();
-  const founder = await replicas.found();
+  const replicas = new RegistryCluster();
+  const firstHost = await replicas.createCluster();
   const puller = replicas.mesh.join("peer-2");
   const pull = (waitMs: number): Promise<unknown> => {
-    const from = founder.replica.status().commit + 1;
-    return puller.request(founder.peer, "control", METHOD.pull, { from, waitMs }, { timeoutMs: 60_000 });
+    const from = firstHost.replica.status().commit + 1;
+    return puller.request(firstHost.peer, "control", METHOD.pull, { from, waitMs }, { timeoutMs: 60_000 });
   };
   const waiting = Promise.all(Array.from({ length: PULLS_WAITING_MAX }, () => pull(PULL_WAIT_MS_MAX)));
   await expect(replicas.wait(pull(PULL_WAIT_MS_MAX))).rejects.toMatchObject({ kind: "overloaded" });
-  await replicas.zone(founder, "news");
+  await replicas.createZone(firstHost, "news");
   expect(await replicas.wait(waiting)).toHaveLength(PULLS_WAITING_MAX);
   expect(await replicas.wait(pull(100))).toMatchObject({ entries: [] });
 });
 
 test("limits the number of queued consensus messages", async () => {
   const taken: Message[] = [];
-  const core: Pick<Consensus, "step" | "hasReady" | "status" | "restTicks"> = {
+  const core: Pick<Consensus, "step" | "hasReady" | "status" | "idleTicks"> = {
     step: (message) => void taken.push(message),
     hasReady: () => false,
     status: () => ({}) as ReturnType<Consensus["status"]>,
-    restTicks: () => 0,
+    idleTicks: () => 0,
   };
   const turns = { ended: (): void => undefined };
   const loop = new ConsensusLoop(
@@ -114,12 +114,12 @@ test("limits the number of queued consensus messages", async () => {
     { hardState: { term: 1, vote: null, commit: 0 } },
   );
   const nextTurn = (): Promise<void> => new Promise((resolve) => (turns.ended = resolve));
-  const say = (round: number): void =>
+  const deliver = (round: number): void =>
     loop.step({ type: "heartbeat_answer", from: "b", to: "a", term: 1, round });
-  for (let round = 0; round <= CONSENSUS_INBOX_MAX; round += 1) say(round);
+  for (let round = 0; round <= CONSENSUS_INBOX_MAX; round += 1) deliver(round);
   await nextTurn();
   expect(taken).toHaveLength(CONSENSUS_INBOX_MAX);
-  say(-1);
+  deliver(-1);
   await nextTurn();
   expect(taken).toHaveLength(CONSENSUS_INBOX_MAX + 1);
   await loop.stop();

@@ -3,14 +3,14 @@ import { describe, expect, test } from "vitest";
 import { StoreDamaged } from "#agent/ports/store.ts";
 import { encodeState } from "#shared/registry/snapshot.ts";
 
-import { Replicas, type Host } from "./replicas.ts";
+import { RegistryCluster, type Host } from "./replicas.ts";
 
-const names = (host: Host): string[] => [...host.replica.state.zones.values()].map(({ name }) => name);
+const zoneNames = (host: Host): string[] => [...host.replica.state.zones.values()].map(({ name }) => name);
 
 /** Creates a three-voter cluster with one zone, then kills the first two voters. */
-async function lastOfThree(): Promise<{ replicas: Replicas; last: Host }> {
-  const replicas = await Replicas.form(3);
-  await replicas.zone(replicas.host(1), "before");
+async function lastOfThree(): Promise<{ replicas: RegistryCluster; last: Host }> {
+  const replicas = await RegistryCluster.form(3);
+  await replicas.createZone(replicas.host(1), "before");
   await replicas.settled();
   await replicas.kill(replicas.host(1));
   await replicas.kill(replicas.host(2));
@@ -21,14 +21,14 @@ async function lastOfThree(): Promise<{ replicas: Replicas; last: Host }> {
  * Fails the host's disk writes from synced write number `write` until the returned function is called. If `persists` is
  * set, the first failing write still reaches the disk.
  */
-function breakAt(host: Host, write: number, reaches = false): () => void {
+function failWritesFrom(host: Host, write: number, persists = false): () => void {
   const { disk } = host;
   const real = disk.write.bind(disk);
   let writes = 0;
   disk.write = async (sync, change) => {
     if (sync) writes += 1;
     if (writes < write) return real(sync, change);
-    if (reaches && writes === write) await real(sync, change);
+    if (persists && writes === write) await real(sync, change);
     throw new Error("EIO");
   };
   return () => {
@@ -38,7 +38,7 @@ function breakAt(host: Host, write: number, reaches = false): () => void {
 
 describe("a host's registry copy", () => {
   test("is null outside a cluster", async () => {
-    const replicas = await Replicas.form(1);
+    const replicas = await RegistryCluster.form(1);
     const [host] = replicas.hosts;
     if (host === undefined) throw new Error("no host");
     await replicas.wait(host.replica.forget());
@@ -46,8 +46,8 @@ describe("a host's registry copy", () => {
   });
 
   test("equals the applied state and is independent of it", async () => {
-    const replicas = await Replicas.form(3, { snapshotEntries: 5, logTailEntries: 2 });
-    for (let i = 0; i < 20; i += 1) await replicas.zone(replicas.host(1), `zone ${i}`);
+    const replicas = await RegistryCluster.form(3, { snapshotEntries: 5, logTailEntries: 2 });
+    for (let i = 0; i < 20; i += 1) await replicas.createZone(replicas.host(1), `zone ${i}`);
     await replicas.settled();
     for (const { replica, n } of replicas.hosts) {
       const copy = await replica.copy();
@@ -60,7 +60,7 @@ describe("a host's registry copy", () => {
 
   // Raft dissertation §3.6.2: this host's ack completed the quorum, but the leader died before announcing the commit.
   test("includes acknowledged entries not yet known locally to be committed", async () => {
-    const replicas = await Replicas.form(3);
+    const replicas = await RegistryCluster.form(3);
     const leader = replicas.leader as Host;
     const [left, away] = replicas.hosts.filter((host) => host !== leader) as [Host, Host];
     replicas.mesh.cut([away.peer], [leader.peer, left.peer]);
@@ -72,27 +72,27 @@ describe("a host's registry copy", () => {
       carried = text.includes("acknowledged");
       return true;
     };
-    const { index, result } = await replicas.zone(leader, "acknowledged");
+    const { index, result } = await replicas.createZone(leader, "acknowledged");
     expect(result.ok).toBe(true);
     await replicas.kill(leader);
-    expect(names(left)).toEqual([]);
+    expect(zoneNames(left)).toEqual([]);
     expect(left.replica.status().commit).toBeLessThan(index);
     const copy = await left.replica.copy();
     expect([...(copy?.state.zones.values() ?? [])].map(({ name }) => name)).toEqual(["acknowledged"]);
     replicas.mesh.filter = null;
     await replicas.recover(left);
-    expect(names(left)).toEqual(["acknowledged"]);
+    expect(zoneNames(left)).toEqual(["acknowledged"]);
   });
 
   test("is refused if committed entries are missing", async () => {
     const { last } = await lastOfThree();
-    last.disk.seen.entries = last.disk.seen.entries.slice(0, -3);
+    last.disk.visible.entries = last.disk.visible.entries.slice(0, -3);
     await expect(last.replica.copy()).rejects.toBeInstanceOf(StoreDamaged);
   });
 
   test("is refused if the log has an unknown command", async () => {
     const { last } = await lastOfThree();
-    const { entries } = last.disk.seen;
+    const { entries } = last.disk.visible;
     const at = entries.findLastIndex(({ data }) => data.includes("zone.create"));
     const strange = entries[at];
     if (strange === undefined) throw new Error("no zone was made");
@@ -105,15 +105,15 @@ describe("a recovery", () => {
   test("turns the last of three voters into a writable cluster with all its data", async () => {
     const { replicas, last } = await lastOfThree();
     const { index: before } = last.replica.state;
-    await expect(replicas.zone(last, "in vain", { timeoutMs: 2000 })).rejects.toThrow();
+    await expect(replicas.createZone(last, "in vain", { timeoutMs: 2000 })).rejects.toThrow();
     await replicas.recover(last);
     const status = last.replica.status();
     expect(status).toMatchObject({ role: "leader", quorum: true, halted: null });
     expect(status.config).toEqual({ voters: [last.peer], outgoing: [], learners: [] });
-    const { index, result } = await replicas.zone(last, "after");
+    const { index, result } = await replicas.createZone(last, "after");
     expect(result.ok).toBe(true);
     expect(index).toBeGreaterThan(before + 1_000_000);
-    expect(names(last)).toEqual(["before", "after"]);
+    expect(zoneNames(last)).toEqual(["before", "after"]);
     expect(last.replica.state.cluster).toMatchObject({ incarnation: 2 });
     // The disk holds only the recovery snapshot and later entries, which have a higher term.
     const { snapshot, entries, hardState } = last.disk.durable;
@@ -127,25 +127,25 @@ describe("a recovery", () => {
   test("survives a power cut and keeps commands idempotent", async () => {
     const { replicas, last } = await lastOfThree();
     const identity = await replicas.recover(last);
-    await replicas.zone(last, "one", { key: "k" });
+    await replicas.createZone(last, "one", { key: "k" });
     await replicas.kill(last);
     await replicas.restart(last);
     await replicas.clock.until(() => last.replica.status().quorum, 10_000);
     expect(last.disk.durable.cluster).toEqual(identity);
-    expect((await replicas.zone(last, "one", { key: "k" })).result.ok).toBe(true);
-    expect((await replicas.zone(last, "two")).result.ok).toBe(true);
-    expect(names(last)).toEqual(["before", "one", "two"]);
+    expect((await replicas.createZone(last, "one", { key: "k" })).result.ok).toBe(true);
+    expect((await replicas.createZone(last, "two")).result.ok).toBe(true);
+    expect(zoneNames(last)).toEqual(["before", "one", "two"]);
   });
 
   test("can be repeated, each time with a new incarnation and a higher index", async () => {
     const { replicas, last } = await lastOfThree();
     await replicas.recover(last);
-    const first = (await replicas.zone(last, "one")).index;
+    const first = (await replicas.createZone(last, "one")).index;
     const again = await replicas.recover(last);
     expect(again.incarnation).toBe(3);
-    expect((await replicas.zone(last, "two")).index).toBeGreaterThan(first + 1_000_000);
+    expect((await replicas.createZone(last, "two")).index).toBeGreaterThan(first + 1_000_000);
     expect(last.replica.state.cluster).toMatchObject({ incarnation: 3 });
-    expect(names(last)).toEqual(["before", "one", "two"]);
+    expect(zoneNames(last)).toEqual(["before", "one", "two"]);
   });
 
   test("lets new members catch up across the index gap and vote", async () => {
@@ -163,7 +163,7 @@ describe("a recovery", () => {
     expect(new Set(replicas.registries()).size).toBe(1);
     await replicas.kill(last);
     await replicas.settled();
-    expect((await replicas.zone(fourth, "without it")).result.ok).toBe(true);
+    expect((await replicas.createZone(fourth, "without it")).result.ok).toBe(true);
   });
 
   test("works from another host's copy", async () => {
@@ -180,8 +180,8 @@ describe("a recovery", () => {
     let entered = 0;
     await replicas.wait(other.replica.recover(next, state, () => (entered += 1)));
     expect(entered).toBe(1);
-    expect((await replicas.zone(other, "here")).result.ok).toBe(true);
-    expect(names(other)).toEqual(["before", "here"]);
+    expect((await replicas.createZone(other, "here")).result.ok).toBe(true);
+    expect(zoneNames(other)).toEqual(["before", "here"]);
   });
 });
 
@@ -191,27 +191,27 @@ describe("a recovery whose write fails", () => {
     async (write) => {
       const { replicas, last } = await lastOfThree();
       const former = encodeState(last.replica.state);
-      const mend = breakAt(last, write);
+      const repairDisk = failWritesFrom(last, write);
       await expect(replicas.recover(last)).rejects.toThrow("EIO");
       expect(last.replica.status().halted).toContain("waits for its disk");
       expect(encodeState(last.replica.state)).toBe(former);
-      mend();
+      repairDisk();
       await replicas.clock.until(() => last.replica.status().halted === null, 10_000);
       expect(last.disk.durable.cluster?.incarnation).toBe(1);
       expect(last.replica.healthy()).toBe(true);
       await replicas.restart(replicas.host(1));
       await replicas.restart(replicas.host(2));
       await replicas.settled();
-      await replicas.zone(last, "with the others");
-      expect(names(last)).toEqual(["before", "with the others"]);
+      await replicas.createZone(last, "with the others");
+      expect(zoneNames(last)).toEqual(["before", "with the others"]);
     },
   );
 
   test("but reaches the disk takes effect only after a restart", async () => {
     const { replicas, last } = await lastOfThree();
-    const mend = breakAt(last, 2, true);
+    const repairDisk = failWritesFrom(last, 2, true);
     await expect(replicas.recover(last)).rejects.toThrow("EIO");
-    mend();
+    repairDisk();
     await replicas.clock.until(() => !last.replica.healthy(), 10_000);
     expect(last.replica.status().halted).toContain("restart this agent");
     await replicas.clock.advance(10_000);
@@ -220,15 +220,15 @@ describe("a recovery whose write fails", () => {
     await replicas.restart(last);
     await replicas.clock.until(() => last.replica.status().quorum, 10_000);
     expect(last.disk.durable.cluster?.incarnation).toBe(2);
-    expect((await replicas.zone(last, "after")).result.ok).toBe(true);
+    expect((await replicas.createZone(last, "after")).result.ok).toBe(true);
   });
 
   test("does not take effect later", async () => {
     const { replicas, last } = await lastOfThree();
-    const mend = breakAt(last, 1);
+    const repairDisk = failWritesFrom(last, 1);
     await expect(replicas.recover(last)).rejects.toThrow("EIO");
     await expect(replicas.recover(last)).rejects.toThrow("EIO");
-    mend();
+    repairDisk();
     await replicas.clock.advance(20_000);
     expect(last.disk.durable.cluster?.incarnation).toBe(1);
     expect((await replicas.recover(last)).incarnation).toBe(2);
@@ -250,7 +250,7 @@ describe("a recovery whose write fails", () => {
 
   test("rejects a retry immediately while the stores are being reopened", async () => {
     const { replicas, last } = await lastOfThree();
-    const former = breakAt(last, 1);
+    const former = failWritesFrom(last, 1);
     await expect(replicas.recover(last)).rejects.toThrow("EIO");
     former();
     let release = (): void => undefined;

@@ -1,4 +1,4 @@
-import { Replicas } from "./replicas.ts";
+import { RegistryCluster } from "./replicas.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { registrySuite, type RegistryHarness } from "#test/suites/registry.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
@@ -6,14 +6,14 @@ import { LocalRegistry } from "#test/support/local-registry.ts";
 import { makeCluster, RegistryLog } from "#test/support/registry-log.ts";
 
 /** Thresholds low enough that a member that misses 30 entries needs a snapshot. */
-const EAGER = { snapshotEntries: 10, logTailEntries: 2 };
+const FREQUENT_SNAPSHOTS = { snapshotEntries: 10, logTailEntries: 2 };
 
 /** Creates a harness for a real registry node with the given role in a cluster of `count` members. */
-async function replicaOf(
+async function createHarness(
   count: number,
   role: ReturnType<Registry["status"]>["role"],
 ): Promise<RegistryHarness> {
-  const replicas = await Replicas.form(count, EAGER);
+  const replicas = await RegistryCluster.form(count, FREQUENT_SNAPSHOTS);
   const host = replicas.hosts.find(({ replica }) => replica.status().role === role);
   if (host === undefined) throw new Error(`there is no ${role} among ${count}`);
   const others = replicas.hosts.filter((other) => other !== host);
@@ -24,19 +24,19 @@ async function replicaOf(
       for (const other of others) await replicas.kill(other);
       await replicas.clock.until(() => host.replica.status().leader === null);
     },
-    replace: async () => {
+    installSnapshot: async () => {
       const peers = others.map(({ peer }) => peer);
       replicas.mesh.cut([host.peer], peers);
-      for (let n = 1; n <= 30; n += 1) await replicas.zone(replicas.anyUp(host), `other-${n}`);
+      for (let n = 1; n <= 30; n += 1) await replicas.createZone(replicas.anyUp(host), `other-${n}`);
       replicas.mesh.heal();
       await replicas.settled();
     },
   };
 }
 
-registrySuite("Replica that leads", () => replicaOf(3, "leader"));
-registrySuite("Replica that follows", () => replicaOf(3, "follower"));
-registrySuite("Replica that learns", () => replicaOf(4, "learner"));
+registrySuite("Replica that leads", () => createHarness(3, "leader"));
+registrySuite("Replica that follows", () => createHarness(3, "follower"));
+registrySuite("Replica that learns", () => createHarness(4, "learner"));
 
 registrySuite("LocalRegistry", async () => {
   const clock = new FakeClock();
@@ -54,7 +54,7 @@ registrySuite("LocalRegistry", async () => {
     loseQuorum: async () => {
       registry.quorum = false;
     },
-    replace: async () => {
+    installSnapshot: async () => {
       const other = new RegistryLog();
       other.must(makeCluster());
       for (const name of ["other-1", "other-2"]) other.must({ type: "zone.create", name });

@@ -1,19 +1,19 @@
-import { BrokenJoins } from "#agent/duties/broken-joins.ts";
-import { FailedMembers } from "#agent/duties/failed-members.ts";
-import { Jobs } from "#agent/duties/jobs.ts";
-import { RegistryLevel } from "#agent/duties/registry-level.ts";
-import { Substitutes } from "#agent/duties/substitutes.ts";
+import { StalledJoinController } from "#agent/duties/broken-joins.ts";
+import { FailedMemberController } from "#agent/duties/failed-members.ts";
+import { JobController } from "#agent/duties/jobs.ts";
+import { RulesLevelController } from "#agent/duties/registry-level.ts";
+import { TaskReassignmentController } from "#agent/duties/substitutes.ts";
 import type { Clock } from "#agent/ports/clock.ts";
-import type { HeldCopy, Submitted } from "#agent/ports/registry.ts";
+import type { LocalRegistryCopy, Submitted } from "#agent/ports/registry.ts";
 import type { ClusterIdentity } from "#agent/ports/store.ts";
-import type { ReplicaOptions } from "#agent/registry/options.ts";
-import { Replica } from "#agent/registry/replica.ts";
+import type { RegistryNodeOptions } from "#agent/registry/options.ts";
+import { RegistryNode } from "#agent/registry/replica.ts";
 import { RaftCore } from "#shared/consensus/core.ts";
 import type { CoreOptions, CoreStart } from "#shared/consensus/ready.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import type { Command } from "#shared/registry/commands.ts";
-import { recovered } from "#shared/registry/recovery.ts";
+import { recoverState } from "#shared/registry/recovery.ts";
 import { encodeState } from "#shared/registry/snapshot.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 import { FakeMesh } from "#test/support/fake-mesh.ts";
@@ -27,8 +27,8 @@ export interface Host {
   readonly n: number;
   readonly disk: MemoryDisk;
   readonly log: RecordingLog;
-  replica: Replica;
-  watch: AsyncDisposable;
+  replica: RegistryNode;
+  diskMonitor: AsyncDisposable;
   up: boolean;
   /** The agent's local health score, from 0 (healthy) to 8. */
   score: number;
@@ -41,7 +41,7 @@ export interface Host {
 const identity = (uid: number): ClusterIdentity => ({ clusterId: "c1", incarnation: 1, uid, contacts: [] });
 
 /** A real `RaftCore` that invokes a callback on every tick. */
-export class CountedCore extends RaftCore {
+export class TickCountingCore extends RaftCore {
   readonly #onTick: () => void;
 
   constructor(options: CoreOptions, start: CoreStart, onTick: () => void) {
@@ -56,13 +56,13 @@ export class CountedCore extends RaftCore {
 }
 
 /** Options for the registry nodes and the leader's controllers. */
-type Options = Partial<ReplicaOptions> & { readonly joiningMs?: number };
+type Options = Partial<RegistryNodeOptions> & { readonly joiningMs?: number };
 
 /**
  * Test cluster of real registry nodes with an in-memory mesh, disks and clock. Hosts are numbered from 1, and host 1
  * creates the cluster.
  */
-export class Replicas {
+export class RegistryCluster {
   readonly clock = new FakeClock();
   readonly mesh = new FakeMesh({ clock: this.clock });
   readonly hosts: Host[] = [];
@@ -75,19 +75,19 @@ export class Replicas {
   }
 
   /** Creates a cluster of `count` active members and waits until the voter set is stable. */
-  static async form(count: number, options: Options = {}): Promise<Replicas> {
-    const replicas = new Replicas(options);
-    await replicas.found();
+  static async form(count: number, options: Options = {}): Promise<RegistryCluster> {
+    const replicas = new RegistryCluster(options);
+    await replicas.createCluster();
     for (let n = 2; n <= count; n += 1) await replicas.join();
     await replicas.settled();
     return replicas;
   }
 
-  async found(): Promise<Host> {
-    const host = await this.#make(1);
-    await this.wait(host.replica.found(identity(1)));
-    const made = await this.write(host, makeCluster(makeMember(1, { peer: host.peer })));
-    if (!made.result.ok) throw new Error("the cluster was not created");
+  async createCluster(): Promise<Host> {
+    const host = await this.#addHost(1);
+    await this.wait(host.replica.create(identity(1)));
+    const created = await this.write(host, makeCluster(makeMember(1, { peer: host.peer })));
+    if (!created.result.ok) throw new Error("the cluster was not created");
     return host;
   }
 
@@ -96,7 +96,7 @@ export class Replicas {
    * member with that UID; `activates: false` leaves the host in the joining state.
    */
   async join({ wantUid, activates = true }: { wantUid?: number; activates?: boolean } = {}): Promise<Host> {
-    const host = await this.#make(this.hosts.length + 1);
+    const host = await this.#addHost(this.hosts.length + 1);
     const member = makeMember(host.n, { peer: host.peer });
     const place = wantUid === undefined ? {} : { want_uid: wantUid };
     const added = await this.write(this.anyUp(host), { type: "member.add", member, ...place });
@@ -110,7 +110,7 @@ export class Replicas {
     await this.write(this.anyUp(host), { type: "member.activate", peer: host.peer });
   }
 
-  async #make(n: number): Promise<Host> {
+  async #addHost(n: number): Promise<Host> {
     const host: Host = {
       peer: `peer-${n}`,
       n,
@@ -120,8 +120,8 @@ export class Replicas {
       score: 0,
       clockAheadMs: 0,
       ticks: 0,
-      replica: undefined as unknown as Replica,
-      watch: new AsyncDisposableStack(),
+      replica: undefined as unknown as RegistryNode,
+      diskMonitor: new AsyncDisposableStack(),
     };
     await this.#boot(host);
     this.hosts.push(host);
@@ -139,7 +139,7 @@ export class Replicas {
         return { clockOffsetMs: other === undefined ? null : other.clockAheadMs - host.clockAheadMs };
       },
     };
-    host.replica = new Replica(
+    host.replica = new RegistryNode(
       {
         transport: this.mesh.join(host.peer),
         stores,
@@ -148,21 +148,24 @@ export class Replicas {
         random: () => this.#random.next(),
         createCore: (options, start) => {
           const onTick = (): number => (host.ticks += 1);
-          return new CountedCore(options, start, onTick);
+          return new TickCountingCore(options, start, onTick);
         },
         membership,
-        duties: (registry) => [
-          new BrokenJoins({ registry, log }, { self: host.peer, joiningMs: this.#options.joiningMs }),
-          new FailedMembers({ registry, membership, log }),
-          new RegistryLevel({ registry, clock: this.clock, log }),
-          new Jobs({ registry, log }),
-          new Substitutes({ registry, membership, log }),
+        controllers: (registry) => [
+          new StalledJoinController(
+            { registry, log },
+            { self: host.peer, joiningMs: this.#options.joiningMs },
+          ),
+          new FailedMemberController({ registry, membership, log }),
+          new RulesLevelController({ registry, clock: this.clock, log }),
+          new JobController({ registry, log }),
+          new TaskReassignmentController({ registry, membership, log }),
         ],
         session: (await stores.identity.host()).starts,
       },
       this.#options,
     );
-    host.watch = host.replica.watchDisk(stores.disk, { reserveBytes: 64 * 1024 * 1024 });
+    host.diskMonitor = host.replica.watchDisk(stores.disk, { reserveBytes: 64 * 1024 * 1024 });
     host.up = true;
   }
 
@@ -173,14 +176,14 @@ export class Replicas {
     // Fail all disk writes so that the killed node cannot persist anything while it stops.
     host.disk.broken = new Error("killed");
     const dead = host.replica;
-    await this.wait(Promise.all([host.watch[Symbol.asyncDispose](), dead.stop()]));
+    await this.wait(Promise.all([host.diskMonitor[Symbol.asyncDispose](), dead.stop()]));
     host.disk.broken = null;
     host.disk.cutPower();
   }
 
   async restart(host: Host): Promise<void> {
     await this.#boot(host);
-    await this.wait(host.replica.resume(host.disk.seen.cluster ?? identity(host.n)));
+    await this.wait(host.replica.resume(host.disk.visible.cluster ?? identity(host.n)));
   }
 
   /** Recovers the cluster as a new incarnation from this host's copy of the registry. */
@@ -189,12 +192,12 @@ export class Replicas {
     const incarnation = former.incarnation + 1;
     const next = { ...former, incarnation, lineage: `lineage-${incarnation}`, contacts: [] };
     const member = makeMember(host.n, { peer: host.peer });
-    const after = recovered(state, { member, uid: null, at: this.clock.now(), incarnation });
+    const after = recoverState(state, { member, uid: null, at: this.clock.now(), incarnation });
     await this.wait(host.replica.recover(next, after, () => undefined));
     return next;
   }
 
-  async #copy(host: Host): Promise<HeldCopy> {
+  async #copy(host: Host): Promise<LocalRegistryCopy> {
     const copy = await this.wait(host.replica.copy());
     if (copy === null) throw new Error("nothing is held");
     return copy;
@@ -219,7 +222,11 @@ export class Replicas {
     return this.wait(host.replica.submit(command, { by: "admin", ...options }));
   }
 
-  zone(host: Host, name: string, options: { key?: string; timeoutMs?: number } = {}): Promise<Submitted> {
+  createZone(
+    host: Host,
+    name: string,
+    options: { key?: string; timeoutMs?: number } = {},
+  ): Promise<Submitted> {
     return this.write(host, { type: "zone.create", name }, options);
   }
 
@@ -238,8 +245,8 @@ export class Replicas {
     return host;
   }
 
-  anyUp(but?: Host): Host {
-    const host = this.up.find((other) => other !== but);
+  anyUp(except?: Host): Host {
+    const host = this.up.find((other) => other !== except);
     if (host === undefined) throw new Error("nobody is up");
     return host;
   }
@@ -259,8 +266,8 @@ export class Replicas {
     const { config, commit } = leader.replica.status();
     if (config.outgoing.length > 0 || config.learners.length > 0) return false;
     const active = [...leader.replica.state.members.values()].filter(({ status }) => status === "active");
-    const wanted = active.length < 3 ? 1 : active.length < 5 ? 3 : 5;
-    if (config.voters.length !== wanted) return false;
+    const desired = active.length < 3 ? 1 : active.length < 5 ? 3 : 5;
+    if (config.voters.length !== desired) return false;
     return this.up.every(({ replica }) => {
       const { applied, leader: followed } = replica.status();
       return applied === commit && followed === leader.peer;
@@ -283,14 +290,14 @@ function clockOf(clock: FakeClock, host: Host): Clock {
   };
 }
 
-export function leaderOf(replicas: Replicas): Host {
+export function leaderOf(replicas: RegistryCluster): Host {
   const { leader } = replicas;
   if (leader === null) throw new Error("nobody leads");
   return leader;
 }
 
 /** Returns a running voter that is not the leader. */
-export function followerOf(replicas: Replicas): Host {
+export function followerOf(replicas: RegistryCluster): Host {
   const host = replicas.up.find(
     (one) => one !== replicas.leader && replicas.votersOf(one).includes(one.peer),
   );

@@ -1,10 +1,10 @@
 import { expect, test } from "vitest";
 
 import { CONSENSUS, METHOD } from "#agent/registry/protocol/wire.ts";
-import { Replicas } from "#test/unit/agent/registry/replicas.ts";
+import { RegistryCluster } from "#test/unit/agent/registry/replicas.ts";
 
 test("a voter ignores a snapshot message from a non-voter", async () => {
-  const replicas = await Replicas.form(3);
+  const replicas = await RegistryCluster.form(3);
   const [host] = replicas.hosts;
   const { replica, peer } = host!;
   const other = replicas.mesh.join("peer-x");

@@ -14,16 +14,16 @@ import { httpCheck } from "#agent/services/checks/http.ts";
 import { ProcessTable } from "#agent/services/checks/process-table.ts";
 import { processCheck } from "#agent/services/checks/process.ts";
 import { systemdCheck } from "#agent/services/checks/systemd.ts";
-import type { Turn } from "#agent/services/commands/commands.ts";
+import type { RunContext } from "#agent/services/commands/commands.ts";
 import type { HttpCheckSetting } from "#shared/services/setting.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 
-const turn = (): Turn => ({ signal: new AbortController().signal, begin: () => undefined });
+const turn = (): RunContext => ({ signal: new AbortController().signal, begin: () => undefined });
 
 /** One poll of a systemd unit, `afterS` seconds after the previous poll. */
-type Look = readonly [afterS: number, state: string, restarts: number, expected: string];
+type UnitPoll = readonly [afterS: number, state: string, restarts: number, expected: string];
 
-test.each<readonly [string, readonly Look[]]>([
+test.each<readonly [string, readonly UnitPoll[]]>([
   [
     "that starts in order has not failed",
     [
@@ -62,36 +62,38 @@ test.each<readonly [string, readonly Look[]]>([
       [10, "active running", 0, "pass"],
     ],
   ],
-])("systemd check: a unit %s", async (_what, looks) => {
+])("systemd check: a unit %s", async (_what, polls) => {
   const clock = new FakeClock();
   let output = "";
   const commands = { run: async () => ({ code: 0, signal: null, output }) };
   const check = systemdCheck({ clock, commands }, "shop.service");
   const found: string[] = [];
-  for (const [afterS, state, restarts] of looks) {
+  for (const [afterS, state, restarts] of polls) {
     await clock.advance(afterS * 1000);
     const [active, sub] = state.split(" ");
     output = `LoadState=loaded\nActiveState=${active}\nSubState=${sub}\nNRestarts=${restarts}\n`;
     found.push((await check(turn())).state);
   }
-  expect(found).toEqual(looks.map(([, , , expected]) => expected));
+  expect(found).toEqual(polls.map(([, , , expected]) => expected));
 });
 
 test("the process check matches the program or script name, regardless of thread names", async () => {
-  const folder = mkdtempSync(join(tmpdir(), "muster-checks-"));
+  const directory = mkdtempSync(join(tmpdir(), "muster-checks-"));
   const [program, script] = [`shop-${process.pid}`, `till-${process.pid}.js`];
-  symlinkSync(process.execPath, join(folder, program));
-  writeFileSync(join(folder, script), "console.log(''); setInterval(() => {}, 1000);");
-  const child = spawn(join(folder, program), [join(folder, script)], { stdio: ["ignore", "pipe", "ignore"] });
+  symlinkSync(process.execPath, join(directory, program));
+  writeFileSync(join(directory, script), "console.log(''); setInterval(() => {}, 1000);");
+  const child = spawn(join(directory, program), [join(directory, script)], {
+    stdio: ["ignore", "pipe", "ignore"],
+  });
   try {
     await once(child.stdout, "data");
-    const look = (name: string) => processCheck(new ProcessTable(new SystemClock()), name)(turn());
+    const checkProcess = (name: string) => processCheck(new ProcessTable(new SystemClock()), name)(turn());
     for (const name of [program, script])
-      expect(await look(name)).toEqual({ state: "pass", output: `runs as process ${child.pid}` });
-    expect(await look("none-such")).toMatchObject({ state: "fail" });
+      expect(await checkProcess(name)).toEqual({ state: "pass", output: `runs as process ${child.pid}` });
+    expect(await checkProcess("none-such")).toMatchObject({ state: "fail" });
   } finally {
     child.kill("SIGKILL");
-    rmSync(folder, { recursive: true });
+    rmSync(directory, { recursive: true });
   }
 });
 
@@ -104,12 +106,12 @@ test.each<readonly [Partial<HttpCheckSetting>, string]>([
   [{ expected: [404] }, "pass HTTP 404 Not Found"],
   [{ headers: { Host: "shop.example.com" }, expected: [204, 404] }, "fail HTTP 200 OK, expected 204 or 404"],
 ])("the HTTP check queries a virtual host with %j", async (setting, expected) => {
-  const answer = async (request: IncomingMessage): Promise<number> => {
+  const statusFor = async (request: IncomingMessage): Promise<number> => {
     if (request.headers.host !== "shop.example.com") return 404;
     return request.method === "POST" && (await text(request)) === "ping" ? 201 : 200;
   };
   const server = createServer((request, response) => {
-    void answer(request).then((status) => response.writeHead(status).end());
+    void statusFor(request).then((status) => response.writeHead(status).end());
   });
   server.listen(0, "127.0.0.1");
   await once(server, "listening");

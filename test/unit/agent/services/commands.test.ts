@@ -5,7 +5,7 @@ import { join } from "node:path";
 
 import { afterAll, afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 
-import { Commands } from "#agent/services/commands/commands.ts";
+import { CommandRunner } from "#agent/services/commands/commands.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 
@@ -15,10 +15,10 @@ const dir = mkdtempSync(join(tmpdir(), "muster-commands-"));
 afterAll(() => rmSync(dir, { recursive: true }));
 
 let clock: FakeClock;
-let commands: Commands;
+let commands: CommandRunner;
 beforeEach(() => {
   clock = new FakeClock();
-  commands = new Commands({ clock, log: new RecordingLog() }, { owner: `test-${process.pid}` });
+  commands = new CommandRunner({ clock, log: new RecordingLog() }, { owner: `test-${process.pid}` });
 });
 afterEach(() => commands[Symbol.dispose]());
 
@@ -132,7 +132,9 @@ test("kills orphans of a previous run but not other agents' processes", async ()
 
 test("a hook may leave a daemon", async () => {
   const path = join(dir, "daemon");
-  await commands.run(shell(`sleep 1000 > /dev/null 2>&1 & echo $! > ${path}`), turn(), { leaves: true });
+  await commands.run(shell(`sleep 1000 > /dev/null 2>&1 & echo $! > ${path}`), turn(), {
+    keepsChildren: true,
+  });
   const daemon = await pidIn(path);
   await clock.advance(20_000);
   expect(isAlive(daemon)).toBe(true);
@@ -140,29 +142,29 @@ test("a hook may leave a daemon", async () => {
 });
 
 test("runs eight commands at once and starts a timeout only when its command runs", async () => {
-  let begun = 0;
+  let started = 0;
   const all = Array.from({ length: 20 }, () => {
     const late = new AbortController();
-    const begin = (): void => void (begun += 1);
+    const begin = (): void => void (started += 1);
     return {
       late,
       end: commands.run(["sleep", "1000"], { signal: late.signal, begin }).catch(() => undefined),
     };
   });
-  await until(() => begun === 8);
+  await until(() => started === 8);
   await clock.advance(1000);
-  expect(begun).toBe(8);
+  expect(started).toBe(8);
   for (const { late } of all) late.abort(new Error("over"));
   await Promise.all(all.map(({ end }) => end));
 });
 
 test("unkillable processes do not block other commands", async () => {
   const path = join(dir, "stuck");
-  const begun = (): readonly string[] => (existsSync(path) ? readFileSync(path, "utf8").split("\n") : []);
+  const started = (): readonly string[] => (existsSync(path) ? readFileSync(path, "utf8").split("\n") : []);
   const kill = vi.spyOn(process, "kill").mockReturnValue(true);
   const end = (): void => {
     kill.mockRestore();
-    for (const pid of begun()) if (pid !== "" && isAlive(Number(pid))) process.kill(Number(pid), "SIGKILL");
+    for (const pid of started()) if (pid !== "" && isAlive(Number(pid))) process.kill(Number(pid), "SIGKILL");
   };
   onTestFinished(end);
   const late = new AbortController();
@@ -172,7 +174,7 @@ test("unkillable processes do not block other commands", async () => {
       .catch((error: unknown) => error),
   );
   // Eight PIDs plus the empty string after the last newline.
-  await until(() => begun().length === 9);
+  await until(() => started().length === 9);
   const next = commands.run(["echo", "well"], turn());
   late.abort(new Error("too late"));
   expect((await next).output).toBe("well\n");
@@ -181,9 +183,9 @@ test("unkillable processes do not block other commands", async () => {
 });
 
 test("runs as the configured user only if the agent is root", async () => {
-  const asNobody = commands.run(["id", "-un"], turn(), { user: "nobody" });
-  if (userInfo().uid !== 0) return expect(asNobody).rejects.toThrow("only an agent that runs as root");
-  expect((await asNobody).output).toBe("nobody\n");
+  const unprivilegedRun = commands.run(["id", "-un"], turn(), { user: "nobody" });
+  if (userInfo().uid !== 0) return expect(unprivilegedRun).rejects.toThrow("only an agent that runs as root");
+  expect((await unprivilegedRun).output).toBe("nobody\n");
   await expect(commands.run(["id"], turn(), { user: "no-such-user" })).rejects.toThrow(
     "there is no user no-such-user",
   );

@@ -4,7 +4,7 @@ import { join } from "node:path";
 
 import { afterEach, beforeEach, expect, test } from "vitest";
 
-import { ServiceClusters } from "#agent/duties/service-clusters.ts";
+import { ServiceClusterController } from "#agent/duties/service-clusters.ts";
 import { MembershipDriver } from "#agent/membership/driver.ts";
 import { Services } from "#agent/services/services.ts";
 import { Prng } from "#shared/lib/prng.ts";
@@ -40,7 +40,7 @@ afterEach(async () => {
   rmSync(dir, { recursive: true });
 });
 
-async function farm() {
+async function createCluster() {
   const clock = new FakeClock();
   const log = new RecordingLog();
   const registry = new LocalRegistry();
@@ -86,9 +86,11 @@ async function farm() {
   );
   for (const { membership } of hosts) membership.setMembers(members);
   const [leader] = hosts as [(typeof hosts)[0]];
-  const duty = new ServiceClusters({ registry, membership: leader.membership, log });
+  const controller = new ServiceClusterController({ registry, membership: leader.membership, log });
   stack.current.use(
-    clock.every(200, () => duty.run({ state: registry.state, nowMs: clock.monotonicMs(), alive: new Set() })),
+    clock.every(200, () =>
+      controller.run({ state: registry.state, nowMs: clock.monotonicMs(), alive: new Set() }),
+    ),
   );
   const pulls: string[] = [];
   mesh.filter = ({ name }) => {
@@ -96,22 +98,22 @@ async function farm() {
     return true;
   };
   /** Sends a passing heartbeat for every service every 20 s for the given number of minutes. */
-  const live = async (minutes: number): Promise<void> => {
+  const sendHeartbeats = async (minutes: number): Promise<void> => {
     for (let turn = 0; turn < minutes * 3; turn += 1) {
       for (const { services } of hosts)
         for (let n = 0; n < SERVICES_EACH; n += 1)
-          services.beat(`daemon-${n}`, { state: "pass", output: `turn ${turn}` });
+          services.heartbeat(`daemon-${n}`, { state: "pass", output: `turn ${turn}` });
       await clock.advance(20_000);
     }
   };
   /** Returns the service clusters as seen by the last host. */
   const clusters = () => serviceClusters(registry.state, (hosts.at(-1) ?? leader).membership, clock.now());
-  return { clock, registry, hosts, live, pulls, clusters };
+  return { clock, registry, hosts, live: sendHeartbeats, pulls, clusters };
 }
 
 test("1,000 stable services cause no log writes or gossip, and a failure propagates within 2 s", async () => {
-  const { clock, registry, hosts, live, pulls, clusters } = await farm();
-  await live(1);
+  const { clock, registry, hosts, live: sendHeartbeats, pulls, clusters } = await createCluster();
+  await sendHeartbeats(1);
   const own = (name: string) => clusters().find((cluster) => cluster.binary === name);
   expect(clusters()).toHaveLength(SERVICES_EACH + 1);
   expect(clusters().every(({ numHosts, numDownHosts }) => numHosts === HOSTS && numDownHosts === 0)).toBe(
@@ -120,13 +122,13 @@ test("1,000 stable services cause no log writes or gossip, and a failure propaga
 
   const { index } = registry.state;
   pulls.length = 0;
-  await live(5);
+  await sendHeartbeats(5);
   expect(pulls).toEqual([]);
   expect(own("daemon-7")).toMatchObject({ state: "up", lastHeartbeat: clock.now() });
 
-  hosts[3]?.services.beat("daemon-7", { state: "fail", output: "broken" });
+  hosts[3]?.services.heartbeat("daemon-7", { state: "fail", output: "broken" });
   await clock.until(() => own("daemon-7")?.numDownHosts === 1, 2000);
-  hosts[3]?.services.beat("daemon-7", { state: "pass", output: "" });
+  hosts[3]?.services.heartbeat("daemon-7", { state: "pass", output: "" });
   await clock.until(() => own("daemon-7")?.numDownHosts === 0, 2000);
   expect(registry.state.index).toBe(index);
 });

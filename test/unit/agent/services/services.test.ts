@@ -41,7 +41,7 @@ async function start(clock: Clock, written: readonly object[] = []): Promise<Ser
   return services;
 }
 
-function called(services: Services, name: string): ServiceReport | undefined {
+function reportOf(services: Services, name: string): ServiceReport | undefined {
   return services.reports().find((report) => report.name === name);
 }
 
@@ -65,11 +65,11 @@ describe("a polled service", () => {
     const server = createServer((_, response) => response.end("hello"));
     const http = await listening(server);
     const services = await start(new SystemClock(), [{ binary: "web", check: { http }, interval_s: 1 }]);
-    const state = () => called(services, "web")?.state;
+    const state = () => reportOf(services, "web")?.state;
     await until(() => state() === "pass");
     server.close();
     await until(() => state() === "fail");
-    expect(called(services, "web")).toMatchObject({ output: expect.stringContaining("ECONNREFUSED") });
+    expect(reportOf(services, "web")).toMatchObject({ output: expect.stringContaining("ECONNREFUSED") });
     await listening(server, Number(new URL(http).port));
     await until(() => state() === "pass");
     server.close();
@@ -84,7 +84,7 @@ describe("a polled service", () => {
     });
     const check = { http: await listening(server), timeout_s: 1 };
     const services = await start(new SystemClock(), [{ binary: "web", check, interval_s: 1, fall: 3 }]);
-    await until(() => called(services, "web")?.output === "no answer within 1 s");
+    await until(() => reportOf(services, "web")?.output === "no answer within 1 s");
     await until(() => open === 0);
     await until(() => open === 1);
     expect(most).toBe(1);
@@ -93,24 +93,24 @@ describe("a polled service", () => {
 });
 
 describe("a heartbeat service", () => {
-  const BEATS = { check: { heartbeat: true, timeout_s: 30 }, cluster: "batch" };
+  const HEARTBEAT_SERVICE = { check: { heartbeat: true, timeout_s: 30 }, cluster: "batch" };
 
   test("has its reported state until the heartbeat times out", async () => {
     const clock = new FakeClock();
     const services = await start(clock);
-    await services.register("worker", BEATS);
-    services.beat("worker", { state: "warning", output: "queue is long" });
-    expect(called(services, "worker")).toMatchObject({
+    await services.register("worker", HEARTBEAT_SERVICE);
+    services.heartbeat("worker", { state: "warning", output: "queue is long" });
+    expect(reportOf(services, "worker")).toMatchObject({
       state: "warning",
       output: "queue is long",
       cluster: "batch",
     });
     await clock.advance(25_000);
-    services.beat("worker", { state: "pass", output: "" });
+    services.heartbeat("worker", { state: "pass", output: "" });
     await clock.advance(25_000);
-    expect(called(services, "worker")).toMatchObject({ state: "pass" });
+    expect(reportOf(services, "worker")).toMatchObject({ state: "pass" });
     await clock.advance(20_000);
-    expect(called(services, "worker")).toMatchObject({
+    expect(reportOf(services, "worker")).toMatchObject({
       state: "fail",
       output: "has not reported itself for 30 s",
     });
@@ -119,33 +119,39 @@ describe("a heartbeat service", () => {
   test("survives an agent restart and is removed after forget_after_s", async () => {
     const clock = new FakeClock();
     const first = await start(clock);
-    await first.register("worker", { ...BEATS, forget_after_s: 3600 });
-    first.beat("worker", { state: "pass", output: "" });
+    await first.register("worker", { ...HEARTBEAT_SERVICE, forget_after_s: 3600 });
+    first.heartbeat("worker", { state: "pass", output: "" });
     await clock.advance(1000);
     await first[Symbol.asyncDispose]();
     const second = await start(clock);
-    expect(called(second, "worker")).toMatchObject({ state: "pass" });
+    expect(reportOf(second, "worker")).toMatchObject({ state: "pass" });
     await clock.advance(3_500_000);
-    expect(called(second, "worker")).toMatchObject({ state: "fail" });
+    expect(reportOf(second, "worker")).toMatchObject({ state: "fail" });
     await clock.advance(200_000);
-    expect(called(second, "worker")).toBeUndefined();
+    expect(reportOf(second, "worker")).toBeUndefined();
     await until(() => !textOf(join(dir, "services.json")).includes("worker"));
   });
 
   test("can be deregistered by name, unlike a configured service", async () => {
     const services = await start(new FakeClock(), [{ binary: "cron", check: { process: "cron" } }]);
-    await services.register("worker", BEATS);
+    await services.register("worker", HEARTBEAT_SERVICE);
     await services.deregister("worker");
-    expect(called(services, "worker")).toBeUndefined();
+    expect(reportOf(services, "worker")).toBeUndefined();
     await expect(services.deregister("worker")).rejects.toMatchObject({ kind: "not_found" });
     await expect(services.deregister("cron")).rejects.toMatchObject({ kind: "change_refused" });
-    await expect(services.register("cron", BEATS)).rejects.toMatchObject({ kind: "change_refused" });
+    await expect(services.register("cron", HEARTBEAT_SERVICE)).rejects.toMatchObject({
+      kind: "change_refused",
+    });
   });
 
   test("cannot register commands for the agent to run", async () => {
     const services = await start(new FakeClock());
     const script = { check: { script: ["/bin/true"] } };
-    for (const described of [script, { ...BEATS, on_disable: ["/bin/true"] }, { ...BEATS, user: "root" }])
+    for (const described of [
+      script,
+      { ...HEARTBEAT_SERVICE, on_disable: ["/bin/true"] },
+      { ...HEARTBEAT_SERVICE, user: "root" },
+    ])
       await expect(services.register("x", described)).rejects.toThrow("from the configuration file only");
     await expect(services.register("x", { check: {} })).rejects.toThrow("service: `check`: needs one of");
   });
@@ -155,61 +161,65 @@ test("an unchanged service emits no change event", async () => {
   const clock = new FakeClock();
   const services = await start(clock);
   await services.register("worker", { check: { heartbeat: true } });
-  services.beat("worker", { state: "pass", output: "" });
+  services.heartbeat("worker", { state: "pass", output: "" });
   await clock.advance(1000);
-  let told = 0;
-  services.onChange(() => void (told += 1));
+  let reported = 0;
+  services.onChange(() => void (reported += 1));
   for (let minute = 0; minute < 60; minute += 1) {
-    services.beat("worker", { state: "pass", output: `minute ${minute}` });
+    services.heartbeat("worker", { state: "pass", output: `minute ${minute}` });
     await clock.advance(30_000);
   }
-  expect(told).toBe(0);
+  expect(reported).toBe(0);
 });
 
 test.each<[string, () => unknown]>([
   ["a change", () => registry.submit(makeCluster(), { by: "agent" })],
-  ["a snapshot", () => registry.leap(makeCluster())],
-])("the agent's own service gets the cluster name from %s", async (_how, found) => {
+  ["a snapshot", () => registry.applyAsSnapshot(makeCluster())],
+])("the agent's own service gets the cluster name from %s", async (_how, createCluster) => {
   const clock = new FakeClock();
   const services = await start(clock);
-  expect(called(services, "muster-agent")).toMatchObject({ cluster: null });
-  let told = 0;
+  expect(reportOf(services, "muster-agent")).toMatchObject({ cluster: null });
+  let reported = 0;
   await clock.advance(1000);
-  services.onChange(() => void (told += 1));
-  await found();
+  services.onChange(() => void (reported += 1));
+  await createCluster();
   await clock.advance(1000);
-  expect(told).toBe(1);
-  expect(called(services, "muster-agent")).toMatchObject({ cluster: "test", state: "pass" });
+  expect(reported).toBe(1);
+  expect(reportOf(services, "muster-agent")).toMatchObject({ cluster: "test", state: "pass" });
 });
 
 test("service changes in a snapshot take effect immediately", async () => {
   const path = join(dir, "told");
-  const say = (word: string) => ["/bin/sh", "-c", `echo ${word} >> ${path}`];
-  const web = { binary: "web", cluster: "shop", check: { heartbeat: true }, on_disable: say("off") };
+  const echoHook = (word: string) => ["/bin/sh", "-c", `echo ${word} >> ${path}`];
+  const web = { binary: "web", cluster: "shop", check: { heartbeat: true }, on_disable: echoHook("off") };
   const services = await start(new SystemClock(), [web]);
-  expect(called(services, "muster-agent")).toMatchObject({ cluster: null });
-  registry.leap(
+  expect(reportOf(services, "muster-agent")).toMatchObject({ cluster: null });
+  registry.applyAsSnapshot(
     makeCluster(makeMember(1, { software_version: "0.2.0" })),
     { type: "level.raise", to: 2 },
     { type: "servicecluster.report", clusters: [{ name: "shop", binary: "web", hosts: [1] }] },
   );
-  await until(() => called(services, "muster-agent")?.cluster === "test");
-  registry.leap({ type: "servicecluster.disable", id: 1, reason: null });
+  await until(() => reportOf(services, "muster-agent")?.cluster === "test");
+  registry.applyAsSnapshot({ type: "servicecluster.disable", id: 1, reason: null });
   await until(() => textOf(path) === "off\n");
 });
 
 test("runs disable and enable hooks once per change, also across restarts", async () => {
   const path = join(dir, "told");
-  const say = (word: string) => ["/bin/sh", "-c", `echo "${word} $MUSTER_SERVICE $MUSTER_REASON" >> ${path}`];
+  const echoHook = (word: string) => [
+    "/bin/sh",
+    "-c",
+    `echo "${word} $MUSTER_SERVICE $MUSTER_REASON" >> ${path}`,
+  ];
   const web = {
     binary: "web",
     cluster: "shop",
     check: { heartbeat: true },
-    on_disable: say("off"),
-    on_enable: say("on"),
+    on_disable: echoHook("off"),
+    on_enable: echoHook("on"),
   };
   /** Returns the hook output once completion is persisted. A hook interrupted by an agent stop runs again. */
-  const told = (disabled: boolean): string =>
+  const reported = (disabled: boolean): string =>
     textOf(join(dir, "services.json")).includes(`"disabled":{"web":${disabled}}`) ? textOf(path) : "";
   const submit = (command: Parameters<LocalRegistry["submit"]>[0]) =>
     registry.submit(command, { by: "agent" });
@@ -218,16 +228,16 @@ test("runs disable and enable hooks once per change, also across restarts", asyn
   await submit({ type: "servicecluster.report", clusters: [{ name: "shop", binary: "web", hosts: [1] }] });
   const first = await start(new SystemClock(), [web]);
   await submit({ type: "servicecluster.disable", id: 1, reason: "repair; echo" });
-  await until(() => told(true) === "off web repair; echo\n");
+  await until(() => reported(true) === "off web repair; echo\n");
   await first[Symbol.asyncDispose]();
 
   const second = await start(new SystemClock(), [web]);
   await submit({ type: "servicecluster.enable", id: 1 });
-  await until(() => told(false) === "off web repair; echo\non web \n");
+  await until(() => reported(false) === "off web repair; echo\non web \n");
   await second[Symbol.asyncDispose]();
   await submit({ type: "servicecluster.disable", id: 1, reason: null });
   await start(new SystemClock(), [web]);
-  await until(() => told(true) === "off web repair; echo\non web \noff web \n");
+  await until(() => reported(true) === "off web repair; echo\non web \noff web \n");
 });
 
 test("runs the hook for the current state after a crash during a hook", async () => {
@@ -248,10 +258,10 @@ test("runs the hook for the current state after a crash during a hook", async ()
   await submit({ type: "servicecluster.disable", id: 1, reason: null });
   await until(() => textOf(path) === "off\n");
   // Restore the state file after shutdown, since a killed agent would not have updated it.
-  const memory = join(dir, "services.json");
-  const written = textOf(memory);
+  const stateFile = join(dir, "services.json");
+  const written = textOf(stateFile);
   await first[Symbol.asyncDispose]();
-  writeFileSync(memory, written);
+  writeFileSync(stateFile, written);
   await submit({ type: "servicecluster.enable", id: 1 });
   await start(new SystemClock(), [web]);
   await until(() => textOf(path) === "off\non\n");

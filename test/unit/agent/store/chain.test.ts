@@ -1,27 +1,27 @@
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { StoreDamaged } from "#agent/ports/store.ts";
-import { CHAIN_START, sealEntry } from "#agent/store/entry-record.ts";
-import { KEYS, numbered } from "#agent/store/keys.ts";
+import { CHAIN_START, encodeEntry } from "#agent/store/entry-record.ts";
+import { KEYS, numberedKey } from "#agent/store/keys.ts";
 import { hashOf } from "#agent/store/record.ts";
 import { entries, entry } from "#test/suites/store.ts";
 
-import { StoreFolder, type RawDatabase } from "./store-folder.ts";
+import { StoreFixture, type RawDatabase } from "./store-folder.ts";
 
 // Tests detection of log records that have a valid checksum but were replaced, moved or removed.
 
-let folder: StoreFolder;
+let directory: StoreFixture;
 
 beforeEach(async () => {
-  folder = await StoreFolder.create();
+  directory = await StoreFixture.create();
 });
 
-afterEach(() => folder[Symbol.asyncDispose]());
+afterEach(() => directory[Symbol.asyncDispose]());
 
-const key = (index: number): string => numbered(KEYS.entry, index);
+const key = (index: number): string => numberedKey(KEYS.entry, index);
 
 const append = (from: number, to: number, more: { truncateFrom?: number; term?: number } = {}) =>
-  folder.use((stores) =>
+  directory.use((stores) =>
     stores.log.append({
       truncateFrom: more.truncateFrom ?? null,
       entries: entries(from, to, more.term),
@@ -36,8 +36,10 @@ async function get(db: RawDatabase, index: number): Promise<Uint8Array> {
   return record;
 }
 
-async function damage(): Promise<StoreDamaged> {
-  const error: unknown = await folder.use((stores) => stores.log.load()).catch((reason: unknown) => reason);
+async function expectDamage(): Promise<StoreDamaged> {
+  const error: unknown = await directory
+    .use((stores) => stores.log.load())
+    .catch((reason: unknown) => reason);
   expect(error).toBeInstanceOf(StoreDamaged);
   expect((error as StoreDamaged).advice).toContain("join it to the cluster again");
   return error as StoreDamaged;
@@ -49,23 +51,23 @@ describe("detection of valid but misplaced records", () => {
       "one replaced by another of the same index",
       async (db) => {
         const before = hashOf(await get(db, 5));
-        await db.put(key(6), sealEntry(entry(6, 1, "forged"), before).record);
+        await db.put(key(6), encodeEntry(entry(6, 1, "forged"), before).record);
       },
       "the log entry 7 does not follow",
     ],
     [
       "one replaced by what an earlier leader had there",
-      async (db) => db.put(key(6), sealEntry(entry(6, 1, "older"), CHAIN_START).record),
+      async (db) => db.put(key(6), encodeEntry(entry(6, 1, "older"), CHAIN_START).record),
       "the log entry 6 does not follow",
     ],
     [
       "the last one replaced",
-      async (db) => db.put(key(10), sealEntry(entry(10, 1, "older"), CHAIN_START).record),
+      async (db) => db.put(key(10), encodeEntry(entry(10, 1, "older"), CHAIN_START).record),
       "the log entry 10 does not follow",
     ],
     [
       "the first one replaced",
-      async (db) => db.put(key(1), sealEntry(entry(1, 1, "other"), CHAIN_START).record),
+      async (db) => db.put(key(1), encodeEntry(entry(1, 1, "other"), CHAIN_START).record),
       "the log entry 2 does not follow",
     ],
     [
@@ -82,8 +84,8 @@ describe("detection of valid but misplaced records", () => {
     ["no anchor", (db) => db.del(KEYS.anchor), "no record of where it begins"],
   ])("%s", async (_what, change, words) => {
     await append(1, 10);
-    await folder.tamper(change);
-    expect((await damage()).message).toContain(words);
+    await directory.tamper(change);
+    expect((await expectDamage()).message).toContain(words);
   });
 });
 
@@ -93,42 +95,44 @@ describe("the hash chain continues", () => {
     await append(6, 8);
     await append(4, 9, { truncateFrom: 4, term: 2 });
     await append(10, 10, { term: 2 });
-    const load = () => folder.use(async (stores) => (await stores.log.load()).entries);
+    const load = () => directory.use(async (stores) => (await stores.log.load()).entries);
     expect(await load()).toEqual([...entries(1, 3), ...entries(4, 10, 2)]);
     await append(1, 2, { truncateFrom: 1, term: 3 });
     expect(await load()).toEqual(entries(1, 2, 3));
-    await folder.use((stores) => stores.log.reset({ term: 3, vote: null, commit: 40 }));
+    await directory.use((stores) => stores.log.reset({ term: 3, vote: null, commit: 40 }));
     await append(41, 43, { term: 3 });
     expect(await load()).toEqual(entries(41, 43, 3));
   });
 
   test("after compaction, protecting the first retained entry", async () => {
     await append(1, 10);
-    await folder.use((stores) => stores.log.compact(4));
-    const load = () => folder.use(async (stores) => (await stores.log.load()).entries);
+    await directory.use((stores) => stores.log.compact(4));
+    const load = () => directory.use(async (stores) => (await stores.log.load()).entries);
     expect(await load()).toEqual(entries(5, 10));
-    await folder.tamper(async (db) => db.put(key(5), sealEntry(entry(5, 1, "forged"), CHAIN_START).record));
-    expect((await damage()).message).toContain("the log entry 5 does not follow");
-    await folder.tamper((db) => db.del(key(5)));
-    expect((await damage()).message).toContain("log entries 5 to 5 are missing");
+    await directory.tamper(async (db) =>
+      db.put(key(5), encodeEntry(entry(5, 1, "forged"), CHAIN_START).record),
+    );
+    expect((await expectDamage()).message).toContain("the log entry 5 does not follow");
+    await directory.tamper((db) => db.del(key(5)));
+    expect((await expectDamage()).message).toContain("log entries 5 to 5 are missing");
   });
 
   test("after an interrupted compaction, whose leftovers are deleted", async () => {
     await append(1, 10);
     let kept: [string, Uint8Array][] = [];
-    await folder.tamper(async (db) => {
+    await directory.tamper(async (db) => {
       kept = [
         [key(3), await get(db, 3)],
         [key(4), await get(db, 4)],
       ];
     });
-    await folder.use((stores) => stores.log.compact(4));
-    await folder.tamper(async (db) => {
+    await directory.use((stores) => stores.log.compact(4));
+    await directory.tamper(async (db) => {
       for (const [name, record] of kept) await db.put(name, record);
     });
     await append(11, 11); // Append without loading the log first.
-    expect(await folder.use(async (stores) => (await stores.log.load()).entries)).toEqual(entries(5, 11));
-    await folder.tamper(async (db) => {
+    expect(await directory.use(async (stores) => (await stores.log.load()).entries)).toEqual(entries(5, 11));
+    await directory.tamper(async (db) => {
       expect(await db.keys({ lt: key(5), gte: KEYS.entry }).all()).toEqual([]);
     });
   });

@@ -6,7 +6,7 @@ import { Level } from "level";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
 import { WriteFailed } from "#agent/ports/store.ts";
-import { beginCount, CountedWrites } from "#agent/store/counted-writes.ts";
+import { initBatchCounter, JournaledWriter } from "#agent/store/counted-writes.ts";
 import type { Database } from "#agent/store/database.ts";
 import { Journal } from "#agent/store/journal.ts";
 
@@ -19,13 +19,13 @@ interface Batches {
 
 let dir: string;
 let db: Database;
-let writes: CountedWrites;
+let writes: JournaledWriter;
 beforeEach(async () => {
   dir = await mkdtemp(join(tmpdir(), "muster-unit-"));
   db = new Level<string, Uint8Array>(join(dir, "db"), { valueEncoding: "view" });
   await db.open();
-  await beginCount(db);
-  writes = await CountedWrites.open(db, join(dir, "journal"));
+  await initBatchCounter(db);
+  writes = await JournaledWriter.open(db, join(dir, "journal"));
 });
 afterEach(async () => {
   vi.restoreAllMocks();
@@ -41,9 +41,9 @@ test("starts a write immediately if idle, otherwise after the previous one", asy
   const append = vi
     .spyOn(Journal.prototype, "append")
     .mockImplementation(() => new Promise<void>((resolve) => ends.push(() => resolve())));
-  const first = writes.ahead(put("a"));
+  const first = writes.writeAhead(put("a"));
   expect(append).toHaveBeenCalledTimes(1);
-  const second = writes.ahead(put("b"));
+  const second = writes.writeAhead(put("b"));
   await new Promise((resolve) => setImmediate(resolve));
   expect(append).toHaveBeenCalledTimes(1);
   ends[0]?.();
@@ -51,7 +51,7 @@ test("starts a write immediately if idle, otherwise after the previous one", asy
   await vi.waitFor(() => expect(append).toHaveBeenCalledTimes(2));
   ends[1]?.();
   await second;
-  void writes.ahead(put("c"));
+  void writes.writeAhead(put("c"));
   expect(append).toHaveBeenCalledTimes(3);
   ends[2]?.();
 });
@@ -69,22 +69,22 @@ test("rejects writes queued behind a failed write without touching the database"
 test("applies writes to the database in ordered batches and before any read", async () => {
   const batch = vi.spyOn(db as Batches, "batch");
   for (const value of ["1", "2", "3"]) {
-    await writes.ahead([{ type: "put", key: "a", value: Buffer.from(value) }]);
+    await writes.writeAhead([{ type: "put", key: "a", value: Buffer.from(value) }]);
   }
-  await writes.ahead([{ type: "del", key: "a" }, ...put("b")]);
+  await writes.writeAhead([{ type: "del", key: "a" }, ...put("b")]);
   expect(batch).not.toHaveBeenCalled();
-  await writes.settled();
+  await writes.flush();
   expect(batch).toHaveBeenCalledTimes(1);
   expect([await db.get("a"), Buffer.from((await db.get("b")) ?? []).toString()]).toEqual([undefined, "b"]);
-  for (let n = 0; n < 64; n += 1) await writes.ahead(put("c"));
+  for (let n = 0; n < 64; n += 1) await writes.writeAhead(put("c"));
   expect(batch).toHaveBeenCalledTimes(2); // 64 pending writes trigger a batch automatically.
 });
 
 test("a database failure fails the next write even if the journal works", async () => {
   vi.spyOn(db as Batches, "batch").mockRejectedValue(new Error("No space left on device"));
-  await writes.ahead(put("a"));
-  await expect(writes.settled()).rejects.toMatchObject({ name: "WriteFailed", full: true });
-  await expect(writes.ahead(put("b"))).rejects.toBe(writes.failure);
+  await writes.writeAhead(put("a"));
+  await expect(writes.flush()).rejects.toMatchObject({ name: "WriteFailed", full: true });
+  await expect(writes.writeAhead(put("b"))).rejects.toBe(writes.failure);
 });
 
 test(
@@ -93,7 +93,7 @@ test(
   { timeout: 300_000 },
   async () => {
     // Each record takes one sector. Each journal half has 4,096, and the first record marks the opening.
-    const room = 2 * 4096 - 1;
+    const capacity = 2 * 4096 - 1;
     const stall = Promise.withResolvers<void>();
     const batch = db.batch.bind(db) as Batches["batch"];
     vi.spyOn(db as Batches, "batch").mockImplementation(async (...args) => {
@@ -102,15 +102,15 @@ test(
     });
     let written = 0;
     const writing = (async () => {
-      for (let n = 0; n < room + 10; n += 1) {
-        await writes.ahead(put("a"));
+      for (let n = 0; n < capacity + 10; n += 1) {
+        await writes.writeAhead(put("a"));
         written += 1;
       }
     })();
-    await vi.waitFor(() => expect(written).toBe(room), { timeout: 290_000 });
+    await vi.waitFor(() => expect(written).toBe(capacity), { timeout: 290_000 });
     // Wait long enough for more journal writes to complete if they were not blocked.
     for (let n = 0; n < 10; n += 1) await writeFile(join(dir, "other"), "x", { flush: true });
-    expect(written).toBe(room);
+    expect(written).toBe(capacity);
     stall.resolve();
     await writing;
   },

@@ -8,25 +8,25 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { StoreDamaged, type Stores } from "#agent/ports/store.ts";
 import { openStores } from "#agent/store/open.ts";
-import { KEYS, numbered, under } from "#agent/store/keys.ts";
-import { CountedWrites } from "#agent/store/counted-writes.ts";
-import { sealRecord } from "#agent/store/record.ts";
+import { KEYS, numberedKey, prefixRange } from "#agent/store/keys.ts";
+import { JournaledWriter } from "#agent/store/counted-writes.ts";
+import { encodeRecord } from "#agent/store/record.ts";
 import { LevelSnapshotStore } from "#agent/store/snapshot-store.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import { entries, entry } from "#test/suites/store.ts";
 
-import { flipBit, StoreFolder, type RawDatabase } from "./store-folder.ts";
+import { flipBit, StoreFixture, type RawDatabase } from "./store-folder.ts";
 
-let folder: StoreFolder;
+let directory: StoreFixture;
 
 beforeEach(async () => {
-  folder = await StoreFolder.create();
+  directory = await StoreFixture.create();
 });
 
-afterEach(() => folder[Symbol.asyncDispose]());
+afterEach(() => directory[Symbol.asyncDispose]());
 
-const withStores = <T>(use: (stores: Stores) => Promise<T>): Promise<T> => folder.use(use);
-const tamper = (change: (db: RawDatabase) => Promise<void>): Promise<void> => folder.tamper(change);
+const withStores = <T>(use: (stores: Stores) => Promise<T>): Promise<T> => directory.use(use);
+const tamper = (change: (db: RawDatabase) => Promise<void>): Promise<void> => directory.tamper(change);
 
 const CONFIG = { voters: ["a"], outgoing: [], learners: [] };
 
@@ -40,7 +40,7 @@ const tenEntries = (commit: number): Promise<void> =>
     }),
   );
 
-const entryKey = (index: number): string => numbered(KEYS.entry, index);
+const entryKey = (index: number): string => numberedKey(KEYS.entry, index);
 
 describe("the log", () => {
   test("truncates and logs a torn tail", async () => {
@@ -52,7 +52,7 @@ describe("the log", () => {
     const loaded = await withStores((stores) => stores.log.load());
     expect(loaded.cut).toBe(2);
     expect(loaded.entries).toEqual(entries(1, 8));
-    expect(folder.log.matching("cut a torn end")).toHaveLength(1);
+    expect(directory.log.matching("truncated a torn log tail")).toHaveLength(1);
     await withStores(async (stores) => {
       await stores.log.append({ truncateFrom: null, entries: [entry(9, 2)], hardState: null, sync: true });
       expect((await stores.log.load()).cut).toBe(0);
@@ -85,7 +85,7 @@ describe("the log", () => {
   });
 
   test("rejects all writes after a failed write", async () => {
-    await using stores = await openStores(folder.dir, { log: folder.log });
+    await using stores = await openStores(directory.dir, { log: directory.log });
     await stores.log.load();
     await stores[Symbol.asyncDispose](); // A closed database fails every write.
     const write = (): Promise<void> =>
@@ -114,31 +114,33 @@ describe("snapshots", () => {
 
   test("deletes parts without a header left by a crash", async () => {
     await save(1);
-    await tamper((db) => db.put(`${numbered(KEYS.snapshotPart, 2)}/0000000000000000`, Buffer.from("half")));
+    await tamper((db) =>
+      db.put(`${numberedKey(KEYS.snapshotPart, 2)}/0000000000000000`, Buffer.from("half")),
+    );
     expect(await load()).toBe("state 1");
     await tamper(async (db) => {
-      expect(await db.keys(under(KEYS.snapshotPart)).all()).toHaveLength(1);
+      expect(await db.keys(prefixRange(KEYS.snapshotPart)).all()).toHaveLength(1);
     });
   });
 
   test("retains two snapshots", async () => {
     for (let index = 1; index <= 4; index += 1) await save(index);
     await tamper(async (db) => {
-      expect(await db.keys(under(KEYS.snapshotHead)).all()).toHaveLength(2);
-      expect(await db.keys(under(KEYS.snapshotPart)).all()).toHaveLength(2);
+      expect(await db.keys(prefixRange(KEYS.snapshotHead)).all()).toHaveLength(2);
+      expect(await db.keys(prefixRange(KEYS.snapshotPart)).all()).toHaveLength(2);
     });
   });
 
   test.each([
-    ["a bad head", (db: RawDatabase) => flipBit(db, numbered(KEYS.snapshotHead, 2))],
-    ["a bad part", (db: RawDatabase) => flipBit(db, `${numbered(KEYS.snapshotPart, 2)}/0000000000000000`)],
-    ["a missing part", (db: RawDatabase) => db.del(`${numbered(KEYS.snapshotPart, 2)}/0000000000000000`)],
+    ["a bad head", (db: RawDatabase) => flipBit(db, numberedKey(KEYS.snapshotHead, 2))],
+    ["a bad part", (db: RawDatabase) => flipBit(db, `${numberedKey(KEYS.snapshotPart, 2)}/0000000000000000`)],
+    ["a missing part", (db: RawDatabase) => db.del(`${numberedKey(KEYS.snapshotPart, 2)}/0000000000000000`)],
   ])("with %s, falls back to the previous snapshot or reports damage", async (_what, change) => {
     await save(1);
     await save(2);
     await tamper(change);
     expect(await load()).toBe("state 1");
-    await tamper((db) => flipBit(db, numbered(KEYS.snapshotHead, 1)));
+    await tamper((db) => flipBit(db, numberedKey(KEYS.snapshotHead, 1)));
     await expect(load()).rejects.toBeInstanceOf(StoreDamaged);
   });
 });
@@ -148,7 +150,7 @@ describe("a crash at any write of a snapshot", () => {
   const saveUntil = async (crashAt: number, index: number, body: Buffer): Promise<number> => {
     let writes = 0;
     await tamper(async (db) => {
-      await using counted = await CountedWrites.open(db, `${folder.dir}.journal`);
+      await using counted = await JournaledWriter.open(db, `${directory.dir}.journal`);
       const crash = (): void => {
         writes += 1;
         if (writes >= crashAt) throw new Error("crash");
@@ -157,7 +159,7 @@ describe("a crash at any write of a snapshot", () => {
       Object.assign(db, {
         batch: async (...args: unknown[]) => (crash(), batch(...args)),
       });
-      const snapshots = new LevelSnapshotStore({ db, writes: counted, log: folder.log });
+      const snapshots = new LevelSnapshotStore({ db, writes: counted, log: directory.log });
       await snapshots.save({ index, term: 1, config: CONFIG }, body).catch(() => undefined);
     });
     return writes;
@@ -173,7 +175,7 @@ describe("a crash at any write of a snapshot", () => {
       // The last write commits the snapshot, and it is already in the journal when the crash occurs.
       expect(loaded?.meta.index).toBe(crashAt === writes ? 2 : 1);
     }
-    expect(folder.log.matching("damaged")).toEqual([]);
+    expect(directory.log.matching("damaged")).toEqual([]);
     expect(await saveUntil(Infinity, 3, body)).toBe(4);
     expect((await withStores((stores) => stores.snapshots.load()))?.meta.index).toBe(3);
   });
@@ -181,20 +183,20 @@ describe("a crash at any write of a snapshot", () => {
 
 describe("opening", () => {
   test("creates the directory with owner-only permissions", async () => {
-    folder.dir = join(folder.root, "deep", "store");
+    directory.dir = join(directory.root, "deep", "store");
     await withStores(() => Promise.resolve());
-    expect((await stat(folder.dir)).mode & 0o777).toBe(0o700);
+    expect((await stat(directory.dir)).mode & 0o777).toBe(0o700);
   });
 
   test("tightens the permissions of an existing directory", async () => {
-    await mkdir(folder.dir, { mode: 0o755 });
+    await mkdir(directory.dir, { mode: 0o755 });
     await withStores(() => Promise.resolve());
-    expect((await stat(folder.dir)).mode & 0o777).toBe(0o700);
+    expect((await stat(directory.dir)).mode & 0o777).toBe(0o700);
   });
 
   test("rejects a second agent on the same directory", async () => {
-    await using _first = await openStores(folder.dir, { log: folder.log });
-    await expect(openStores(folder.dir, { log: folder.log })).rejects.toMatchObject({
+    await using _first = await openStores(directory.dir, { log: directory.log });
+    await expect(openStores(directory.dir, { log: directory.log })).rejects.toMatchObject({
       kind: "path_error",
       facts: { cause: "another agent runs on this data directory" },
     });
@@ -202,15 +204,15 @@ describe("opening", () => {
 
   test("rejects a newer data format with a clear message", async () => {
     await withStores(() => Promise.resolve());
-    await tamper((db) => db.put(KEYS.format, sealRecord('{"format":4}')));
-    await expect(openStores(folder.dir, { log: folder.log })).rejects.toThrow(
+    await tamper((db) => db.put(KEYS.format, encodeRecord('{"format":4}')));
+    await expect(openStores(directory.dir, { log: directory.log })).rejects.toThrow(
       /written by a newer muster \(data format 4/,
     );
   });
 
   test("adds a peer ID to a host record from an older version", async () => {
     const { uuid } = await withStores((stores) => stores.identity.host());
-    await tamper((db) => db.put(KEYS.host, sealRecord(JSON.stringify({ uuid, starts: 3 }))));
+    await tamper((db) => db.put(KEYS.host, encodeRecord(JSON.stringify({ uuid, starts: 3 }))));
     await withStores(async (stores) => {
       expect(await stores.identity.peer()).toBeNull();
       await stores.identity.savePeer("p");
@@ -223,7 +225,7 @@ describe("opening", () => {
   });
 
   test("reports path_error if the path is a file", async () => {
-    await expect(openStores("/etc/hostname", { log: folder.log })).rejects.toMatchObject({
+    await expect(openStores("/etc/hostname", { log: directory.log })).rejects.toMatchObject({
       kind: "path_error",
     });
   });
@@ -231,8 +233,8 @@ describe("opening", () => {
   test("reports a malformed bootstrap state or identity as damage", async () => {
     await withStores(() => Promise.resolve());
     await tamper(async (db) => {
-      await db.put(KEYS.bootstrap, sealRecord('{"name":"flying"}'));
-      await db.put(KEYS.cluster, sealRecord('{"clusterId":7}'));
+      await db.put(KEYS.bootstrap, encodeRecord('{"name":"flying"}'));
+      await db.put(KEYS.cluster, encodeRecord('{"clusterId":7}'));
     });
     await withStores(async (stores) => {
       await expect(stores.bootstrap.load()).rejects.toBeInstanceOf(StoreDamaged);
@@ -244,19 +246,19 @@ describe("opening", () => {
 describe("kill -9", () => {
   test("preserves all acknowledged writes, intact and in order", { timeout: 60_000 }, async () => {
     const random = new Prng(7);
-    for (let life = 1; life <= 5; life += 1) {
-      const told = await runUntilKilled(random.between(5, 30));
+    for (let run = 1; run <= 5; run += 1) {
+      const acknowledged = await runUntilKilled(random.between(5, 30));
       await withStores(async (stores) => {
         const { entries: loaded, hardState, cut } = await stores.log.load();
         const last = loaded.at(-1)?.index ?? 0;
         expect(cut).toBe(0);
-        expect(last).toBeGreaterThanOrEqual(told.log);
+        expect(last).toBeGreaterThanOrEqual(acknowledged.log);
         expect(last % 4).toBe(0); // Entries are written in atomic batches of four.
         expect(hardState.commit).toBe(last);
         const snapshot = await stores.snapshots.load();
-        expect(snapshot?.meta.index ?? 0).toBeGreaterThanOrEqual(told.snapshot);
+        expect(snapshot?.meta.index ?? 0).toBeGreaterThanOrEqual(acknowledged.snapshot);
         expect(loaded[0]?.index ?? 1).toBeLessThanOrEqual((snapshot?.meta.index ?? 0) + 1);
-        expect(folder.log.matching("is damaged")).toEqual([]);
+        expect(directory.log.matching("is damaged")).toEqual([]);
       });
     }
   });
@@ -268,26 +270,26 @@ describe("kill -9", () => {
  */
 async function runUntilKilled(lines: number): Promise<{ log: number; snapshot: number }> {
   const script = new URL("store-writer.ts", import.meta.url).pathname;
-  const child = spawn(process.execPath, [script, folder.dir], { stdio: ["ignore", "pipe", "inherit"] });
+  const child = spawn(process.execPath, [script, directory.dir], { stdio: ["ignore", "pipe", "inherit"] });
   const ended = new Promise((resolve) => child.once("exit", resolve));
-  const told = { log: 0, snapshot: 0 };
+  const acknowledged = { log: 0, snapshot: 0 };
   let seen = 0;
   for await (const line of createInterface({ input: child.stdout })) {
     const [what, index] = line.split(" ");
-    told[what as keyof typeof told] = Number(index);
+    acknowledged[what as keyof typeof acknowledged] = Number(index);
     seen += 1;
     if (seen === lines) child.kill("SIGKILL");
   }
   await ended;
-  return told;
+  return acknowledged;
 }
 
 describe("a corrupt LevelDB table", () => {
   /** Returns the path of the largest LevelDB table, which holds the Raft log. */
   const table = async (): Promise<string> => {
-    const names = (await readdir(folder.dir)).filter((name) => name.endsWith(".ldb"));
-    const sizes = await Promise.all(names.map(async (name) => (await stat(join(folder.dir, name))).size));
-    return join(folder.dir, names[sizes.indexOf(Math.max(...sizes))] ?? "");
+    const names = (await readdir(directory.dir)).filter((name) => name.endsWith(".ldb"));
+    const sizes = await Promise.all(names.map(async (name) => (await stat(join(directory.dir, name))).size));
+    return join(directory.dir, names[sizes.indexOf(Math.max(...sizes))] ?? "");
   };
   const fill = async (stores: Stores, from: number): Promise<void> => {
     const hardState = { term: 1, vote: "a", commit: from };
@@ -302,7 +304,7 @@ describe("a corrupt LevelDB table", () => {
 
   test("fails reads, and fails writes once compaction has hit it", async () => {
     await withStores((stores) => fill(stores, 1));
-    await using stores = await openStores(folder.dir, { log: folder.log });
+    await using stores = await openStores(directory.dir, { log: directory.log });
     const path = await table();
     const { size } = await stat(path);
     await using file = await open(path, "r+");
@@ -310,7 +312,7 @@ describe("a corrupt LevelDB table", () => {
     await expect(stores.log.load()).rejects.toThrow(StoreDamaged);
 
     await fill(stores, 1001);
-    await stores.clearRemains(); // Triggers a LevelDB compaction.
+    await stores.purgeDeletedData(); // Triggers a LevelDB compaction.
     await expect(fill(stores, 2001)).rejects.toThrow(StoreDamaged);
     // Corruption is not a retryable write failure, so it must not cause the store to be reopened.
     expect(stores.disk.failure).toBeNull();
@@ -329,7 +331,7 @@ describe("a corrupt LevelDB table", () => {
 
 test("reports an unreadable table as damage before it is memory-mapped", async () => {
   await tenEntries(5);
-  await mkdir(join(folder.dir, "999999.ldb")); // Reading a directory fails, which simulates a bad block.
+  await mkdir(join(directory.dir, "999999.ldb")); // Reading a directory fails, which simulates a bad block.
   await expect(withStores((stores) => stores.log.load())).rejects.toThrow(StoreDamaged);
   await expect(withStores((stores) => stores.log.load())).rejects.toThrow(
     "999999.ldb cannot be read (EISDIR)",

@@ -3,18 +3,18 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 import { df } from "#test/support/df.ts";
 import { syncsDuring } from "#test/support/watched-syncs.ts";
 
-import { StoreFolder } from "./store-folder.ts";
+import { StoreFixture } from "./store-folder.ts";
 
-let folder: StoreFolder;
+let directory: StoreFixture;
 beforeEach(async () => {
-  folder = await StoreFolder.create();
+  directory = await StoreFixture.create();
 });
-afterEach(() => folder[Symbol.asyncDispose]());
+afterEach(() => directory[Symbol.asyncDispose]());
 
 test("free space matches df and excludes blocks reserved for root", async () => {
-  await folder.use(async ({ disk }) => {
+  await directory.use(async ({ disk }) => {
     const { freeBytes, totalBytes } = await disk.space();
-    const { size, available } = df(folder.dir);
+    const { size, available } = df(directory.dir);
     expect(totalBytes).toBe(size);
     // Allow 1% for concurrent writers. Wrongly counting root's reserved blocks would add several percent.
     expect(Math.abs(freeBytes - available)).toBeLessThan(size / 100);
@@ -22,20 +22,20 @@ test("free space matches df and excludes blocks reserved for root", async () => 
 });
 
 test("the journal is preallocated, renamed and synced before use", async () => {
-  const synced = await syncsDuring(() => folder.use(() => Promise.resolve()));
+  const synced = await syncsDuring(() => directory.use(() => Promise.resolve()));
   expect(synced).toEqual([
-    { path: `${folder.dir}.journal.new`, holds: 4 * 1024 * 1024 },
-    { path: folder.root, holds: ["store", "store.journal"] },
+    { path: `${directory.dir}.journal.new`, holds: 4 * 1024 * 1024 },
+    { path: directory.root, holds: ["store", "store.journal"] },
   ]);
 });
 
 test("the disk probe and the free-space check on reopen sync their writes", async () => {
-  await folder.use(async ({ disk }) => {
-    const canary = { path: `${folder.dir}.canary`, holds: 4096 };
+  await directory.use(async ({ disk }) => {
+    const canary = { path: `${directory.dir}.canary`, holds: 4096 };
     expect(await syncsDuring(() => disk.probe())).toEqual([canary]);
     expect(await syncsDuring(() => disk.probe())).toEqual([canary]);
     expect(await syncsDuring(() => disk.reopen())).toEqual([
-      { path: `${folder.dir}.proof`, holds: 256 * 1024 },
+      { path: `${directory.dir}.proof`, holds: 256 * 1024 },
     ]);
   });
 });

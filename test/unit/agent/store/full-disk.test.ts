@@ -17,20 +17,20 @@ import { RecordingLog } from "#test/support/recording-log.ts";
 
 const root = mkdtempSync(join(tmpdir(), "muster-full-"));
 /** Mounting a tmpfs requires root, and some environments forbid it even then. */
-const mounts = process.getuid?.() === 0 && mountTmpfs();
+const canMount = process.getuid?.() === 0 && mountTmpfs();
 
 function mountTmpfs(): boolean {
   return spawnSync("mount", ["-t", "tmpfs", "-o", "size=12m", "tmpfs", root]).status === 0;
 }
 
-if (mounts) execFileSync("umount", [root]);
+if (canMount) execFileSync("umount", [root]);
 
 beforeEach(() => {
-  if (mounts) mountTmpfs();
+  if (canMount) mountTmpfs();
 });
 
 afterEach(() => {
-  if (mounts) execFileSync("umount", [root]);
+  if (canMount) execFileSync("umount", [root]);
 });
 
 process.on("exit", () => rmSync(root, { recursive: true, force: true }));
@@ -67,7 +67,7 @@ async function appendUntilFailed(
   }
 }
 
-describe.skipIf(!mounts)(`a disk that fills up${mounts ? "" : " (needs root, to mount a tmpfs)"}`, () => {
+describe.skipIf(!canMount)(`a disk that fills up${canMount ? "" : " (needs root, to mount a tmpfs)"}`, () => {
   test("fails startup with a clear message until space is freed", async () => {
     await fill();
     const error: unknown = await openHere().catch((reason: unknown) => reason);

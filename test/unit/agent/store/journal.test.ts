@@ -7,8 +7,8 @@ import { Level } from "level";
 import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { StoreDamaged } from "#agent/ports/store.ts";
-import { beginCount, CountedWrites } from "#agent/store/counted-writes.ts";
-import type { Database, Step } from "#agent/store/database.ts";
+import { initBatchCounter, JournaledWriter } from "#agent/store/counted-writes.ts";
+import type { Database, BatchOperation } from "#agent/store/database.ts";
 import { Prng } from "#shared/lib/prng.ts";
 
 // A power cut preserves the whole journal but only the synced part of the database. These tests simulate that by
@@ -29,13 +29,13 @@ function watchSyncs(db: Database): void {
   const batch = db.batch.bind(db) as (steps: unknown, options: { sync: boolean }) => Promise<void>;
   const watched = async (steps: unknown, options: { sync: boolean }): Promise<void> => {
     await batch(steps, options);
-    while (options.sync && !(await copied())) await new Promise((resolve) => setImmediate(resolve));
+    while (options.sync && !(await tryCopyDatabase())) await new Promise((resolve) => setImmediate(resolve));
   };
   Object.assign(db, { batch: watched });
 }
 
 /** Copies the database directory. Returns false if a concurrent compaction made the copy inconsistent. */
-async function copied(): Promise<boolean> {
+async function tryCopyDatabase(): Promise<boolean> {
   const files = async (): Promise<string> => {
     const names = (await readdir(path("db"))).toSorted();
     const sizes = names.map(
@@ -53,15 +53,15 @@ async function copied(): Promise<boolean> {
   return before === (await files());
 }
 
-async function living(use: (writes: CountedWrites) => Promise<void>): Promise<void> {
+async function withWrites(use: (writes: JournaledWriter) => Promise<void>): Promise<void> {
   await using db = level("db");
   await db.open();
-  if (await beginCount(db)) {
+  if (await initBatchCounter(db)) {
     await db.close();
     await db.open();
   }
   watchSyncs(db);
-  await using writes = await CountedWrites.open(db, path("journal"));
+  await using writes = await JournaledWriter.open(db, path("journal"));
   await use(writes);
 }
 
@@ -71,17 +71,21 @@ async function afterPowerCut(synced = "synced"): Promise<Map<string, string>> {
   await cp(path(synced), path("cut"), { recursive: true });
   await cp(path("journal"), path("cut.journal"));
   await using db = level("cut");
-  await using _writes = await CountedWrites.open(db, path("cut.journal"));
+  await using _writes = await JournaledWriter.open(db, path("cut.journal"));
   const found = await db.iterator({ gte: "k", lt: "l" }).all();
   return new Map(found.map(([key, value]) => [key, Buffer.from(value).toString("latin1")]));
 }
 
 /** Yields random batches, each with the expected database contents after it. */
-function* batches(seed: number, count: number, bytesMax: number): Generator<[Step[], Map<string, string>]> {
+function* batches(
+  seed: number,
+  count: number,
+  bytesMax: number,
+): Generator<[BatchOperation[], Map<string, string>]> {
   const prng = new Prng(seed);
   const held = new Map<string, string>();
   for (let n = 1; n <= count; n += 1) {
-    const steps: Step[] = [];
+    const steps: BatchOperation[] = [];
     for (let i = 0; i <= prng.below(4); i += 1) {
       const key = `k${prng.below(30)}`;
       if (prng.chance(0.2)) {
@@ -107,9 +111,9 @@ test.each([
   async (seed, _what, count, bytesMax) => {
     const prng = new Prng(seed);
     let cuts = 0;
-    await living(async (writes) => {
+    await withWrites(async (writes) => {
       for (const [steps, held] of batches(seed, count, bytesMax)) {
-        await writes.ahead(steps);
+        await writes.writeAhead(steps);
         if (!prng.chance(20 / count)) continue;
         await writes.idle(); // The database copy may otherwise still be in progress.
         expect(await afterPowerCut()).toEqual(held);
@@ -120,14 +124,14 @@ test.each([
   },
 );
 
-const put = (value: string): Step[] => [{ type: "put", key: "k", value: Buffer.from(value) }];
+const put = (value: string): BatchOperation[] => [{ type: "put", key: "k", value: Buffer.from(value) }];
 
 /**
  * Writes "1" to "9", drops them from the database, applies `change` to the journal, and returns the recovered value.
  */
-async function nine(change: (journal: Buffer) => void): Promise<string | undefined> {
-  await living(async (writes) => {
-    for (let n = 1; n <= 9; n += 1) await writes.ahead(put(String(n)));
+async function recoverNineWrites(change: (journal: Buffer) => void): Promise<string | undefined> {
+  await withWrites(async (writes) => {
+    for (let n = 1; n <= 9; n += 1) await writes.writeAhead(put(String(n)));
     const journal = await readFile(path("journal"));
     change(journal);
     await writeFile(path("journal.changed"), journal);
@@ -143,19 +147,19 @@ async function nine(change: (journal: Buffer) => void): Promise<string | undefin
 const sector = (n: number): number => n * 512;
 
 test("drops a torn last record and reports earlier corruption as damage", async () => {
-  expect(await nine(() => undefined)).toBe("9");
-  expect(await nine((journal) => journal.fill(0, sector(9) + 20, sector(10)))).toBe("8");
-  await expect(nine((journal) => journal.fill(0, sector(5) + 20, sector(5) + 30))).rejects.toThrow(
-    /lost writes that were on disk \(\d+ of \d+ are there without a gap\)/,
-  );
+  expect(await recoverNineWrites(() => undefined)).toBe("9");
+  expect(await recoverNineWrites((journal) => journal.fill(0, sector(9) + 20, sector(10)))).toBe("8");
+  await expect(
+    recoverNineWrites((journal) => journal.fill(0, sector(5) + 20, sector(5) + 30)),
+  ).rejects.toThrow(/lost writes that were on disk \(\d+ of \d+ are there without a gap\)/);
 });
 
 test("ignores a valid record from another run even if it has the next sequence number", async () => {
-  await nine(() => undefined);
+  await recoverNineWrites(() => undefined);
   for (const name of ["db", "journal"]) await cp(path(name), path(`${name}.kept`), { recursive: true });
   let foreign = Buffer.alloc(0);
-  await living(async (writes) => {
-    for (let n = 1; n <= 10; n += 1) await writes.ahead(put("of another life"));
+  await withWrites(async (writes) => {
+    for (let n = 1; n <= 10; n += 1) await writes.writeAhead(put("of another life"));
     foreign = (await readFile(path("journal"))).subarray(sector(10), sector(11));
   });
   // Restore the saved database and journal so that the next run diverges from the same point.
@@ -163,11 +167,11 @@ test("ignores a valid record from another run even if it has the next sequence n
     await rm(path(name), { recursive: true });
     await cp(path(`${name}.kept`), path(name), { recursive: true });
   }
-  expect(await nine((journal) => foreign.copy(journal, sector(10)))).toBe("9");
+  expect(await recoverNineWrites((journal) => foreign.copy(journal, sector(10)))).toBe("9");
 });
 
 test("opens the journal with O_DSYNC", async () => {
-  await living(async () => {
+  await withWrites(async () => {
     for (const fd of await readdir("/proc/self/fd")) {
       if ((await readlink(`/proc/self/fd/${fd}`).catch(() => "")) !== path("journal")) continue;
       const [, flags = ""] = /flags:\s+(\d+)/.exec(await readFile(`/proc/self/fdinfo/${fd}`, "utf8")) ?? [];
@@ -179,23 +183,23 @@ test("opens the journal with O_DSYNC", async () => {
 });
 
 test("reports damage if the journal is missing or from a later run than the database", async () => {
-  await nine(() => undefined);
+  await recoverNineWrites(() => undefined);
   await cp(path("journal"), path("kept"));
   await unlink(path("journal"));
-  await expect(living(() => Promise.resolve())).rejects.toThrow(/journal .* is missing/);
+  await expect(withWrites(() => Promise.resolve())).rejects.toThrow(/journal .* is missing/);
   await cp(path("kept"), path("journal"));
   await cp(path("db"), path("older"), { recursive: true });
-  await living((writes) => writes.write(put("10")));
+  await withWrites((writes) => writes.write(put("10")));
   await rm(path("db"), { recursive: true });
   await cp(path("older"), path("db"), { recursive: true });
-  await expect(living(() => Promise.resolve())).rejects.toBeInstanceOf(StoreDamaged);
+  await expect(withWrites(() => Promise.resolve())).rejects.toBeInstanceOf(StoreDamaged);
 });
 
 test("the journal has owner-only permissions and a fixed size", async () => {
   const sizes: number[] = [];
-  await living(async (writes) => {
+  await withWrites(async (writes) => {
     for (let n = 0; n < 100; n += 1) {
-      await writes.ahead(put("x".repeat(100_000)));
+      await writes.writeAhead(put("x".repeat(100_000)));
       sizes.push((await stat(path("journal"))).size);
     }
   });

@@ -39,7 +39,7 @@ async function withStores<T>(use: (stores: Stores) => Promise<T>): Promise<T> {
 
 const load = (): ReturnType<Stores["log"]["load"]> => withStores((stores) => stores.log.load());
 
-async function damage(): Promise<string> {
+async function expectDamage(): Promise<string> {
   const error: unknown = await load().catch((reason: unknown) => reason);
   expect(error).toBeInstanceOf(StoreDamaged);
   expect((error as StoreDamaged).advice).toContain("join it to the cluster again");
@@ -158,9 +158,9 @@ describe("the write counter", () => {
     await withStores((stores) => append(stores, 6, 7));
     await rm(dir, { recursive: true });
     await cp(join(root, "older"), dir, { recursive: true });
-    expect(await damage()).toContain("(5 are there)");
+    expect(await expectDamage()).toContain("(5 are there)");
     await rm(dir, { recursive: true });
-    expect(await damage()).toContain("(0 are there)");
+    expect(await expectDamage()).toContain("(0 are there)");
   });
 });
 
@@ -175,7 +175,7 @@ describe("without CURRENT", () => {
     await unlink(`${dir}.journal`);
     for (const name of await readdir(dir)) if (!kept.test(name)) await unlink(join(dir, name));
     expect(await readdir(dir)).not.toEqual([]);
-    expect(await damage()).toContain("has lost its file CURRENT");
+    expect(await expectDamage()).toContain("has lost its file CURRENT");
     expect(await readdir(dir)).not.toContain("CURRENT");
   });
 

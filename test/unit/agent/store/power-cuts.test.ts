@@ -1,32 +1,32 @@
 import { afterEach, beforeEach, expect, test } from "vitest";
 
-import type { HeldStores } from "#agent/ports/store.ts";
+import type { StoredClusterState } from "#agent/ports/store.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import { entries, entry } from "#test/suites/store.ts";
 
 import { cutPowerDuring } from "./power-cuts.ts";
-import { StoreFolder } from "./store-folder.ts";
+import { StoreFixture } from "./store-folder.ts";
 
 const CONFIG = { voters: ["a"], outgoing: [], learners: [] };
 const LAST = 1300;
 
-let folder: StoreFolder;
+let directory: StoreFixture;
 beforeEach(async () => {
-  folder = await StoreFolder.create();
-  await folder.use(async (stores) => {
+  directory = await StoreFixture.create();
+  await directory.use(async (stores) => {
     await stores.identity.saveCluster({ clusterId: "c", incarnation: 1, uid: 1, contacts: [] });
     const hardState = { term: 1, vote: "a", commit: LAST };
     await stores.log.append({ truncateFrom: null, entries: entries(1, LAST), hardState, sync: true });
     await stores.snapshots.save({ index: 10, term: 1, config: CONFIG }, Buffer.from("state 10"));
   });
 });
-afterEach(() => folder[Symbol.asyncDispose]());
+afterEach(() => directory[Symbol.asyncDispose]());
 
 test("a power cut during compaction leaves a gapless, writable log from the old or new start", async () => {
   const upTo = 1200; // Compacting this many entries takes three batches.
   const begins: number[] = [];
   const disks = await cutPowerDuring(
-    folder,
+    directory,
     (stores) => stores.log.compact(upTo),
     async ({ log }, isDone) => {
       const { entries: found, hardState } = await log.load();
@@ -47,7 +47,7 @@ test("a power cut while saving a snapshot leaves the old or new one intact", asy
   const body = Buffer.from(Uint8Array.from({ length: 1_200_000 }, () => prng.below(256))); // Large enough for two snapshot parts.
   const seen = new Set<number>();
   await cutPowerDuring(
-    folder,
+    directory,
     (stores) => stores.snapshots.save({ index: 20, term: 1, config: CONFIG }, body),
     async ({ snapshots }, isDone) => {
       const found = await snapshots.load();
@@ -60,14 +60,14 @@ test("a power cut while saving a snapshot leaves the old or new one intact", asy
     },
   );
   expect(seen).toEqual(new Set([10, 20]));
-  expect(folder.log.matching("damaged")).toEqual([]);
+  expect(directory.log.matching("damaged")).toEqual([]);
 });
 
 test("a power cut while leaving a cluster keeps all of its data or none", async () => {
-  const before = await folder.use((stores) => stores.held());
-  const seen: (HeldStores | null)[] = [];
+  const before = await directory.use((stores) => stores.held());
+  const seen: (StoredClusterState | null)[] = [];
   await cutPowerDuring(
-    folder,
+    directory,
     (stores) => stores.forgetCluster(),
     async (stores, isDone) => {
       const held = await stores.held();

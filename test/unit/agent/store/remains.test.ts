@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { expect, test } from "vitest";
 
 import type { DiskStores } from "#agent/store/open.ts";
-import { StoreFolder } from "#test/unit/agent/store/store-folder.ts";
+import { StoreFixture } from "#test/unit/agent/store/store-folder.ts";
 
 /** Random marker, so that table compression cannot hide it from a byte search. */
 const secret = randomBytes(32).toString("hex");
@@ -43,28 +43,28 @@ test.each([
   ["a few entries, just written", [5], 500],
   ["entries of several lives", [5, 5, 5], 500],
   ["more than memory takes, so that there are many tables", [60, 60, 60], 50_000],
-])("leaving a cluster erases its data from all files: %s", async (_what, lives, bytes) => {
-  await using folder = await StoreFolder.create();
+])("leaving a cluster erases its data from all files: %s", async (_what, runs, bytes) => {
+  await using directory = await StoreFixture.create();
   let next = 1;
-  for (const [i, count] of lives.entries()) {
-    await folder.use(async (stores) => {
+  for (const [i, count] of runs.entries()) {
+    await directory.use(async (stores) => {
       await fill(stores, next, count, bytes);
       next += count;
-      if (i < lives.length - 1) return;
-      expect(await filesWith(secret, folder.root)).not.toEqual([]);
+      if (i < runs.length - 1) return;
+      expect(await filesWith(secret, directory.root)).not.toEqual([]);
       await stores.forgetCluster();
-      expect(await filesWith(secret, folder.root)).toEqual([]);
+      expect(await filesWith(secret, directory.root)).toEqual([]);
     });
   }
-  await folder.use(async (stores) => {
+  await directory.use(async (stores) => {
     expect((await stores.log.load()).entries).toEqual([]);
     await fill(stores, 1, 1, bytes);
   });
 });
 
 test("leaving a cluster erases its data despite concurrent reads", async () => {
-  await using folder = await StoreFolder.create();
-  await folder.use(async (stores) => {
+  await using directory = await StoreFixture.create();
+  await directory.use(async (stores) => {
     await fill(stores, 1, 40, 50_000);
     const over = new AbortController();
     const read = async (): Promise<void> => {
@@ -74,6 +74,6 @@ test("leaving a cluster erases its data despite concurrent reads", async () => {
     await stores.forgetCluster();
     over.abort();
     await Promise.all(readers);
-    expect(await filesWith(secret, folder.root)).toEqual([]);
+    expect(await filesWith(secret, directory.root)).toEqual([]);
   });
 });

@@ -5,24 +5,24 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { StoreDamaged } from "#agent/ports/store.ts";
 import { openStores, type DiskStores } from "#agent/store/open.ts";
-import { KEYS, numbered } from "#agent/store/keys.ts";
+import { KEYS, numberedKey } from "#agent/store/keys.ts";
 import { entries } from "#test/suites/store.ts";
 
-import { flipBit, StoreFolder } from "./store-folder.ts";
+import { flipBit, StoreFixture } from "./store-folder.ts";
 
 // Tests detection of store corruption that occurs while the agent is running.
 
 const CONFIG = { voters: ["a"], outgoing: [], learners: [] };
 /** Number of scrub calls in one minute, enough to read the whole store twice. */
-const CALLS = 12;
+const SCRUBS_PER_MINUTE = 12;
 
-let folder: StoreFolder;
+let directory: StoreFixture;
 
 beforeEach(async () => {
-  folder = await StoreFolder.create();
+  directory = await StoreFixture.create();
 });
 
-afterEach(() => folder[Symbol.asyncDispose]());
+afterEach(() => directory[Symbol.asyncDispose]());
 
 async function fill(stores: DiskStores, from: number): Promise<void> {
   const batch = { truncateFrom: null, entries: entries(from, from + 999), sync: true };
@@ -32,18 +32,18 @@ async function fill(stores: DiskStores, from: number): Promise<void> {
 }
 
 /** Opens a store that has both tables and a write-ahead log, and scrubs it completely. */
-async function running(): Promise<DiskStores> {
-  await folder.use(async (stores) => fill(stores, 1));
-  const stores = await openStores(folder.dir, { log: folder.log });
+async function openScrubbedStore(): Promise<DiskStores> {
+  await directory.use(async (stores) => fill(stores, 1));
+  const stores = await openStores(directory.dir, { log: directory.log });
   await fill(stores, 1001);
-  for (let i = 0; i < CALLS; i += 1) expect(await stores.disk.scrub()).toBeNull();
+  for (let i = 0; i < SCRUBS_PER_MINUTE; i += 1) expect(await stores.disk.scrub()).toBeNull();
   return stores;
 }
 
 /** Finishes the current scrub pass and runs one full pass. Returns the damage found, or null. */
-async function scrubbed(stores: DiskStores): Promise<StoreDamaged | null> {
+async function scrubFully(stores: DiskStores): Promise<StoreDamaged | null> {
   let ends = 0;
-  for (let i = 0; i < 2 * CALLS && ends < 2; i += 1) {
+  for (let i = 0; i < 2 * SCRUBS_PER_MINUTE && ends < 2; i += 1) {
     const damage = await stores.disk.scrub();
     if (damage !== null) return damage;
     if (stores.disk.scrubbedAll) ends += 1;
@@ -67,63 +67,63 @@ describe("scrubbing detects a bit flip in an open store within a minute", () => 
     ["the manifest", /^MANIFEST/],
     ["CURRENT", /^CURRENT$/],
   ])("in %s, at its beginning, middle and end", async (_what, pattern) => {
-    await using stores = await running();
-    const name = (await readdir(folder.dir)).find((file) => pattern.test(file)) ?? "";
-    const path = join(folder.dir, name);
+    await using stores = await openScrubbedStore();
+    const name = (await readdir(directory.dir)).find((file) => pattern.test(file)) ?? "";
+    const path = join(directory.dir, name);
     const { size } = await stat(path);
     expect(size).toBeGreaterThan(10);
     for (const at of [0, Math.floor(size / 2), size - 1]) {
       await flipByte(path, at);
-      const damage = await scrubbed(stores);
+      const damage = await scrubFully(stores);
       expect(damage).toBeInstanceOf(StoreDamaged);
       expect(damage?.message).toMatch(/has changed since it was written|fails its checksum|cannot be read/);
       expect(damage?.advice).toContain("join it to the cluster again");
       await flipByte(path, at);
-      expect(await scrubbed(stores)).toBeNull();
+      expect(await scrubFully(stores)).toBeNull();
     }
   });
 
   test("also detects a truncated file", async () => {
-    await using stores = await running();
-    const name = (await readdir(folder.dir)).find((file) => file.endsWith(".log")) ?? "";
-    await truncate(join(folder.dir, name), 100);
-    expect((await scrubbed(stores))?.message).toContain(`the file ${name} of the database has changed`);
+    await using stores = await openScrubbedStore();
+    const name = (await readdir(directory.dir)).find((file) => file.endsWith(".log")) ?? "";
+    await truncate(join(directory.dir, name), 100);
+    expect((await scrubFully(stores))?.message).toContain(`the file ${name} of the database has changed`);
   });
 });
 
 describe("scrubbing detects corrupt records in unchanged files", () => {
   test.each<[string, string, string]>([
-    ["an entry", numbered(KEYS.entry, 1500), "the log entry 1500 fails its checksum"],
+    ["an entry", numberedKey(KEYS.entry, 1500), "the log entry 1500 fails its checksum"],
     ["term and vote", KEYS.hardState, "the record log/hard-state fails its checksum"],
     ["the host's identity", KEYS.host, "the record host/identity fails its checksum"],
-    ["the newest snapshot's head", numbered(KEYS.snapshotHead, 2), "snapshot 2 fails its checksum"],
+    ["the newest snapshot's head", numberedKey(KEYS.snapshotHead, 2), "snapshot 2 fails its checksum"],
     [
       "a part of the newest snapshot",
-      `${numbered(KEYS.snapshotPart, 2)}/0000000000000000`,
+      `${numberedKey(KEYS.snapshotPart, 2)}/0000000000000000`,
       "part 0 of snapshot 2 fails",
     ],
   ])("%s", async (_what, key, words) => {
-    await folder.use(async (stores) => {
+    await directory.use(async (stores) => {
       await stores.identity.host();
       await fill(stores, 1);
       await fill(stores, 1001);
     });
-    await folder.tamper((db) => flipBit(db, key));
-    await using stores = await openStores(folder.dir, { log: folder.log });
-    expect((await scrubbed(stores))?.message).toContain(words);
+    await directory.tamper((db) => flipBit(db, key));
+    await using stores = await openStores(directory.dir, { log: directory.log });
+    expect((await scrubFully(stores))?.message).toContain(words);
   });
 
   test("an entry that is missing", async () => {
-    await folder.use(async (stores) => fill(stores, 1));
-    await folder.tamper((db) => db.del(numbered(KEYS.entry, 700)));
-    await using stores = await openStores(folder.dir, { log: folder.log });
-    expect((await scrubbed(stores))?.message).toContain("log entries 700 to 700 are missing");
+    await directory.use(async (stores) => fill(stores, 1));
+    await directory.tamper((db) => db.del(numberedKey(KEYS.entry, 700)));
+    await using stores = await openStores(directory.dir, { log: directory.log });
+    expect((await scrubFully(stores))?.message).toContain("log entries 700 to 700 are missing");
   });
 });
 
 describe("scrubbing reports no damage for", () => {
   test("appends, truncations, compactions, snapshots, table merges and reopening between scrubs", async () => {
-    await using stores = await running();
+    await using stores = await openScrubbedStore();
     let next = 2001;
     for (let round = 0; round < 30; round += 1) {
       await fill(stores, next);
@@ -144,11 +144,11 @@ describe("scrubbing reports no damage for", () => {
       next += 1;
       expect(await reading).toBeNull();
     }
-    expect(await scrubbed(stores)).toBeNull();
+    expect(await scrubFully(stores)).toBeNull();
   });
 
   test("a closed store", async () => {
-    const stores = await running();
+    const stores = await openScrubbedStore();
     await stores[Symbol.asyncDispose]();
     expect(await stores.disk.scrub()).toBeNull();
   });

@@ -10,7 +10,7 @@ import { RecordingLog } from "#test/support/recording-log.ts";
 export type RawDatabase = Level<string, Uint8Array>;
 
 /** An on-disk store for tests that tamper with its data between two agent runs. */
-export class StoreFolder implements AsyncDisposable {
+export class StoreFixture implements AsyncDisposable {
   readonly root: string;
   dir: string;
   readonly log = new RecordingLog();
@@ -20,8 +20,8 @@ export class StoreFolder implements AsyncDisposable {
     this.dir = join(root, "store");
   }
 
-  static async create(): Promise<StoreFolder> {
-    return new StoreFolder(await mkdtemp(join(tmpdir(), "muster-store-")));
+  static async create(): Promise<StoreFixture> {
+    return new StoreFixture(await mkdtemp(join(tmpdir(), "muster-store-")));
   }
 
   /** Simulates one agent run: opens the stores, calls `use`, and closes them. */

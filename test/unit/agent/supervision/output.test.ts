@@ -6,26 +6,26 @@ import { expect, test } from "vitest";
 
 import { SystemClock } from "#agent/clock/system-clock.ts";
 import { OUTPUT_BYTES_MAX } from "#agent/programs/surroundings.ts";
-import { boundOutput } from "#agent/supervision/output.ts";
+import { rotateOutput } from "#agent/supervision/output.ts";
 import { start } from "#agent/supervision/running.ts";
 
-async function folder(): Promise<AsyncDisposable & { readonly path: string }> {
+async function tempDirectory(): Promise<AsyncDisposable & { readonly path: string }> {
   const path = await mkdtemp(join(tmpdir(), "muster-output-"));
   return { path, [Symbol.asyncDispose]: () => rm(path, { recursive: true }) };
 }
 
 test("rotates oversized output and keeps only its tail up to the limit", async () => {
-  await using own = await folder();
+  await using own = await tempDirectory();
   const path = join(own.path, "output.log");
   await writeFile(path, "0123456789");
-  await boundOutput(own.path, 10);
+  await rotateOutput(own.path, 10);
   expect(await readFile(path, "utf8")).toBe("0123456789");
-  await boundOutput(own.path, 4);
+  await rotateOutput(own.path, 4);
   expect([await readFile(path, "utf8"), await readFile(`${path}.1`, "utf8")]).toEqual(["", "6789"]);
 });
 
 test("bounds the output of a short-lived process when it starts", async () => {
-  await using own = await folder();
+  await using own = await tempDirectory();
   const path = join(own.path, "output.log");
   await writeFile(path, "");
   await truncate(path, 3 * OUTPUT_BYTES_MAX.hosted);

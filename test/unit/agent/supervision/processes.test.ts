@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 
 import { identify, isAlive, startTicksIn } from "#agent/supervision/identity.ts";
-import { endsInRow, restartDelayMs } from "#agent/supervision/restart-delay.ts";
+import { consecutiveExits, restartDelayMs } from "#agent/supervision/restart-delay.ts";
 
 const stat = (name: string, state: string): string =>
   `4242 (${name}) ${state} 1 4242 4242 0 -1 4194304 1 2 3 4 5 6 7 8 20 0 1 0 98765 1000 200 18446744073709551615`;
@@ -27,9 +27,9 @@ test("identifies a process by PID, start time and boot ID", () => {
 test("the restart delay doubles up to a minute and resets after a minute of uptime", () => {
   let ends = 0;
   const delays = Array.from({ length: 9 }, () => {
-    ends = endsInRow(ends, 100);
+    ends = consecutiveExits(ends, 100);
     return restartDelayMs(ends);
   });
   expect(delays).toEqual([500, 1000, 2000, 4000, 8000, 16_000, 32_000, 60_000, 60_000]);
-  expect(restartDelayMs(endsInRow(ends, 60_000))).toBe(500);
+  expect(restartDelayMs(consecutiveExits(ends, 60_000))).toBe(500);
 });

@@ -23,17 +23,17 @@ class Counter {
 
 test("wrapped calls keep their behaviour and are reported on completion", async () => {
   let nowMs = 1000;
-  const told: TimedCall[] = [];
-  const counter = timedCalls(new Counter(), { monotonicMs: () => nowMs }, (call) => told.push(call));
+  const reported: TimedCall[] = [];
+  const counter = timedCalls(new Counter(), { monotonicMs: () => nowMs }, (call) => reported.push(call));
   expect([counter.add(), counter.count, counter.step]).toEqual([2, 2, 2]);
   const good = Promise.withResolvers<void>();
   const slow = counter.later(good.promise);
   nowMs += 500;
-  expect(told.map(({ call }) => call)).toEqual(["add"]);
+  expect(reported.map(({ call }) => call)).toEqual(["add"]);
   good.resolve();
   expect(await slow).toBe(4);
-  expect(told.at(-1)).toEqual({ call: "later", args: [good.promise], seconds: 0.5, ok: true });
+  expect(reported.at(-1)).toEqual({ call: "later", args: [good.promise], seconds: 0.5, ok: true });
   const why = new Error("why");
   await expect(counter.later(Promise.reject(why))).rejects.toBe(why);
-  expect(told.at(-1)).toMatchObject({ call: "later", ok: false });
+  expect(reported.at(-1)).toMatchObject({ call: "later", ok: false });
 });

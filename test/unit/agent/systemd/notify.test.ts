@@ -1,7 +1,7 @@
 import { describe, expect, test } from "vitest";
 
 import { Notifier, notifySettings } from "#agent/systemd/notify.ts";
-import { summaryOf } from "#agent/systemd/summary.ts";
+import { systemdStatusLine } from "#agent/systemd/summary.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 
@@ -36,7 +36,7 @@ test.each([
   ],
 ] as const)("formats the status line: %s %j", (cluster, changes, line) => {
   const status = { role: "follower", quorum: true, halted: null, ...changes } as const;
-  expect(summaryOf(["https://10.0.0.1:9443"], cluster, status)).toBe(line);
+  expect(systemdStatusLine(["https://10.0.0.1:9443"], cluster, status)).toBe(line);
 });
 
 describe("settings from the environment", () => {

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import { isRestartedIn, unitIn } from "#agent/systemd/restarting.ts";
+import { hasRestartJob, unitFromCgroups } from "#agent/systemd/restarting.ts";
 
 test.each([
   ["0::/system.slice/muster.service\n", "muster.service"],
@@ -8,7 +8,9 @@ test.each([
   ["0::/system.slice/muster.service/agent\n", "muster.service"],
   ["0::/user.slice/user-1000.slice/session-1.scope\n", null],
   ["", null],
-])("finds the service unit in the cgroups %j", (cgroups, unit) => expect(unitIn(cgroups)).toBe(unit));
+])("finds the service unit in the cgroups %j", (cgroups, unit) =>
+  expect(unitFromCgroups(cgroups)).toBe(unit),
+);
 
 test.each([
   ["1234 muster.service restart running\n", true],
@@ -17,5 +19,5 @@ test.each([
   ["1234 other.service restart running\n", false],
   ["", false],
 ])("determines whether a restart is pending from the job list %j", (jobs, is) =>
-  expect(isRestartedIn(jobs, "muster.service")).toBe(is),
+  expect(hasRestartJob(jobs, "muster.service")).toBe(is),
 );

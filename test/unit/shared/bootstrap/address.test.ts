@@ -1,8 +1,8 @@
 import { describe, expect, test } from "vitest";
 
-import { chooseAddress, type Candidate } from "#shared/bootstrap/address.ts";
+import { chooseAddress, type AddressCandidate } from "#shared/bootstrap/address.ts";
 
-function candidate(text: string, more: Partial<Candidate> = {}): Candidate {
+function candidate(text: string, more: Partial<AddressCandidate> = {}): AddressCandidate {
   const family = text.includes(":") ? "ipv6" : "ipv4";
   return { text, family, loopback: false, private: false, bridge: false, ...more };
 }
@@ -14,10 +14,10 @@ const inner6 = candidate("fd00::5", { private: true });
 const outer = candidate("203.0.113.5");
 const outer6 = candidate("2001:db8::5");
 const loop = candidate("127.0.0.2", { loopback: true });
-const asMeshSees = (one: Candidate): Candidate => ({ ...one, bridge: false });
+const asMeshSees = (one: AddressCandidate): AddressCandidate => ({ ...one, bridge: false });
 
 describe("without a requested address", () => {
-  test.each<[string, readonly Candidate[], readonly Candidate[], string]>([
+  test.each<[string, readonly AddressCandidate[], readonly AddressCandidate[], string]>([
     ["the only one", [inner], [inner], "10.0.0.5"],
     ["private before public", [outer, inner], [outer, inner], "10.0.0.5"],
     ["public before a bridge", [docker, outer], [docker, outer].map(asMeshSees), "203.0.113.5"],
@@ -58,7 +58,7 @@ describe("with a requested address", () => {
 });
 
 describe("when IPv6 is required", () => {
-  test.each<[string, readonly Candidate[], readonly Candidate[], string]>([
+  test.each<[string, readonly AddressCandidate[], readonly AddressCandidate[], string]>([
     ["IPv6 though IPv4 is better", [inner, outer6], [inner, outer6], "2001:db8::5"],
     ["private before public", [outer6, inner6], [outer6, inner6], "fd00::5"],
     ["another one when the mesh listens on IPv4 alone", [inner, inner6], [inner], "fd00::5"],

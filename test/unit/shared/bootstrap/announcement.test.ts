@@ -1,11 +1,11 @@
 import { expect, test } from "vitest";
 
-import { announcement, sizesOf, type OwnFacts } from "#shared/bootstrap/announcement.ts";
+import { nextMemberUpdate, sizesOf, type OwnMemberFacts } from "#shared/bootstrap/announcement.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { makeFacts } from "#test/support/builders.ts";
 
-const OWN: OwnFacts = {
+const OWN: OwnMemberFacts = {
   peer: "p1",
   name: "host-1",
   meshAddrs: ["/ip4/10.0.0.1/tcp/9444", "/ip4/10.0.1.1/tcp/9444"],
@@ -54,14 +54,14 @@ test.each<[string, Member | undefined, object | null]>([
   ["renews the version", { ...RECORD, software_version: "0.9.0" }, UPDATE],
   ["renews before it activates", { ...RECORD, status: "joining", api_urls: [] }, UPDATE],
 ])("%s", (_what, record, command) => {
-  expect(announcement(record, OWN, 2)).toEqual(command);
+  expect(nextMemberUpdate(record, OWN, 2)).toEqual(command);
 });
 
 const MEMORY = 64_000_000_000;
 const FLASH = 1_000_000_000_000;
 const KNOWN = { ...RECORD, memory_bytes: MEMORY, flash_bytes: FLASH };
 
-test.each<[string, Member, Partial<OwnFacts>, object | null]>([
+test.each<[string, Member, Partial<OwnMemberFacts>, object | null]>([
   ["tells sizes that are not recorded", RECORD, { memoryBytes: MEMORY }, { memory_bytes: MEMORY }],
   ["says nothing when the sizes are true", KNOWN, { memoryBytes: MEMORY, flashBytes: FLASH }, null],
   ["keeps what is recorded when a size is not known now", KNOWN, {}, null],
@@ -74,9 +74,9 @@ test.each<[string, Member, Partial<OwnFacts>, object | null]>([
     { memoryBytes: MEMORY, flashBytes: 2 * FLASH },
     { memory_bytes: MEMORY, flash_bytes: 2 * FLASH },
   ],
-])("%s", (_what, record, sizes, told) => {
-  expect(announcement(record, { ...OWN, ...sizes }, 2)).toEqual(
-    told === null ? null : { ...UPDATE, ...told },
+])("%s", (_what, record, sizes, expected) => {
+  expect(nextMemberUpdate(record, { ...OWN, ...sizes }, 2)).toEqual(
+    expected === null ? null : { ...UPDATE, ...expected },
   );
 });
 
@@ -86,15 +86,17 @@ test.each<[string, string | undefined, string | undefined, string | null]>([
   ["another folder", "/run/muster", "/run/other", "/run/other"],
   ["a first one", undefined, "/run/muster", "/run/muster"],
   ["none any more", "/run/muster", undefined, ""],
-])("announces a changed socket directory: %s", (_what, recorded, now, told) => {
+])("announces a changed socket directory: %s", (_what, recorded, now, expected) => {
   const record = recorded === undefined ? RECORD : { ...RECORD, socket_directory: recorded };
   const own = now === undefined ? OWN : { ...OWN, socketDirectory: now };
-  expect(announcement(record, own, 2)).toEqual(told === null ? null : { ...UPDATE, socket_directory: told });
+  expect(nextMemberUpdate(record, own, 2)).toEqual(
+    expected === null ? null : { ...UPDATE, socket_directory: expected },
+  );
 });
 
 const DB = { uuid: "db-1", name: "main", engine: "tarantool" } as const;
 
-test.each<[string, Partial<Member>, Partial<OwnFacts>, number, object | null]>([
+test.each<[string, Partial<Member>, Partial<OwnMemberFacts>, number, object | null]>([
   ["the first ones", {}, { engines: [DB] }, 2, { engines: [DB] }],
   ["none, as before", {}, { engines: [] }, 2, null],
   ["the same ones", { engines: [DB] }, { engines: [{ ...DB }] }, 2, null],
@@ -107,23 +109,30 @@ test.each<[string, Partial<Member>, Partial<OwnFacts>, number, object | null]>([
   ],
   ["none any more", { engines: [DB] }, {}, 2, { engines: [] }],
   ["nothing to a cluster whose rules do not know them", {}, { engines: [DB] }, 1, null],
-])("announces changes to the declared engines: %s", (_what, recorded, own, level, told) => {
-  const command = announcement({ ...RECORD, ...recorded }, { ...OWN, ...own }, level);
-  expect(command).toEqual(told === null ? null : { ...UPDATE, ...told });
+])("announces changes to the declared engines: %s", (_what, recorded, own, level, expected) => {
+  const command = nextMemberUpdate({ ...RECORD, ...recorded }, { ...OWN, ...own }, level);
+  expect(command).toEqual(expected === null ? null : { ...UPDATE, ...expected });
 });
 
 test("sizesOf derives whole-byte sizes from the host's facts", () => {
-  const folder = { path: "/x", free: 1, filesystem: null, device: null, mount_point: null, rotational: null };
+  const directory = {
+    path: "/x",
+    free: 1,
+    filesystem: null,
+    device: null,
+    mount_point: null,
+    rotational: null,
+  };
   const facts = makeFacts({
     static: { memory_total: 1000.5 },
     live: {
       storage: [
-        { ...folder, kind: "persistent", size: 7 },
-        { ...folder, kind: "bigstore", size: 9.5 },
+        { ...directory, kind: "persistent", size: 7 },
+        { ...directory, kind: "bigstore", size: 9.5 },
       ],
     },
   });
   expect(sizesOf(facts)).toEqual({ memoryBytes: 1000, flashBytes: 9 });
-  const hung = { ...folder, kind: "bigstore", size: null } as const;
+  const hung = { ...directory, kind: "bigstore", size: null } as const;
   expect(sizesOf({ ...facts, live: { ...facts.live, storage: [hung] } })).toEqual({ memoryBytes: 1000 });
 });

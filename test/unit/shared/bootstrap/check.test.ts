@@ -9,7 +9,7 @@ import { CERTIFICATE_CHARS_MAX } from "#shared/registry/limits.ts";
 import { TOKEN_CHARS_MAX } from "#shared/lib/limits.ts";
 
 const ADMIN = { username: "admin@example.com", password: "123456" };
-const NOBODY = { username: "", password: "" };
+const NO_CREDENTIALS = { username: "", password: "" };
 const CERTIFICATE = "-----BEGIN CERTIFICATE-----\nMIIB\n-----END CERTIFICATE-----\n";
 const KEY = "-----BEGIN EC PRIVATE KEY-----\nMHcC\n-----END EC PRIVATE KEY-----\n";
 
@@ -30,11 +30,11 @@ const CREATE: BootstrapRequest = {
 };
 const { clusterName: _name, ...NAMELESS } = CREATE;
 const JOIN: BootstrapRequest = { ...NAMELESS, nodes: ["1.1.1.1", "2.2.2.2"] };
-const RECOVER: BootstrapRequest = { ...NAMELESS, credentials: NOBODY, recoveryFilename: "/backup/1" };
+const RECOVER: BootstrapRequest = { ...NAMELESS, credentials: NO_CREDENTIALS, recoveryFilename: "/backup/1" };
 
 const identity = (more: object): Partial<BootstrapRequest> => ({ identity: { externalAddrs: [], ...more } });
-const proof = (credentials: Partial<JoinCredentials>): Partial<BootstrapRequest> => ({
-  credentials: { ...NOBODY, ...credentials },
+const withCredentials = (credentials: Partial<JoinCredentials>): Partial<BootstrapRequest> => ({
+  credentials: { ...NO_CREDENTIALS, ...credentials },
 });
 const suffixes = (...dnsSuffixes: BootstrapRequest["dnsSuffixes"]): Partial<BootstrapRequest> => ({
   dnsSuffixes,
@@ -56,23 +56,26 @@ describe("accepts requests that real clients send", () => {
     ["the reference's join", "join_cluster", JOIN],
     ["a name of one label", "create_cluster", { ...CREATE, clusterName: "docker-cluster" }],
     ["a name with a final dot", "create_cluster", { ...CREATE, clusterName: "my.cluster." }],
-    ["a short password", "create_cluster", { ...CREATE, ...proof({ ...ADMIN, password: "x" }) }],
+    ["a short password", "create_cluster", { ...CREATE, ...withCredentials({ ...ADMIN, password: "x" }) }],
     ["a join by name alone", "join_cluster", { ...NAMELESS, clusterName: "my.cluster" }],
-    ["a join by token alone", "join_cluster", { ...NAMELESS, ...proof({ token: "t" }) }],
+    ["a join by token alone", "join_cluster", { ...NAMELESS, ...withCredentials({ token: "t" }) }],
     [
       "a join by certificate",
       "join_cluster",
-      { ...JOIN, ...proof({ clientCert: CERTIFICATE, clientKey: KEY, trustedCa: CERTIFICATE }) },
+      { ...JOIN, ...withCredentials({ clientCert: CERTIFICATE, clientKey: KEY, trustedCa: CERTIFICATE }) },
     ],
     [
       "a certificate with a chain and what openssl writes around it",
       "join_cluster",
-      { ...JOIN, ...proof({ clientCert: `subject=\n${CERTIFICATE}${CERTIFICATE}`, clientKey: KEY }) },
+      {
+        ...JOIN,
+        ...withCredentials({ clientCert: `subject=\n${CERTIFICATE}${CERTIFICATE}`, clientKey: KEY }),
+      },
     ],
     [
       "empty texts beside a password",
       "join_cluster",
-      { ...JOIN, ...proof({ ...ADMIN, token: "", clientCert: "", clientKey: "", trustedCa: "" }) },
+      { ...JOIN, ...withCredentials({ ...ADMIN, token: "", clientCert: "", clientKey: "", trustedCa: "" }) },
     ],
     ["a rack id of one letter", "join_cluster", { ...JOIN, ...identity({ rackId: "a" }) }],
     ["a rack id with a zone's name", "join_cluster", { ...JOIN, ...identity({ rackId: "eu_west-1a" }) }],
@@ -99,7 +102,12 @@ describe("accepts requests that real clients send", () => {
     [
       "the documented recovery, with credentials and uid",
       "recover_cluster",
-      { ...RECOVER, ...proof(ADMIN), ...identity({ uid: 2 }), recoveryFilename: "ccs/ccs-redis.rdb" },
+      {
+        ...RECOVER,
+        ...withCredentials(ADMIN),
+        ...identity({ uid: 2 }),
+        recoveryFilename: "ccs/ccs-redis.rdb",
+      },
     ],
     ["a recovery from other agents", "recover_cluster", JOIN],
   ])("%s", (_what, action, request) => {
@@ -107,7 +115,7 @@ describe("accepts requests that real clients send", () => {
   });
 
   test("only a member may recover without naming a source", () => {
-    const bare = { ...NAMELESS, credentials: NOBODY };
+    const bare = { ...NAMELESS, credentials: NO_CREDENTIALS };
     expect(errorOf("recover_cluster", bare, true)).toBeNull();
     expect(badFieldOf("recover_cluster", bare, false).field).toBe("recovery_filename");
   });
@@ -208,7 +216,7 @@ describe("requires exactly one complete set of credentials", () => {
     ["client_key", "join_cluster", { ...ADMIN, clientKey: KEY }],
     ["trusted_ca", "join_cluster", { ...ADMIN, trustedCa: "my CA" }],
   ])("rejects an invalid %s in %s", (field, action, credentials) => {
-    const request = { ...(action === "create_cluster" ? CREATE : JOIN), ...proof(credentials) };
+    const request = { ...(action === "create_cluster" ? CREATE : JOIN), ...withCredentials(credentials) };
     expect(badFieldOf(action, request).field).toBe(`credentials.${field}`);
   });
 
@@ -218,11 +226,11 @@ describe("requires exactly one complete set of credentials", () => {
   });
 
   test("recovery from other agents needs credentials, and a username needs a password", () => {
-    const asked = { ...JOIN, ...proof({}) };
-    expect(badFieldOf("recover_cluster", asked, true).field).toBe("credentials.username");
-    expect(badFieldOf("recover_cluster", { ...RECOVER, ...proof({ username: "admin" }) }).field).toBe(
-      "credentials.password",
-    );
+    const fromAgents = { ...JOIN, ...withCredentials({}) };
+    expect(badFieldOf("recover_cluster", fromAgents, true).field).toBe("credentials.username");
+    expect(
+      badFieldOf("recover_cluster", { ...RECOVER, ...withCredentials({ username: "admin" }) }).field,
+    ).toBe("credentials.password");
   });
 });
 

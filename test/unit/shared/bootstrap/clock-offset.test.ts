@@ -6,10 +6,15 @@ import { clockOffsetMs } from "#shared/bootstrap/clock-offset.ts";
  * Returns the clock-sync timestamps for a joining host whose clock is `ahead` ms fast, given both one-way delays and
  * the remote processing time.
  */
-function readings(ahead: number, there: number, thinking: number, back: number) {
-  const heardAt = 50_000 + there;
-  const askedAt = heardAt + thinking;
-  return { sentAt: 50_000 + ahead, heardAt, askedAt, gotAt: askedAt + back + ahead };
+function readings(ahead: number, there: number, processingMs: number, back: number) {
+  const serverReceivedAt = 50_000 + there;
+  const serverSentAt = serverReceivedAt + processingMs;
+  return {
+    clientSentAt: 50_000 + ahead,
+    serverReceivedAt,
+    serverSentAt,
+    clientReceivedAt: serverSentAt + back + ahead,
+  };
 }
 
 test.each([
@@ -18,6 +23,9 @@ test.each([
   [-6000, 20, 5, 20, -6000],
   [0, 800, 3000, 800, 0],
   [5000, 100, 10, 0, 4950],
-])("RFC 5905, section 8: ahead %i ms, delays %i/%i/%i ms → %i", (ahead, there, thinking, back, offset) => {
-  expect(clockOffsetMs(readings(ahead, there, thinking, back))).toBe(offset);
-});
+])(
+  "RFC 5905, section 8: ahead %i ms, delays %i/%i/%i ms → %i",
+  (ahead, there, processingMs, back, offset) => {
+    expect(clockOffsetMs(readings(ahead, there, processingMs, back))).toBe(offset);
+  },
+);

@@ -1,23 +1,26 @@
 import { expect, test } from "vitest";
 
 import type { JoinCredentials } from "#shared/bootstrap/config.ts";
-import { doubtOf } from "#shared/bootstrap/doubt.ts";
+import { unverifiedClusterWarning } from "#shared/bootstrap/doubt.ts";
 import type { BootstrapAction } from "#shared/bootstrap/machine.ts";
 
-const NOBODY = { username: "", password: "" };
+const NO_CREDENTIALS = { username: "", password: "" };
 
 test.each<[string, BootstrapAction, JoinCredentials, boolean]>([
-  ["a certificate alone", "join_cluster", { ...NOBODY, clientCert: "PEM" }, true],
-  ["an empty authority", "join_cluster", { ...NOBODY, clientCert: "PEM", trustedCa: "" }, true],
+  ["a certificate alone", "join_cluster", { ...NO_CREDENTIALS, clientCert: "PEM" }, true],
+  ["an empty authority", "join_cluster", { ...NO_CREDENTIALS, clientCert: "PEM", trustedCa: "" }, true],
   [
     "a certificate and an authority",
     "join_cluster",
-    { ...NOBODY, clientCert: "PEM", trustedCa: "CA" },
+    { ...NO_CREDENTIALS, clientCert: "PEM", trustedCa: "CA" },
     false,
   ],
   ["a password", "join_cluster", { username: "admin", password: "secret" }, false],
-  ["a token", "join_cluster", { ...NOBODY, token: "muster1.x" }, false],
+  ["a token", "join_cluster", { ...NO_CREDENTIALS, token: "muster1.x" }, false],
   ["a cluster of one's own", "create_cluster", { username: "admin", password: "secret" }, false],
-])("determines whether the cluster's identity is unverified: %s, %s", (_what, action, credentials, open) => {
-  expect(doubtOf(action, credentials) !== null).toBe(open);
-});
+])(
+  "determines whether the cluster's identity is unverified: %s, %s",
+  (_what, action, credentials, isUnverified) => {
+    expect(unverifiedClusterWarning(action, credentials) !== null).toBe(isUnverified);
+  },
+);

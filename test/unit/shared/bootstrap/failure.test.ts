@@ -1,15 +1,17 @@
 import { describe, expect, test } from "vitest";
 
-import { mayPass, toFailure } from "#shared/bootstrap/failure.ts";
+import { isTransientFailure, toFailure } from "#shared/bootstrap/failure.ts";
 import { BOOTSTRAP_ERROR_CODES, type BootstrapErrorCode } from "#shared/bootstrap/machine.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { ErrorFacts } from "#shared/errors/kinds.ts";
 import { errorExamples } from "#test/support/error-examples.ts";
 
-type Told = Pick<ErrorFacts, BootstrapErrorCode>;
+type BootstrapErrorFacts = Pick<ErrorFacts, BootstrapErrorCode>;
 
 /** Example details for each bootstrap error code, and the advice its message must contain. */
-const CODES: { readonly [K in BootstrapErrorCode]: readonly [facts: Told[K], advice: RegExp] } = {
+const CODES: {
+  readonly [K in BootstrapErrorCode]: readonly [facts: BootstrapErrorFacts[K], advice: RegExp];
+} = {
   config_error: [{ field: "cluster.name", rule: "is required" }, /^cluster\.name: is required$/],
   connect_error: [
     { tried: [{ address: "10.0.0.1", cause: "refused" }] },
@@ -68,6 +70,8 @@ test("connect_error explains an empty address list", () => {
 });
 
 test("only connect_error is retryable", () => {
-  const passes = BOOTSTRAP_ERROR_CODES.filter((code) => mayPass({ code, details: { message: "" } }));
-  expect(passes).toEqual(["connect_error"]);
+  const retryable = BOOTSTRAP_ERROR_CODES.filter((code) =>
+    isTransientFailure({ code, details: { message: "" } }),
+  );
+  expect(retryable).toEqual(["connect_error"]);
 });

@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import {
   BOOTSTRAP_ACTIONS,
   isMember,
-  isUnderWay,
+  isAttemptInProgress,
   stepBootstrap,
   type BootstrapEvent,
   type BootstrapFailure,
@@ -21,7 +21,7 @@ const FAILURE: BootstrapFailure = { code: "internal_error", details: { message: 
  * Drives the bootstrap state machine with random events that the real driver could produce. The simulated disk holds
  * one incarnation or nothing.
  */
-class Walk {
+class RandomWalk {
   readonly random: Prng;
   state: BootstrapState = { name: "idle" };
   /** The cluster incarnation stored on the simulated disk. */
@@ -38,9 +38,9 @@ class Walk {
 
   step(): void {
     const { random, state } = this;
-    const attempt = isUnderWay(state) ? state.attempt : 0;
+    const attempt = isAttemptInProgress(state) ? state.attempt : 0;
     const what = random.below(10);
-    if (what < 3) this.#ask();
+    if (what < 3) this.#requestAction();
     else if (what < 4) this.#send({ type: "restarted", incarnation: this.disk, at: AT });
     else if (what < 5 && state.name === "completed" && random.chance(0.2))
       this.#send({ type: "removed", reason: "gone", peer: "p" });
@@ -51,17 +51,17 @@ class Walk {
       if (!isMember(state)) this.disk = null;
       this.written = false;
       if (random.chance(0.8)) this.#send({ type: "begun", attempt });
-    } else if (state.name === "running") this.#work();
+    } else if (state.name === "running") this.#advanceAction();
   }
 
-  #ask(): void {
+  #requestAction(): void {
     const { random, disk } = this;
     const action = random.pick(BOOTSTRAP_ACTIONS);
     this.#send({ type: "requested", action, at: AT, lost: random.chance(0.7) ? disk : null });
   }
 
   /** Advances the running attempt by one step: write to disk, succeed or fail. */
-  #work(): void {
+  #advanceAction(): void {
     const { random, state } = this;
     if (state.name !== "running") return;
     const { action, attempt, member } = state;
@@ -88,17 +88,17 @@ class Walk {
     if (event.type === "requested") this.written = false;
     if (step.effects.some(({ type }) => type === "forget")) this.disk = null;
     this.reached.add(`${event.type} ${before.name} ${step.state.name}`);
-    this.#judge(before, held, event);
+    this.#checkInvariants(before, held, event);
   }
 
-  #judge(before: BootstrapState, held: number | null, event: BootstrapEvent): void {
+  #checkInvariants(before: BootstrapState, held: number | null, event: BootstrapEvent): void {
     const { state, disk } = this;
     const recovered = before.name === "running" && before.action === "recover_cluster" && this.written;
     if (event.type !== "removed" && isMember(before)) {
       expect([disk, isMember(state)], "a member loses nothing").toEqual([held, true]);
     }
     if (recovered) expect(disk, "what was recovered stays").toBe(held);
-    if (event.type === "restarted" && isUnderWay(before)) {
+    if (event.type === "restarted" && isAttemptInProgress(before)) {
       const { action, attempt } = before;
       if (recovered) expect(state, "and is lived in").toMatchObject({ name: "completed", action, attempt });
       else if (isMember(before)) expect(state).toMatchObject({ name: "completed", recovery: { attempt } });
@@ -106,16 +106,18 @@ class Walk {
     }
     if (state.name === "completed") expect(disk, "completed with a record").not.toBeNull();
     if (event.type === "removed" && before.name === "completed") expect(state.name).toBe("idle");
-    if (numberOf(before) > 0 && state.name !== "idle") {
-      expect(numberOf(state), "attempts count up").toBeGreaterThanOrEqual(numberOf(before));
+    if (latestAttemptOf(before) > 0 && state.name !== "idle") {
+      expect(latestAttemptOf(state), "attempts count up").toBeGreaterThanOrEqual(latestAttemptOf(before));
     }
-    if (isUnderWay(state) && !isUnderWay(before)) {
-      expect(numberOf(state), "each attempt has its own number").toBeGreaterThan(numberOf(before));
+    if (isAttemptInProgress(state) && !isAttemptInProgress(before)) {
+      expect(latestAttemptOf(state), "each attempt has its own number").toBeGreaterThan(
+        latestAttemptOf(before),
+      );
     }
   }
 }
 
-function numberOf(state: BootstrapState): number {
+function latestAttemptOf(state: BootstrapState): number {
   if (state.name === "idle") return 0;
   if (state.name === "completed") return Math.max(state.attempt, state.recovery?.attempt ?? 0);
   return state.attempt;
@@ -124,7 +126,7 @@ function numberOf(state: BootstrapState): number {
 test("random event sequences never lose membership or a persisted recovery, and attempt numbers increase", () => {
   const reached = new Set<string>();
   for (let seed = 1; seed <= SEEDS; seed += 1) {
-    const walk = new Walk(seed);
+    const walk = new RandomWalk(seed);
     try {
       for (let i = 0; i < STEPS; i += 1) walk.step();
     } catch (error) {

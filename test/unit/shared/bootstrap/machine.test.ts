@@ -107,8 +107,8 @@ describe("every event in every state", () => {
     if (expected === undefined) expect(step).toEqual({ state, effects: [] });
     else expect(step).toMatchObject(expected);
     if ("effects" in step) {
-      const wanted = expected?.effects ?? [];
-      expect(step.effects).toHaveLength(wanted.length);
+      const expectedEffects = expected?.effects ?? [];
+      expect(step.effects).toHaveLength(expectedEffects.length);
     }
   });
 });
@@ -168,13 +168,16 @@ describe("a member whose cluster has no leader", () => {
   const undone = { failure: FAILURE, attempt: 4, startedAt: T1, endedAt: T1 };
   const remains: BootstrapState = { name: "completed", ...how, recovery: undone };
 
-  const wish = (lost: number | null, action: BootstrapAction = "recover_cluster"): BootstrapEvent => ({
+  const requestEvent = (
+    lost: number | null,
+    action: BootstrapAction = "recover_cluster",
+  ): BootstrapEvent => ({
     type: "requested",
     action,
     at: T1,
     lost,
   });
-  const over = (failure: BootstrapFailure | null): BootstrapEvent => ({
+  const endedEvent = (failure: BootstrapFailure | null): BootstrapEvent => ({
     type: "ended",
     attempt: 4,
     failure,
@@ -196,30 +199,32 @@ describe("a member whose cluster has no leader", () => {
 
   test("may start a recovery and retains its membership record", () => {
     const effects = [{ type: "run", action: "recover_cluster", attempt: 4 }];
-    expect(after(completed, wish(2))).toEqual({ state: recovers, effects });
+    expect(after(completed, requestEvent(2))).toEqual({ state: recovers, effects });
   });
 
   test.each([
     ["recover_cluster", null],
     ["create_cluster", 2],
     ["join_cluster", 2],
-  ] as const)("rejects other requests: %s, lost: %s", (wished, lost) => {
-    expect(stepBootstrap(completed, wish(lost, wished))).toEqual({ refused: "already_in_cluster" });
+  ] as const)("rejects other requests: %s, lost: %s", (requestedAction, lost) => {
+    expect(stepBootstrap(completed, requestEvent(lost, requestedAction))).toEqual({
+      refused: "already_in_cluster",
+    });
   });
 
   test.each([recovers, recovering])("rejects a second recovery while one is $name", (state) => {
-    expect(stepBootstrap(state, wish(2))).toEqual({ refused: "bootstrap_in_progress" });
+    expect(stepBootstrap(state, requestEvent(2))).toEqual({ refused: "bootstrap_in_progress" });
   });
 
   test.each([recovers, recovering])("keeps its membership when the recovery fails while $name", (state) => {
-    expect(after(state, over(FAILURE))).toEqual({
+    expect(after(state, endedEvent(FAILURE))).toEqual({
       state: { ...remains, recovery: { ...undone, steps } },
       effects: [],
     });
   });
 
   test("completes with recover_cluster when the recovery succeeds", () => {
-    expect(after(recovering, over(null))).toEqual({
+    expect(after(recovering, endedEvent(null))).toEqual({
       state: {
         name: "completed",
         action: "recover_cluster",
@@ -276,13 +281,13 @@ describe("a member whose cluster has no leader", () => {
   );
 
   test("increments the attempt number regardless of the outcome", () => {
-    const again = after(remains, wish(2)).state;
+    const again = after(remains, requestEvent(2)).state;
     expect(again).toEqual({ ...recovers, attempt: 5, member: { ...how, incarnation: 2 } });
-    const failedTwice = after(again, { ...over(FAILURE), attempt: 5 } as BootstrapEvent).state;
-    expect(after(failedTwice, wish(2)).state).toMatchObject({ attempt: 6 });
+    const failedTwice = after(again, { ...endedEvent(FAILURE), attempt: 5 } as BootstrapEvent).state;
+    expect(after(failedTwice, requestEvent(2)).state).toMatchObject({ attempt: 6 });
     const gone = after(failedTwice, restarted(null)).state;
     expect(gone).toMatchObject({ name: "error", attempt: 5 });
-    expect(after(gone, wish(null)).state).toMatchObject({ attempt: 6 });
+    expect(after(gone, requestEvent(null)).state).toMatchObject({ attempt: 6 });
   });
 
   test("returns to idle when removed after a failed recovery", () => {
@@ -290,9 +295,9 @@ describe("a member whose cluster has no leader", () => {
   });
 
   test.each<[BootstrapEvent]>([
-    [wish(2)],
-    [over(FAILURE)],
-    [over(null)],
+    [requestEvent(2)],
+    [endedEvent(FAILURE)],
+    [endedEvent(null)],
     [restarted(2)],
     [{ ...late, attempt: 4 }],
   ])("never deletes its data on %o", (event) => {

@@ -3,11 +3,11 @@ import { describe, expect, test } from "vitest";
 import {
   byNewestCopy,
   chooseCopy,
-  planOf,
+  buildRecoveryPlan,
   type CopyInfo,
   type Survey,
-  type Unseen,
-  type Witness,
+  type UnavailableCopy,
+  type AgentClusterStatus,
 } from "#shared/bootstrap/recovery.ts";
 import { isKind } from "#shared/errors/app-error.ts";
 import { epochMs } from "#shared/lib/time.ts";
@@ -32,11 +32,11 @@ function copy(where: string, more: Partial<CopyInfo> = {}): CopyInfo {
 const STORE = copy("this-host", { source: "store" });
 const FILE = copy("/backups/b", { source: "file", peer: null, ageMs: null });
 
-function witness(where: string, more: Partial<Witness> = {}): Witness {
+function witness(where: string, more: Partial<AgentClusterStatus> = {}): AgentClusterStatus {
   return { where, clusterId: "c1", incarnation: 1, leader: false, recovering: false, ...more };
 }
 
-function unseen(address: string, more: Partial<Unseen> = {}): Unseen {
+function unseen(address: string, more: Partial<UnavailableCopy> = {}): UnavailableCopy {
   return { address, cause: "the connection was refused", denied: false, ...more };
 }
 
@@ -212,7 +212,8 @@ describe("the recovery plan", () => {
   log.must(makeCluster());
   for (const n of [2, 3]) log.must({ type: "member.add", member: makeMember(n) });
 
-  const plan = (seen: Survey) => planOf(choose(seen), log.state, { self: "peer-2", unseen: seen.unseen });
+  const plan = (seen: Survey) =>
+    buildRecoveryPlan(choose(seen), log.state, { self: "peer-2", unseen: seen.unseen });
 
   test("states this host's uid and the members that must rejoin", () => {
     expect(plan(survey([STORE]))).toMatchObject({

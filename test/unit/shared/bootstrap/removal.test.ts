@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import { isRemoved, outlivedBy, type MembershipAnswer } from "#shared/bootstrap/removal.ts";
+import { isRemoved, findNewerIncarnation, type MembershipResponse } from "#shared/bootstrap/removal.ts";
 
 const own = (others: string, lostForMs = 0) => ({
   clusterId: "c",
@@ -10,7 +10,7 @@ const own = (others: string, lostForMs = 0) => ({
   lostForMs,
 });
 
-const say = (peer: string, more: Partial<MembershipAnswer> = {}): MembershipAnswer => ({
+const removedResponse = (peer: string, more: Partial<MembershipResponse> = {}): MembershipResponse => ({
   peer,
   clusterId: "c",
   incarnation: 2,
@@ -18,51 +18,81 @@ const say = (peer: string, more: Partial<MembershipAnswer> = {}): MembershipAnsw
   ...more,
 });
 
-const no = (peer: string): MembershipAnswer => say(peer, { removedAt: null });
+const notRemovedResponse = (peer: string): MembershipResponse => removedResponse(peer, { removedAt: null });
 
-test.each<[string, string, MembershipAnswer[], boolean]>([
+test.each<[string, string, MembershipResponse[], boolean]>([
   ["nobody answers", "abc", [], false],
-  ["the only other member says so", "a", [say("a")], true],
-  ["of two others one says so, the other is silent", "ab", [say("a")], false],
-  ["of two others both say so", "ab", [say("a"), say("b")], true],
-  ["of two others one says no", "ab", [say("a"), no("b")], false],
-  ["two of four, the others are silent", "abcd", [say("a"), say("b")], true],
-  ["two say so, two do not", "abcd", [say("a"), say("b"), no("c"), no("d")], false],
-  ["three say so, one does not", "abcd", [say("a"), say("b"), say("c"), no("d")], true],
-  ["one says so twice", "abc", [say("a"), say("a")], false],
-  ["strangers say so", "abc", [say("a"), say("x"), say("y")], false],
-  ["members of another cluster", "ab", [say("a"), say("b", { clusterId: "other" })], false],
-  ["members of another incarnation", "ab", [say("a"), say("b", { incarnation: 3 })], false],
-  ["a removal from before what it has seen of itself", "ab", [say("a"), say("b", { removedAt: 100 })], false],
-  ["in a cluster of one nobody can", "", [say("a")], false],
-])("isRemoved: %s", (_what, others, answers, expected) => {
-  expect(isRemoved(own(others), answers)).toBe(expected);
+  ["the only other member says so", "a", [removedResponse("a")], true],
+  ["of two others one says so, the other is silent", "ab", [removedResponse("a")], false],
+  ["of two others both say so", "ab", [removedResponse("a"), removedResponse("b")], true],
+  ["of two others one says no", "ab", [removedResponse("a"), notRemovedResponse("b")], false],
+  ["two of four, the others are silent", "abcd", [removedResponse("a"), removedResponse("b")], true],
+  [
+    "two say so, two do not",
+    "abcd",
+    [removedResponse("a"), removedResponse("b"), notRemovedResponse("c"), notRemovedResponse("d")],
+    false,
+  ],
+  [
+    "three say so, one does not",
+    "abcd",
+    [removedResponse("a"), removedResponse("b"), removedResponse("c"), notRemovedResponse("d")],
+    true,
+  ],
+  ["one says so twice", "abc", [removedResponse("a"), removedResponse("a")], false],
+  ["strangers say so", "abc", [removedResponse("a"), removedResponse("x"), removedResponse("y")], false],
+  [
+    "members of another cluster",
+    "ab",
+    [removedResponse("a"), removedResponse("b", { clusterId: "other" })],
+    false,
+  ],
+  [
+    "members of another incarnation",
+    "ab",
+    [removedResponse("a"), removedResponse("b", { incarnation: 3 })],
+    false,
+  ],
+  [
+    "a removal from before what it has seen of itself",
+    "ab",
+    [removedResponse("a"), removedResponse("b", { removedAt: 100 })],
+    false,
+  ],
+  ["in a cluster of one nobody can", "", [removedResponse("a")], false],
+])("isRemoved: %s", (_what, others, responses, expected) => {
+  expect(isRemoved(own(others), responses)).toBe(expected);
 });
 
-test.each<[string, string, MembershipAnswer[], boolean]>([
-  ["one says so, nobody else answers", "abc", [say("a")], true],
-  ["one says so, another one says no", "abc", [say("a"), no("b")], false],
+test.each<[string, string, MembershipResponse[], boolean]>([
+  ["one says so, nobody else answers", "abc", [removedResponse("a")], true],
+  ["one says so, another one says no", "abc", [removedResponse("a"), notRemovedResponse("b")], false],
   ["nobody answers", "abc", [], false],
-  ["a stranger says so", "abc", [say("x")], false],
-])("after a minute without the cluster: %s", (_what, others, answers, expected) => {
-  expect(isRemoved(own(others, 60_000), answers)).toBe(expected);
-  expect(isRemoved(own(others, 59_999), answers)).toBe(false);
+  ["a stranger says so", "abc", [removedResponse("x")], false],
+])("after a minute without the cluster: %s", (_what, others, responses, expected) => {
+  expect(isRemoved(own(others, 60_000), responses)).toBe(expected);
+  expect(isRemoved(own(others, 59_999), responses)).toBe(false);
 });
 
-test.each<[string, string, MembershipAnswer[], string | null]>([
+test.each<[string, string, MembershipResponse[], string | null]>([
   ["nobody answers", "ab", [], null],
-  ["members of this incarnation", "ab", [say("a"), no("b")], null],
+  ["members of this incarnation", "ab", [removedResponse("a"), notRemovedResponse("b")], null],
   [
     "one member of a later one, though others are of this",
     "abc",
-    [no("a"), say("b", { incarnation: 3 })],
+    [notRemovedResponse("a"), removedResponse("b", { incarnation: 3 })],
     "b 3",
   ],
-  ["several: the latest", "ab", [say("a", { incarnation: 3 }), say("b", { incarnation: 4 })], "b 4"],
-  ["an earlier one", "ab", [say("a", { incarnation: 1 })], null],
-  ["a stranger", "ab", [say("x", { incarnation: 3 })], null],
-  ["another cluster", "ab", [say("a", { clusterId: "other", incarnation: 3 })], null],
-])("detects a later incarnation: %s", (_what, others, answers, expected) => {
-  const by = outlivedBy(own(others), answers);
+  [
+    "several: the latest",
+    "ab",
+    [removedResponse("a", { incarnation: 3 }), removedResponse("b", { incarnation: 4 })],
+    "b 4",
+  ],
+  ["an earlier one", "ab", [removedResponse("a", { incarnation: 1 })], null],
+  ["a stranger", "ab", [removedResponse("x", { incarnation: 3 })], null],
+  ["another cluster", "ab", [removedResponse("a", { clusterId: "other", incarnation: 3 })], null],
+])("detects a later incarnation: %s", (_what, others, responses, expected) => {
+  const by = findNewerIncarnation(own(others), responses);
   expect(by === null ? null : `${by.peer} ${by.incarnation}`).toBe(expected);
 });

@@ -2,18 +2,18 @@ import { expect, test } from "vitest";
 
 import {
   ELECTION_MS,
-  partingFrom,
-  stanceOf,
+  findDivergingRecovery,
+  decideOnSplit,
   type LaterIncarnation,
-  type Leadership,
-  type Stance,
+  type LeaderEvidence,
+  type SplitDecision,
 } from "#shared/bootstrap/split.ts";
 import { epochMs } from "#shared/lib/time.ts";
 
-const DEAD: Leadership = { led: false, ledMsAgo: 900_000, leaderlessMs: ELECTION_MS };
+const DEAD: LeaderEvidence = { led: false, ledMsAgo: 900_000, leaderlessMs: ELECTION_MS };
 const LATER: LaterIncarnation = { recoveredMsAgo: 600_000, knowsSplit: false };
 
-test.each<[string, Partial<Leadership>, Partial<LaterIncarnation>, Stance]>([
+test.each<[string, Partial<LeaderEvidence>, Partial<LaterIncarnation>, SplitDecision]>([
   ["what was left of a lost cluster", {}, {}, "gives_way"],
   ["one that never had a leader", { ledMsAgo: null }, {}, "gives_way"],
   ["one that has just come back", { leaderlessMs: ELECTION_MS - 1 }, {}, "waits"],
@@ -28,15 +28,15 @@ test.each<[string, Partial<Leadership>, Partial<LaterIncarnation>, Stance]>([
   ["one that lost it in the moment of the recovery", { ledMsAgo: 600_000 }, {}, "gives_way"],
   ["one that cannot reach its own, which others have met", {}, { knowsSplit: true }, "stands"],
 ])("reaction to a later incarnation: %s", (_who, own, later, expected) => {
-  expect(stanceOf({ ...DEAD, ...own }, { ...LATER, ...later })).toBe(expected);
+  expect(decideOnSplit({ ...DEAD, ...own }, { ...LATER, ...later })).toBe(expected);
 });
 
 test("two incarnations diverge at the first recovery after the earlier one", () => {
   const at = epochMs(0);
   const second = { incarnation: 1, index: 10, at };
   const fourth = { incarnation: 3, index: 30, at };
-  expect(partingFrom(1, [second, fourth])).toBe(second);
-  expect(partingFrom(2, [second, fourth])).toBe(fourth);
-  expect(partingFrom(3, [fourth, second])).toBe(fourth);
-  expect(partingFrom(4, [second, fourth])).toBeNull();
+  expect(findDivergingRecovery(1, [second, fourth])).toBe(second);
+  expect(findDivergingRecovery(2, [second, fourth])).toBe(fourth);
+  expect(findDivergingRecovery(3, [fourth, second])).toBe(fourth);
+  expect(findDivergingRecovery(4, [second, fourth])).toBeNull();
 });

@@ -124,7 +124,7 @@ describe("§3.6.1 granting votes", () => {
 });
 
 describe("§9.6 and §4.2.3: a reachable leader is not deposed", () => {
-  function following(): ReturnType<typeof makeCore> {
+  function makeFollower(): ReturnType<typeof makeCore> {
     const core = makeCore({ term: 2 });
     core.step({ type: "heartbeat", from: "b", to, term: 2, commit: 0, round: 0 });
     drain(core);
@@ -132,26 +132,26 @@ describe("§9.6 and §4.2.3: a reachable leader is not deposed", () => {
   }
 
   test("ignores a vote request and its term within an election timeout of leader contact", () => {
-    const core = following();
+    const core = makeFollower();
     core.step({ type: "vote", from: "c", to, term: 9, lastIndex: 9, lastTerm: 9, transfer: false });
     expect(core.status()).toMatchObject({ term: 2, leader: "b" });
     expect(core.hasReady()).toBe(false);
   });
 
   test("rejects a pre-vote with the voter's own term while the leader is alive", () => {
-    const core = following();
+    const core = makeFollower();
     core.step({ type: "pre_vote", from: "c", to, term: 9, lastIndex: 9, lastTerm: 9 });
     expect(sentOf(drain(core), "pre_vote_answer")).toMatchObject([{ granted: false, term: 2 }]);
   });
 
   test("grants a vote for a leadership transfer (§3.10)", () => {
-    const core = following();
+    const core = makeFollower();
     core.step({ type: "vote", from: "c", to, term: 3, lastIndex: 9, lastTerm: 2, transfer: true });
     expect(sentOf(drain(core), "vote_answer")).toMatchObject([{ granted: true, term: 3 }]);
   });
 
   test("grants a pre-vote after an election timeout without the leader", () => {
-    const core = following();
+    const core = makeFollower();
     ticks(core, ELECTION_TICKS - 1);
     core.step({ type: "pre_vote", from: "c", to, term: 3, lastIndex: 9, lastTerm: 2 });
     core.tick();
@@ -187,17 +187,17 @@ describe("pre-vote never locks up (the trace of openraft#1796)", () => {
   test("a candidate with the longer log and the lower term learns the higher one and wins with the next", () => {
     const longer = makeCore({ voters: ["a", "b"], log: [1, 2], term: 2 });
     const shorter = makeCore({ id: "b", voters: ["a", "b"], log: [1], term: 5 });
-    const carry = (): void => {
+    const exchangeMessages = (): void => {
       for (let i = 0; i < 10; i += 1) {
         for (const message of drain(longer).sent) shorter.step(message);
         for (const message of drain(shorter).sent) longer.step(message);
       }
     };
     ticks(longer, ELECTION_TICKS);
-    carry();
+    exchangeMessages();
     expect(longer.status()).toMatchObject({ role: "follower", term: 5 });
     ticks(longer, ELECTION_TICKS);
-    carry();
+    exchangeMessages();
     expect(longer.status()).toMatchObject({ role: "leader", term: 6 });
     expect(shorter.status()).toMatchObject({ leader: "a", commit: 4 });
   });
@@ -260,7 +260,7 @@ describe("§3.10 leadership transfer", () => {
 
 describe("disconnection from the leader", () => {
   /** Returns a five-voter network with `a` as leader. */
-  function led(): Network {
+  function networkWithLeader(): Network {
     const voters = ["a", "b", "c", "d", "e"];
     const network = new Network({ a: {}, b: {}, c: {}, d: {}, e: {} }, { common: { voters } });
     ticks(network.core("a"), ELECTION_TICKS);
@@ -270,7 +270,7 @@ describe("disconnection from the leader", () => {
   }
 
   test("the first follower in voter order takes over on the next tick", () => {
-    const network = led();
+    const network = networkWithLeader();
     network.isolate("a");
     for (const id of ["b", "c", "d", "e"]) network.core(id).disconnected("a");
     for (const id of ["e", "d", "c", "b"]) network.core(id).tick();
@@ -282,7 +282,7 @@ describe("disconnection from the leader", () => {
   });
 
   test("the second follower takes over promptly if the first is also down", () => {
-    const network = led();
+    const network = networkWithLeader();
     network.split(["a"], ["b"], ["c", "d", "e"]);
     for (const id of ["c", "d", "e"]) network.core(id).disconnected("a");
     for (let tick = 0; tick < 3; tick += 1) for (const id of ["c", "d", "e"]) network.core(id).tick();
@@ -291,7 +291,7 @@ describe("disconnection from the leader", () => {
   });
 
   test("a single disconnected follower does not depose the leader and follows it again", () => {
-    const network = led();
+    const network = networkWithLeader();
     network.core("b").disconnected("a");
     network.core("b").tick();
     network.settle();
@@ -303,7 +303,7 @@ describe("disconnection from the leader", () => {
   });
 
   test("disconnection from a non-leader has no effect", () => {
-    const network = led();
+    const network = networkWithLeader();
     network.core("a").disconnected("b");
     network.core("c").disconnected("b");
     for (const id of network.ids) network.core(id).tick();

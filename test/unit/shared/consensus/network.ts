@@ -27,8 +27,8 @@ export class Network {
   readonly #applied = new Map<string, Entry[]>();
   /** The first entry applied at each index. Every other member must apply an identical entry. */
   readonly #history = new Map<number, Entry>();
-  #wire: Message[] = [];
-  #loses: (message: Message) => boolean = () => false;
+  #inFlight: Message[] = [];
+  #shouldDrop: (message: Message) => boolean = () => false;
 
   /** `joiners` start empty. Other members start from `common` plus their own overrides. */
   constructor(
@@ -71,7 +71,7 @@ export class Network {
 
   /** Drops future messages that match the predicate, replacing any earlier rule. */
   lose(loses: (message: Message) => boolean): void {
-    this.#loses = loses;
+    this.#shouldDrop = loses;
   }
 
   /** Partitions the network: drops messages between members that share no group. */
@@ -93,14 +93,14 @@ export class Network {
 
   /** Saves, applies and delivers until no core has pending output. */
   settle(): void {
-    for (let round = 0; this.#turn(); round += 1)
+    for (let round = 0; this.#deliverRound(); round += 1)
       expect(round, "rounds of delivery").toBeLessThan(ROUNDS_MAX);
   }
 
-  #turn(): boolean {
+  #deliverRound(): boolean {
     for (const id of this.ids) this.#drain(id);
-    const wire = this.#wire;
-    this.#wire = [];
+    const wire = this.#inFlight;
+    this.#inFlight = [];
     for (const message of wire) this.#deliver(message);
     return wire.length > 0 || this.ids.some((id) => this.core(id).hasReady());
   }
@@ -118,7 +118,7 @@ export class Network {
 
   #post(messages: readonly Message[]): void {
     this.sent.push(...messages);
-    this.#wire.push(...messages.filter((message) => !this.#loses(message)));
+    this.#inFlight.push(...messages.filter((message) => !this.#shouldDrop(message)));
   }
 
   #apply(id: string, entry: Entry): void {

@@ -77,11 +77,15 @@ describe("§3.5 log replication at a follower", () => {
   test.each(cases)("$what", ({ log, prev: [prevIndex, prevTerm], entries, commit, expected }) => {
     const core = makeCore({ log, term: 6 });
     core.step({ type: "append", from, to, term: 6, prevIndex, prevTerm, entries: [...entries], commit });
-    const [answer] = sentOf(drain(core), "append_answer");
+    const [response] = sentOf(drain(core), "append_answer");
     const { lastIndex, lastTerm, commit: committed } = core.status();
-    expect({ ok: answer?.ok, index: answer?.index, last: lastIndex, lastTerm, commit: committed }).toEqual(
-      expected,
-    );
+    expect({
+      ok: response?.ok,
+      index: response?.index,
+      last: lastIndex,
+      lastTerm,
+      commit: committed,
+    }).toEqual(expected);
   });
 
   test("acknowledges entries only after saving them", () => {
@@ -249,9 +253,9 @@ describe("flow control", () => {
     drain(core);
     core.connected("b");
     core.tick();
-    const asked = drain(core);
-    expect(sentOf(asked, "append")).toMatchObject([{ prevIndex: 4, entries: [] }]);
-    expect(sentOf(asked, "heartbeat"), "nobody knows yet what it holds").toMatchObject([{ commit: 0 }]);
+    const probed = drain(core);
+    expect(sentOf(probed, "append")).toMatchObject([{ prevIndex: 4, entries: [] }]);
+    expect(sentOf(probed, "heartbeat"), "nobody knows yet what it holds").toMatchObject([{ commit: 0 }]);
     core.step({ type: "append_answer", from, to, term: 2, ok: false, index: 1, hintTerm: 1 });
     expect(core.status().progress.get("b")).toMatchObject({ match: 1 });
     expect(sentOf(drain(core), "append")).toMatchObject([
@@ -283,11 +287,11 @@ describe("flow control", () => {
     const core = makeCore();
     elect(core);
     acknowledge(core, "b", 2);
-    const told = (): unknown[] => sentOf(drain(core), "commit").map(({ to, commit }) => [to, commit]);
-    expect(told()).toEqual([["b", 2]]);
-    expect(told()).toEqual([]);
+    const sentCommits = (): unknown[] => sentOf(drain(core), "commit").map(({ to, commit }) => [to, commit]);
+    expect(sentCommits()).toEqual([["b", 2]]);
+    expect(sentCommits()).toEqual([]);
     acknowledge(core, "c", 2);
-    expect(told()).toEqual([["c", 2]]);
+    expect(sentCommits()).toEqual([["c", 2]]);
 
     const follower = makeCore({ log: [2], term: 2 });
     follower.step({ type: "commit", from, to, term: 2, commit: 2 });

@@ -35,7 +35,7 @@ describe("filtering by sender", () => {
     for (const core of [follower, leader]) {
       const before = core.status();
       core.step(message);
-      expect(core.hears(message)).toBe(false);
+      expect(core.accepts(message)).toBe(false);
       expect(drain(core).sent).toEqual([]);
       expect(core.status()).toEqual(before);
     }
@@ -43,25 +43,33 @@ describe("filtering by sender", () => {
 
   test("accepts messages from voters and learners", () => {
     for (const from of ["b", "l"]) {
-      for (const message of messages(from)) expect(makeCore({ learners: ["l"] }).hears(message)).toBe(true);
+      for (const message of messages(from)) expect(makeCore({ learners: ["l"] }).accepts(message)).toBe(true);
     }
   });
 });
 
 test("a member without a configuration accepts messages from any sender", () => {
   const core = makeCore({ voters: [] });
-  expect(messages("x").every((message) => core.hears(message))).toBe(true);
+  expect(messages("x").every((message) => core.accepts(message))).toBe(true);
 });
 
 test("accepts messages from an unknown voter once a pulled log entry adds it", () => {
   const core = makeCore();
-  const asks: Message = { type: "vote", from: "d", to, term: 3, lastIndex: 2, lastTerm: 1, transfer: false };
+  const voteRequest: Message = {
+    type: "vote",
+    from: "d",
+    to,
+    term: 3,
+    lastIndex: 2,
+    lastTerm: 1,
+    transfer: false,
+  };
   ticks(core, ELECTION_TICKS);
   drain(core);
-  core.step(asks);
+  core.step(voteRequest);
   expect(sentOf(drain(core), "vote_answer")).toEqual([]);
   core.feed([configEntry(2, 1, { voters: ["a", "b", "d"] })], 2);
-  core.step(asks);
+  core.step(voteRequest);
   expect(sentOf(drain(core), "vote_answer")).toMatchObject([{ to: "d", granted: true }]);
 });
 
@@ -92,8 +100,8 @@ describe("a leader removed from the voters", () => {
       lastTerm: 2,
       transfer: false,
     };
-    expect(core.hears(campaigns)).toBe(true);
+    expect(core.accepts(campaigns)).toBe(true);
     core.step({ type: "commit", from: "c", to, term: 2, commit: 2 });
-    expect(core.hears(campaigns)).toBe(false);
+    expect(core.accepts(campaigns)).toBe(false);
   });
 });

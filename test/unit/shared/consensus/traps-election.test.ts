@@ -7,7 +7,7 @@ import { Network } from "./network.ts";
 
 // Known Raft election edge cases. etcd-scenarios.md maps them to the tests of etcd's raft library.
 
-const three = (): Network => new Network({ a: {}, b: {}, c: {} });
+const threeVoters = (): Network => new Network({ a: {}, b: {}, c: {} });
 
 /** Returns a Raft core in the given role at term 5. */
 function inRole(role: Role): Consensus {
@@ -33,7 +33,7 @@ const ROLES: readonly Role[] = ["follower", "pre_candidate", "candidate", "leade
 
 describe("a first election", () => {
   test("raises the term by one, elects one leader and commits its no-op everywhere", () => {
-    const network = three();
+    const network = threeVoters();
     network.elect("a");
     for (const id of network.ids) {
       expect(network.status(id)).toMatchObject({ term: 2, leader: "a", commit: 2, lastIndex: 2 });
@@ -74,7 +74,7 @@ describe("a first election", () => {
 
 describe("a member with a lagging log", () => {
   function lagging(): Network {
-    const network = three();
+    const network = threeVoters();
     network.elect("a");
     network.split(["a", "c"], ["b"]);
     network.propose("a", "foo");
@@ -102,7 +102,7 @@ describe("a member with a lagging log", () => {
   });
 
   test("follows the leader with an unchanged term after campaigning in a partition", () => {
-    const network = three();
+    const network = threeVoters();
     network.elect("a");
     network.isolate("c");
     network.propose("a", "foo");
@@ -118,7 +118,7 @@ describe("a member with a lagging log", () => {
 
 describe("pre-vote and check-quorum together", () => {
   test("a long-isolated member does not disrupt the cluster on rejoining", () => {
-    const network = three();
+    const network = threeVoters();
     network.elect("a");
     network.isolate("c");
     for (let i = 0; i < 10 * ELECTION_TICKS; i += 1) network.tickAll();
@@ -129,7 +129,7 @@ describe("pre-vote and check-quorum together", () => {
   });
 
   test("a member that can send but not receive does not depose the leader", () => {
-    const network = three();
+    const network = threeVoters();
     network.elect("a");
     network.lose(({ to }) => to === "c");
     network.tickAll(5 * ELECTION_TICKS);
@@ -139,7 +139,7 @@ describe("pre-vote and check-quorum together", () => {
   });
 
   test("a leader that can send but not receive steps down and is replaced", () => {
-    const network = three();
+    const network = threeVoters();
     network.elect("a");
     network.lose(({ to }) => to === "a");
     network.tickAll(4 * ELECTION_TICKS);
@@ -153,7 +153,7 @@ describe("pre-vote and check-quorum together", () => {
   });
 
   test("an isolated leader steps down and follows the new leader after rejoining", () => {
-    const network = three();
+    const network = threeVoters();
     network.elect("a");
     network.isolate("a");
     expect(network.core("a").propose(["lost"]).ok).toBe(true);
@@ -169,7 +169,7 @@ describe("pre-vote and check-quorum together", () => {
   });
 
   test("a leader that can receive but not send is replaced", () => {
-    const network = three();
+    const network = threeVoters();
     network.elect("a");
     network.lose(({ from }) => from === "a");
     network.tick("b", ELECTION_TICKS);
@@ -212,7 +212,7 @@ describe("pre-vote and check-quorum together", () => {
   });
 
   test("a stuck candidate with a higher term rejoins through a new election", () => {
-    const network = three();
+    const network = threeVoters();
     network.elect("a");
     network.lose(({ from, type }) => from === "c" && type === "vote");
     network.core("c").step({ type: "timeout_now", from: "a", to: "c", term: 2 });
@@ -240,7 +240,7 @@ describe("handling of a higher term in each role", () => {
   test.each(ROLES)("only a leader ignores an ordinary vote request: %s", (role) => {
     const core = inRole(role);
     core.step({ type: "vote", from: "c", to: "a", term: 9, lastIndex: 9, lastTerm: 8, transfer: false });
-    const granted = sentOf(drain(core), "vote_answer").some((answer) => answer.granted);
+    const granted = sentOf(drain(core), "vote_answer").some((response) => response.granted);
     expect(granted).toBe(role !== "leader");
     expect(core.status().term).toBe(role === "leader" ? 5 : 9);
   });

@@ -165,15 +165,15 @@ describe("removing the leader", () => {
     network.heal();
     network.tick("a", 2);
     expect(network.status("a").role).toBe("follower");
-    const [heir = "none"] = network.leaders;
-    expect(["b", "c"]).toContain(heir);
+    const [newLeader = "none"] = network.leaders;
+    expect(["b", "c"]).toContain(newLeader);
     for (const id of ["b", "c"]) expect(network.commands(id)).toEqual(["foo", "bar"]);
     expect(network.core("a").propose(["baz"])).toMatchObject({ ok: false, reason: "not_leader" });
-    network.core("a").step({ type: "timeout_now", from: heir, to: "a", term: network.status("a").term });
+    network.core("a").step({ type: "timeout_now", from: newLeader, to: "a", term: network.status("a").term });
     ticks(network.core("a"), 3 * ELECTION_TICKS);
     expect(network.status("a").role).toBe("follower");
-    network.tick(heir, 2);
-    expect(network.status("a").leader).toBe(learners.length > 0 ? heir : null);
+    network.tick(newLeader, 2);
+    expect(network.status("a").leader).toBe(learners.length > 0 ? newLeader : null);
   });
 
   test("with two voters, the remaining one commits the change and leads alone", () => {

@@ -52,8 +52,8 @@ describe("divergent logs (figure 3.6 of the dissertation)", () => {
     const common = { voters: ["f", "l", "v"], term: 6 };
     const network = new Network({ l: { log: ours }, v: { log: ours }, f: { log: theirs } }, { common });
     network.tick("l", ELECTION_TICKS);
-    const asked = network.sentOf("append").filter(({ to }) => to === "f");
-    expect(asked.slice(0, 2).map(({ prevIndex }) => prevIndex)).toEqual([ours.length + 1, probe]);
+    const probes = network.sentOf("append").filter(({ to }) => to === "f");
+    expect(probes.slice(0, 2).map(({ prevIndex }) => prevIndex)).toEqual([ours.length + 1, probe]);
     expect(network.sentOf("append_answer").filter(({ from, ok }) => from === "f" && !ok)).toHaveLength(1);
     expect(terms(network, "f")).toEqual([...ours, 7]);
   });
@@ -98,7 +98,7 @@ describe("divergent logs (figure 3.6 of the dissertation)", () => {
 });
 
 describe("message loss between leader and follower", () => {
-  const led = (appendBytesMax?: number): Network => {
+  const networkWithLeader = (appendBytesMax?: number): Network => {
     const common = appendBytesMax === undefined ? {} : { appendBytesMax };
     const network = new Network({ a: {}, b: {}, c: {} }, { common });
     network.elect("a");
@@ -106,7 +106,7 @@ describe("message loss between leader and follower", () => {
   };
 
   test("one heartbeat exchange recovers from lost acknowledgements", () => {
-    const network = led();
+    const network = networkWithLeader();
     network.lose(({ from, to }) => from === "c" || (to === "c" && from === "b"));
     network.core("a").propose(["x"]);
     network.settle();
@@ -118,7 +118,7 @@ describe("message loss between leader and follower", () => {
   });
 
   test("the next heartbeat makes up for a lost commit message", () => {
-    const network = led();
+    const network = networkWithLeader();
     network.lose(({ type }) => type === "commit");
     network.propose("a", "x");
     expect(network.commands("a")).toEqual(["x"]);
@@ -128,7 +128,7 @@ describe("message loss between leader and follower", () => {
   });
 
   test("after a whole window is lost, appends pause until a heartbeat response", () => {
-    const network = led(1);
+    const network = networkWithLeader(1);
     network.isolate("c");
     const texts = Array.from({ length: APPENDS_IN_FLIGHT_MAX + 20 }, (_, i) => `x${i}`);
     network.sent = [];
@@ -155,7 +155,7 @@ describe("message loss between leader and follower", () => {
   });
 
   test("pipelining to an up-to-date follower reported unreachable resumes after one heartbeat", () => {
-    const network = led();
+    const network = networkWithLeader();
     network.core("a").reportUnreachable("c");
     network.settle();
     network.tick("a");
@@ -167,7 +167,7 @@ describe("message loss between leader and follower", () => {
   });
 
   test("sends no appends to an unreachable follower until it responds", () => {
-    const network = led();
+    const network = networkWithLeader();
     network.core("a").reportUnreachable("c");
     network.isolate("c");
     network.sent = [];

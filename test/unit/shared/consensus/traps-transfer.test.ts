@@ -6,7 +6,7 @@ import { Network } from "./network.ts";
 // Edge cases of Raft leadership transfer (§3.10).
 
 /** Returns a network with leader `a`, voters `b` and `c`, and learner `l`. */
-function led(): Network {
+function networkWithLeader(): Network {
   const network = new Network({ a: {}, b: {}, c: {}, l: {} }, { common: { learners: ["l"] } });
   network.elect("a");
   return network;
@@ -20,7 +20,7 @@ function transfer(network: Network, to: string): void {
 
 describe("a transfer that succeeds", () => {
   test("is immediate if the target is up to date, and can be reversed", () => {
-    const network = led();
+    const network = networkWithLeader();
     transfer(network, "c");
     expect(network.leaders).toEqual(["c"]);
     expect(network.sentOf("pre_vote")).toEqual([]);
@@ -31,7 +31,7 @@ describe("a transfer that succeeds", () => {
   });
 
   test("catches up a lagging target first", () => {
-    const network = led();
+    const network = networkWithLeader();
     network.isolate("c");
     network.propose("a", "x", "y", "z");
     network.heal();
@@ -39,18 +39,18 @@ describe("a transfer that succeeds", () => {
     expect(network.sentOf("timeout_now")).toEqual([]);
     network.tick("a");
     expect(network.leaders).toEqual(["c"]);
-    const asked = network.sent.findIndex(({ type }) => type === "timeout_now");
+    const timeoutNowAt = network.sent.findIndex(({ type }) => type === "timeout_now");
     const caughtUp = network.sent.findIndex(
       (message) =>
         message.type === "append_answer" && message.from === "c" && message.ok && message.index === 5,
     );
     expect(caughtUp).toBeGreaterThan(-1);
-    expect(asked).toBeGreaterThan(caughtUp);
+    expect(timeoutNowAt).toBeGreaterThan(caughtUp);
     expect(network.commands("c")).toEqual(["x", "y", "z"]);
   });
 
   test("waits for the target to install a snapshot", () => {
-    const network = led();
+    const network = networkWithLeader();
     network.isolate("c");
     network.propose("a", "x", "y", "z");
     network.compact("a");
@@ -63,7 +63,7 @@ describe("a transfer that succeeds", () => {
   });
 
   test("loses no uncommitted entries", () => {
-    const network = led();
+    const network = networkWithLeader();
     network.lose(({ type }) => type === "append_answer");
     network.propose("a", "pending");
     network.heal();
@@ -74,7 +74,7 @@ describe("a transfer that succeeds", () => {
   });
 
   test("resends a lost timeout_now with the next heartbeat", () => {
-    const network = led();
+    const network = networkWithLeader();
     network.lose(({ type }) => type === "timeout_now");
     transfer(network, "c");
     expect(network.leaders).toEqual(["a"]);
@@ -98,7 +98,7 @@ describe("a transfer that succeeds", () => {
 
 describe("a transfer that cannot succeed", () => {
   test("blocks writes and membership changes for one election timeout if the target is dead", () => {
-    const network = led();
+    const network = networkWithLeader();
     network.isolate("c");
     network.propose("a", "before");
     transfer(network, "c");
@@ -115,7 +115,7 @@ describe("a transfer that cannot succeed", () => {
   });
 
   test("is not extended by repeating the request", () => {
-    const network = led();
+    const network = networkWithLeader();
     network.isolate("c");
     network.propose("a", "x");
     transfer(network, "c");
@@ -126,7 +126,7 @@ describe("a transfer that cannot succeed", () => {
   });
 
   test("is abandoned when another target is requested", () => {
-    const network = led();
+    const network = networkWithLeader();
     network.isolate("c");
     network.propose("a", "x");
     transfer(network, "c");
@@ -142,14 +142,14 @@ describe("a transfer that cannot succeed", () => {
   });
 
   test.each(["l", "x", "a"])("is rejected for a learner, a non-member or the leader itself: %s", (member) => {
-    const network = led();
+    const network = networkWithLeader();
     expect(network.core("a").transferTo(member)).toBe(false);
     network.propose("a", "taken");
     expect(network.commands("b")).toEqual(["taken"]);
   });
 
   test("is rejected by a non-leader, or if the target is fetching a snapshot", () => {
-    const network = led();
+    const network = networkWithLeader();
     network.isolate("c");
     network.propose("a", "x");
     network.compact("a");
@@ -211,7 +211,7 @@ describe("timeout_now at a member that cannot campaign", () => {
 
 describe("a transfer and a partition", () => {
   test("if the target is isolated, the old leader continues and the cluster converges after healing", () => {
-    const network = led();
+    const network = networkWithLeader();
     network.lose(({ from }) => from === "c");
     transfer(network, "c");
     expect(network.status("c")).toMatchObject({ role: "candidate", term: 3 });
@@ -228,7 +228,7 @@ describe("a transfer and a partition", () => {
   });
 
   test("if the old leader is isolated, the target wins and the old leader accepts no writes", () => {
-    const network = led();
+    const network = networkWithLeader();
     network.lose(({ from, to, type }) => (from === "a" || to === "a") && type !== "timeout_now");
     transfer(network, "c");
     expect(network.status("c")).toMatchObject({ role: "leader", term: 3 });

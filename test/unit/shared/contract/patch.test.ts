@@ -6,7 +6,7 @@ import { patched, patchOf, type Patch } from "#shared/contract/patch.ts";
 const overTheWire = <T>(value: T): T => JSON.parse(JSON.stringify(value)) as T;
 
 /** Generates JSON values from few keys, numbers and lines, so that any two overlap heavily. */
-const { value: alike } = fc.letrec((tie) => ({
+const { value: similarValue } = fc.letrec((tie) => ({
   value: fc.oneof(
     { maxDepth: 3 },
     fc.array(fc.constantFrom(null, 1, 2)),
@@ -18,7 +18,7 @@ const { value: alike } = fc.letrec((tie) => ({
 }));
 
 test("applying a patch yields the new value without mutating the old one", () => {
-  const property = fc.property(alike, alike, (one, other) => {
+  const property = fc.property(similarValue, similarValue, (one, other) => {
     const [before, after] = [overTheWire(one), overTheWire(other)];
     const patch = overTheWire(patchOf(before, after));
     expect(JSON.stringify(patch === null ? before : patched(before, patch))).toBe(JSON.stringify(other));

@@ -1,7 +1,7 @@
 import { describe, expect, test } from "vitest";
 
 import type { Command } from "#shared/registry/commands.ts";
-import { assignmentOf, mastershipOf } from "#shared/databases/assignment.ts";
+import { assignmentOf, primaryRoleOf } from "#shared/databases/assignment.ts";
 import type { RegistryLog } from "#test/support/registry-log.ts";
 import { SET, withReplicaSet } from "#test/support/replica-set.ts";
 
@@ -22,11 +22,11 @@ describe("a database node's assignment", () => {
     grant(log, "a");
     const before = assignmentOf(log.state, "b");
     expect(before).toMatchObject({ version: 1, replicaset: SET, master: "a" });
-    expect(before?.following("a")).toMatchObject({ user: null, replUser: null, cfg: {} });
+    expect(before?.desiredState("a")).toMatchObject({ user: null, replUser: null, cfg: {} });
     log.must({ type: "config.apply" });
     const after = assignmentOf(log.state, "b");
     expect(after).toMatchObject({ version: 2, master: "a" });
-    expect(after?.following("a")).toEqual({
+    expect(after?.desiredState("a")).toEqual({
       user: { name: "shop", password: "a:b" },
       replUser: { name: "copier", password: "" },
       cfg,
@@ -59,10 +59,10 @@ describe("a database node's assignment", () => {
       exists: true,
       isOff: true,
     };
-    expect(assignmentOf(log.state, "b")?.following("b")?.replicaSet).toEqual(alone);
+    expect(assignmentOf(log.state, "b")?.desiredState("b")?.replicaSet).toEqual(alone);
     expect(assignmentOf(log.state, "c")).toBeNull();
-    expect(assignmentOf(log.state, "a")?.following("a")?.replicaSet?.peers).toEqual([]);
-    expect(assignmentOf(log.state, "a")?.following("b")).toBeNull();
+    expect(assignmentOf(log.state, "a")?.desiredState("a")?.replicaSet?.peers).toEqual([]);
+    expect(assignmentOf(log.state, "a")?.desiredState("b")).toBeNull();
   });
 
   test("has no primary before the first election, and the former primary during a handover", () => {
@@ -77,7 +77,7 @@ describe("a database node's assignment", () => {
 
   test("allows bootstrapping the replica set only until a primary has served", () => {
     const log = withReplicaSet(["a", "b"]);
-    const exists = (uuid: string) => assignmentOf(log.state, uuid)?.following(uuid)?.replicaSet?.exists;
+    const exists = (uuid: string) => assignmentOf(log.state, uuid)?.desiredState(uuid)?.replicaSet?.exists;
     grant(log, "a");
     expect(exists("a")).toBe(false);
     log.must({ type: "master.serve", replicaset: SET, term: term(log), lease_ms: null });
@@ -89,7 +89,7 @@ describe("a database node's assignment", () => {
 
 test("each node's primary role follows grants and releases", () => {
   const log = withReplicaSet(["a", "b"]);
-  const both = () => [mastershipOf(log.state, "a", "peer-1"), mastershipOf(log.state, "b", "peer-2")];
+  const both = () => [primaryRoleOf(log.state, "a", "peer-1"), primaryRoleOf(log.state, "b", "peer-2")];
   const none = { type: "none" };
   expect(both()).toEqual([none, none]);
   grant(log, "a");
@@ -113,7 +113,7 @@ test("a second host declaring the primary's UUID neither holds nor releases the 
   const engines = [{ uuid: "a", name: "copy", engine: "tarantool" as const }];
   log.must({ type: "member.update", peer: "peer-3", engines });
   grant(log, "a");
-  const on = (host: string) => mastershipOf(log.state, "a", host).type;
+  const on = (host: string) => primaryRoleOf(log.state, "a", host).type;
   expect([on("peer-1"), on("peer-3")]).toEqual(["holds", "none"]);
   log.must({ type: "master.release", ...of, term: term(log), next: "b" });
   expect([on("peer-1"), on("peer-3")]).toEqual(["releases", "none"]);

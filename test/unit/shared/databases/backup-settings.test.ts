@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { newBackupId } from "#shared/databases/backup-ids.ts";
 import { settingDifferences, settingsOf } from "#shared/databases/backup-settings.ts";
 import { createFromBackup } from "#shared/databases/create-from-backup.ts";
-import type { SetWish } from "#shared/databases/founding.ts";
+import type { SetSpec } from "#shared/databases/founding.ts";
 import type { BackupSettings } from "#shared/model/database-backups.ts";
 import { withReplicaSet } from "#test/support/replica-set.ts";
 
@@ -23,7 +23,7 @@ for (const [n, uuid] of ["a", "b"].entries()) {
 log.must({ type: "config.apply" });
 const saved = settingsOf(log.state, "a", "redis") as BackupSettings;
 
-function created(request: Partial<SetWish>, { memoryBytes = MIB, level = 4 } = {}) {
+function created(request: Partial<SetSpec>, { memoryBytes = MIB, level = 4 } = {}) {
   const origin = { at: 0, host: "h", node: "shop" };
   const backup = {
     ...origin,
@@ -41,7 +41,7 @@ function created(request: Partial<SetWish>, { memoryBytes = MIB, level = 4 } = {
     peer: "peer-1",
     settings: { ...saved, name: "shop", port: 10_007 },
   } as const;
-  const set: SetWish = {
+  const set: SetSpec = {
     replicaset: "s",
     name: "shop",
     engine: "redis",
@@ -53,7 +53,7 @@ function created(request: Partial<SetWish>, { memoryBytes = MIB, level = 4 } = {
   };
   const { ops } = createFromBackup({ ...log.state, level }, set, backup);
   return ops.flatMap(({ steps }) =>
-    steps.flatMap((step) => (step.do === "plan" ? [step.order as { set?: SetWish }] : [])),
+    steps.flatMap((step) => (step.do === "plan" ? [step.order as { set?: SetSpec }] : [])),
   );
 }
 

@@ -2,32 +2,36 @@ import { expect, test } from "vitest";
 
 import {
   backupDelayMs,
-  backupsTold,
+  mergeBackupStatuses,
   backupsToRemove,
   isBackupLate,
-  unfitFor,
-  type BackupSeat,
+  whyNotRestorable,
+  type BackupCandidate,
 } from "#shared/databases/backups.ts";
 
 const MINUTE = 60_000;
-const seat = (node: string, more: Partial<BackupSeat> = {}): BackupSeat => {
-  return { node, isMaster: false, isWell: true, isSpare: false, ...more };
+const setMember = (node: string, more: Partial<BackupCandidate> = {}): BackupCandidate => {
+  return { node, isMaster: false, isHealthy: true, isSpare: false, ...more };
 };
 
-test.each<[what: string, seats: BackupSeat[], inTurn: string]>([
-  ["replicas come before the master", [seat("a", { isMaster: true }), seat("b"), seat("c")], "b0 c15 a30"],
-  ["one that is there for it comes first", [seat("b"), seat("c", { isSpare: true })], "c0 b15"],
+test.each<[what: string, setMembers: BackupCandidate[], inTurn: string]>([
+  [
+    "replicas come before the master",
+    [setMember("a", { isMaster: true }), setMember("b"), setMember("c")],
+    "b0 c15 a30",
+  ],
+  ["one that is there for it comes first", [setMember("b"), setMember("c", { isSpare: true })], "c0 b15"],
   [
     "one that is not well comes last",
-    [seat("a", { isMaster: true }), seat("b", { isWell: false })],
+    [setMember("a", { isMaster: true }), setMember("b", { isHealthy: false })],
     "a15 b15",
   ],
-  ["a master alone waits for nobody", [seat("a", { isMaster: true })], "a0"],
-])("backup order: %s", (_, seats, inTurn) => {
-  const delays = seats.map(({ node }) => [node, backupDelayMs(seats, node) / MINUTE] as const);
+  ["a master alone waits for nobody", [setMember("a", { isMaster: true })], "a0"],
+])("backup order: %s", (_, setMembers, inTurn) => {
+  const delays = setMembers.map(({ node }) => [node, backupDelayMs(setMembers, node) / MINUTE] as const);
   const sorted = delays.toSorted((one, other) => one[1] - other[1]);
   expect(sorted.map(([node, minutes]) => `${node}${minutes}`).join(" ")).toBe(inTurn);
-  expect(backupDelayMs(seats, "stranger")).toBe(Infinity);
+  expect(backupDelayMs(setMembers, "stranger")).toBe(Infinity);
 });
 
 test("a backup is overdue after two intervals, and never without a schedule", () => {
@@ -48,45 +52,53 @@ test("a missing first backup is overdue within hours", () => {
   expect([late(3, null), late(4, null), late(48, 0), late(49, 0)]).toEqual([false, true, false, true]);
 });
 
-const told = (
+const backupReport = (
   newestMs: number | null,
   isLate = false,
   failure: { error: string; failedMs?: number } | null = null,
 ) => {
   return { newestMs, ownMs: null, isLate, error: null, ...failure };
 };
-test.each<[what: string, of: Parameters<typeof backupsTold>[0], is: object | null]>([
+test.each<[what: string, of: Parameters<typeof mergeBackupStatuses>[0], is: object | null]>([
   ["nobody backs it up", [], null],
-  ["one host knows of a newer one", [told(5, true), told(9)], { newestMs: 9, isAlarm: false }],
-  ["all know of old ones only", [told(5, true), told(null, true)], { newestMs: 5, isAlarm: true }],
+  [
+    "one host knows of a newer one",
+    [backupReport(5, true), backupReport(9)],
+    { newestMs: 9, isAlarm: false },
+  ],
+  [
+    "all know of old ones only",
+    [backupReport(5, true), backupReport(null, true)],
+    { newestMs: 5, isAlarm: true },
+  ],
   [
     "it fails, though the last one is not old",
-    [told(5), told(5, false, { error: "no room", failedMs: 7 })],
+    [backupReport(5), backupReport(5, false, { error: "no room", failedMs: 7 })],
     { newestMs: 5, failedMs: 7, error: "no room", isAlarm: true },
   ],
   [
     "another host has made one since it failed",
-    [told(9), told(5, false, { error: "no room", failedMs: 7 })],
+    [backupReport(9), backupReport(5, false, { error: "no room", failedMs: 7 })],
     { newestMs: 9, failedMs: null, error: null, isAlarm: false },
   ],
 ])("backup status of a replica set: %s", (_, of, is) => {
-  if (is === null) expect(backupsTold(of)).toBeNull();
-  else expect(backupsTold(of)).toMatchObject(is);
+  if (is === null) expect(mergeBackupStatuses(of)).toBeNull();
+  else expect(mergeBackupStatuses(of)).toMatchObject(is);
 });
 
-test.each<[what: string, beforeMs: number, lacksBytes: number, gone: string[]]>([
+test.each<[what: string, beforeMs: number, lacksBytes: number, removed: string[]]>([
   ["nothing is old", 0, 0, []],
   ["older ones go", 3, 0, ["1", "2"]],
   ["the newest stays, however old", 100, 0, ["1", "2", "3"]],
   ["room is made by the oldest", 0, 15, ["1", "2"]],
   ["the newest makes no room", 0, 1000, ["1", "2", "3"]],
-])("backup retention: %s", (_, beforeMs, lacksBytes, gone) => {
+])("backup retention: %s", (_, beforeMs, lacksBytes, removed) => {
   const backups = [3, 1, 4, 2].map((at) => ({ id: String(at), at, bytes: 10 }));
-  expect(backupsToRemove(backups, { beforeMs, lacksBytes })).toEqual(gone);
+  expect(backupsToRemove(backups, { beforeMs, lacksBytes })).toEqual(removed);
 });
 
 const MIB = 2 ** 20;
-test.each<[what: string, taker: Partial<Parameters<typeof unfitFor>[1]>, why: string | null]>([
+test.each<[what: string, target: Partial<Parameters<typeof whyNotRestorable>[1]>, why: string | null]>([
   ["an equal one", {}, null],
   ["a newer one", { version: "7.2.1" }, null],
   ["one that does not run", { version: null }, null],
@@ -95,9 +107,9 @@ test.each<[what: string, taker: Partial<Parameters<typeof unfitFor>[1]>, why: st
   ["a small one", { cfg: { maxmemory: "99mb" } }, "100 MiB of memory, more than maxmemory"],
   ["a large one", { cfg: { maxmemory: 100 * MIB } }, null],
   ["an unlimited one", { cfg: { maxmemory: 0 } }, null],
-])("compatibility of a Redis 7.0 backup with a restore target: %s", (_, taker, why) => {
+])("compatibility of a Redis 7.0 backup with a restore target: %s", (_, target, why) => {
   const backup = { engine: "redis", engineVersion: "7.0.15", memoryBytes: 100 * MIB } as const;
-  const found = unfitFor(backup, { engine: "redis", version: "7.0.2", cfg: {}, ...taker });
+  const found = whyNotRestorable(backup, { engine: "redis", version: "7.0.2", cfg: {}, ...target });
   if (why === null) expect(found).toBeNull();
   else expect(found).toContain(why);
 });
@@ -108,7 +120,7 @@ test("assumes 256 MiB for Tarantool unless memtx_memory is set", () => {
     engineVersion: "2.6.0-0-g47aa4e01e",
     memoryBytes: 300 * MIB,
   } as const;
-  const taker = { engine: "tarantool", version: "2.6.0-0-g47aa4e01e" } as const;
-  expect(unfitFor(backup, { ...taker, cfg: {} })).toContain("memtx_memory");
-  expect(unfitFor(backup, { ...taker, cfg: { memtx_memory: 512 * MIB } })).toBeNull();
+  const target = { engine: "tarantool", version: "2.6.0-0-g47aa4e01e" } as const;
+  expect(whyNotRestorable(backup, { ...target, cfg: {} })).toContain("memtx_memory");
+  expect(whyNotRestorable(backup, { ...target, cfg: { memtx_memory: 512 * MIB } })).toBeNull();
 });

@@ -1,31 +1,31 @@
 import { expect, test } from "vitest";
 
 import { cfgAfter, changeSteps, loginCommands, type SetChange } from "#shared/databases/changing.ts";
-import { placesOf } from "#shared/databases/seats.ts";
+import { nodeLocationsOf } from "#shared/databases/seats.ts";
 import type { RegistryLog } from "#test/support/registry-log.ts";
-import { offers, sceneOf } from "#test/support/instances.ts";
+import { makeHostView, clusterViewOf } from "#test/support/instances.ts";
 import { SET, withReplicaSet } from "#test/support/replica-set.ts";
 
 const MIB = 2 ** 20;
 
-function served(engine: "redis" | "tarantool" = "redis"): RegistryLog {
+function makeReplicaSet(engine: "redis" | "tarantool" = "redis"): RegistryLog {
   return withReplicaSet(["a", "b", "c"], { level: 3, engine });
 }
 
-type Heard = NonNullable<Parameters<typeof sceneOf>[1][number]>;
+type HostStatus = NonNullable<Parameters<typeof clusterViewOf>[1][number]>;
 
 /** Plans a database change and returns each step's host tasks, or the reason for its rejection. */
 function planned(
   log: RegistryLog,
   change: Omit<SetChange, "replicaset">,
-  hosts?: readonly (Heard | undefined)[],
+  hosts?: readonly (HostStatus | undefined)[],
 ) {
-  const scene = sceneOf(log, hosts ?? [offers(), offers(), offers()]);
+  const clusterView = clusterViewOf(log, hosts ?? [makeHostView(), makeHostView(), makeHostView()]);
   const set = log.state.replicaSets.get(SET);
   if (set === undefined) throw new Error("there is no set");
   const { steps, log: lines } = changeSteps(
-    scene,
-    { set, places: placesOf(log.state) },
+    clusterView,
+    { set, places: nodeLocationsOf(log.state) },
     { replicaset: SET, ...change },
   );
   const [first] = steps;
@@ -42,24 +42,26 @@ function planned(
 }
 
 test("replicas validate the options, one host updates the registry, then all apply the change", () => {
-  expect(planned(served(), { memory: 64 * MIB })).toMatchObject({
+  expect(planned(makeReplicaSet(), { memory: 64 * MIB })).toMatchObject({
     asked: [
       "databases.judge peer-1 peer-2 peer-3",
       "databases.change peer-1",
       "databases.follow peer-1 peer-2 peer-3",
     ],
   });
-  expect(planned(served(), { port: 12_000 })).toMatchObject({
+  expect(planned(makeReplicaSet(), { port: 12_000 })).toMatchObject({
     asked: ["databases.change peer-1", "databases.follow peer-1 peer-2 peer-3"],
   });
-  expect(planned(served(), { port: 12_000 }, [undefined, offers(), offers()])).toMatchObject({
+  expect(
+    planned(makeReplicaSet(), { port: 12_000 }, [undefined, makeHostView(), makeHostView()]),
+  ).toMatchObject({
     lines: ["tnt1.public.i does not answer: its copy follows when it is back"],
     asked: ["databases.change peer-2", "databases.follow peer-2 peer-3"],
   });
 });
 
 test("naming an unnamed database also assigns a port", () => {
-  const log = served();
+  const log = makeReplicaSet();
   expect(planned(log, { name: "shop" })).toMatchObject({ change: { name: "shop", port: 10_000 } });
   const nodes = [{ uuid: "a", master: true }, { uuid: "b" }, { uuid: "c" }];
   log.must({ type: "replicaset.update", uuid: SET, nodes, name: "shop", port: 10_000 });
@@ -69,16 +71,16 @@ test("naming an unnamed database also assigns a port", () => {
 });
 
 test("rejects an invalid change with a reason before modifying anything", () => {
-  const log = served();
+  const log = makeReplicaSet();
   expect(planned(log, { promise: "safe" })).toBe(
     "writes to redis are safe only at the port of a database: give it one as well",
   );
   expect(planned(log, { promise: "safe", port: 12_000 })).toHaveProperty("change.promise", "safe");
   expect(planned(log, { port: 3301 })).toBe("the port 3301 is in use");
   expect(planned(log, { port: 12_000 }, [])).toBe("none of its hosts answers");
-  const tarantool = served("tarantool");
-  const full = offers({}, { memory: 200 });
-  expect(planned(tarantool, { memory: 512 * MIB }, [offers(), offers(), full])).toBe(
+  const tarantool = makeReplicaSet("tarantool");
+  const full = makeHostView({}, { memory: 200 });
+  expect(planned(tarantool, { memory: 512 * MIB }, [makeHostView(), makeHostView(), full])).toBe(
     "tnt3.public.i has too little free memory",
   );
   expect(planned(tarantool, { memory: 128 * MIB }, [full, full, full])).toMatchObject({ lines: [] });
@@ -91,20 +93,20 @@ test("a null option restores the engine's default", () => {
 });
 
 test("a password change updates the existing login, and the replication login if identical", () => {
-  const wish = { name: "shop", password: "p:w" };
-  expect(loginCommands({ uuid: "a", user: "app:old", replUser: "repl:x" }, wish)).toEqual({
+  const spec = { name: "shop", password: "p:w" };
+  expect(loginCommands({ uuid: "a", user: "app:old", replUser: "repl:x" }, spec)).toEqual({
     type: "node.update",
     uuid: "a",
     user: "app:p:w",
   });
-  expect(loginCommands({ uuid: "a", user: "app:old", replUser: "app:old" }, wish)).toMatchObject({
+  expect(loginCommands({ uuid: "a", user: "app:old", replUser: "app:old" }, spec)).toMatchObject({
     repl_user: "app:p:w",
   });
-  expect(loginCommands({ uuid: "a" }, wish)).toMatchObject({ user: "shop:p:w" });
+  expect(loginCommands({ uuid: "a" }, spec)).toMatchObject({ user: "shop:p:w" });
 });
 
 test("rejects combining safe mode with options that weaken durability, in either order", () => {
-  const log = served();
+  const log = makeReplicaSet();
   const safe = { promise: "safe", port: 10_000 } as const;
   log.must({ type: "node.update", uuid: "a", cfg: { appendonly: "no" } });
   expect(planned(log, safe)).toMatch(/value of appendonly/);

@@ -1,8 +1,8 @@
 import { expect, test } from "vitest";
 
-import { ENGINE_LEASE_MS, ENGINE_SEAL_MS } from "#shared/lib/limits.ts";
-import type { Master } from "#shared/registry/records/master.ts";
-import { Consent, consentersOf } from "#shared/databases/consent.ts";
+import { ENGINE_LEASE_MS, ENGINE_FENCE_MS } from "#shared/lib/limits.ts";
+import type { Primary } from "#shared/registry/records/master.ts";
+import { FailsafeGrant, failsafeGrantorsOf } from "#shared/databases/consent.ts";
 import { SET, withReplicaSet } from "#test/support/replica-set.ts";
 
 // Model-checks that the failsafe lease (shared/databases/consent.ts) never allows two primaries. Time advances in
@@ -10,7 +10,7 @@ import { SET, withReplicaSet } from "#test/support/replica-set.ts";
 
 const STEP_MS = 1300;
 const TERMS = 3;
-const LEASE_MS = ENGINE_LEASE_MS - ENGINE_SEAL_MS;
+const LEASE_MS = ENGINE_LEASE_MS - ENGINE_FENCE_MS;
 const NODES = ["a", "b", "c"] as const;
 type Node = (typeof NODES)[number];
 
@@ -22,14 +22,14 @@ interface Host {
   /** The term in which this host's database accepts writes, for another `leaseMs`. */
   readonly promoted: number;
   readonly leaseMs: number;
-  /** How long a failsafe lease that this host granted still blocks its own promotion. See `Consent`. */
+  /** How long a failsafe lease that this host granted still blocks its own promotion. See `FailsafeGrant`. */
   readonly boundMs: number;
   /** Remaining time of the failsafe lease this host requested; `yes` lists the hosts that granted it. */
-  readonly askedMs: number;
+  readonly requestedMs: number;
   readonly yes: string;
 }
 
-interface World {
+interface ModelState {
   /** Term of the committed primary record; `freeMs` is the time until another primary may be named. */
   readonly term: number;
   readonly named: Node | null;
@@ -38,10 +38,10 @@ interface World {
 }
 
 /** A safeguard to disable, to prove that the model checker detects the resulting violation. */
-type Mistake = "" | "nobody is bound" | "one is not asked" | "later terms agree" | "a restart forgets";
+type InjectedBug = "" | "nobody is bound" | "one is not asked" | "later terms agree" | "a restart forgets";
 
-const IDLE: Host = { term: 1, named: "a", promoted: 0, leaseMs: 0, boundMs: 0, askedMs: 0, yes: "" };
-const START: World = {
+const IDLE: Host = { term: 1, named: "a", promoted: 0, leaseMs: 0, boundMs: 0, requestedMs: 0, yes: "" };
+const START: ModelState = {
   term: 1,
   named: "a",
   freeMs: 0,
@@ -49,22 +49,26 @@ const START: World = {
 };
 
 /** Returns how long granting a failsafe lease binds the host, per the production code; null if it refuses. */
-function answer({ term, boundMs }: Host, asked: number, mistake: Mistake): number | null {
-  const consent = new Consent(boundMs);
-  const known = { term: mistake === "later terms agree" ? 0 : term } as Master;
-  if (!consent.give(known, asked, 0)) return null;
+function grantDurationMs(
+  { term, boundMs }: Host,
+  requestedTerm: number,
+  mistake: InjectedBug,
+): number | null {
+  const failsafe = new FailsafeGrant(boundMs);
+  const known = { term: mistake === "later terms agree" ? 0 : term } as Primary;
+  if (!failsafe.grant(known, requestedTerm, 0)) return null;
   let leftMs = boundMs;
-  while (consent.binds(leftMs)) leftMs += 100;
+  while (failsafe.isActive(leftMs)) leftMs += 100;
   return leftMs;
 }
 
 const less = (ms: number): number => Math.max(0, ms - STEP_MS);
 
-function passes({ freeMs, hosts, ...world }: World): World {
+function advanceTime({ freeMs, hosts, ...world }: ModelState): ModelState {
   const later = (host: Host): Host => {
-    const askedMs = less(host.askedMs);
-    const left = { leaseMs: less(host.leaseMs), boundMs: less(host.boundMs), askedMs };
-    return { ...host, ...left, yes: askedMs === 0 ? "" : host.yes };
+    const requestedMs = less(host.requestedMs);
+    const left = { leaseMs: less(host.leaseMs), boundMs: less(host.boundMs), requestedMs };
+    return { ...host, ...left, yes: requestedMs === 0 ? "" : host.yes };
   };
   return {
     ...world,
@@ -73,13 +77,13 @@ function passes({ freeMs, hosts, ...world }: World): World {
   };
 }
 
-function* following(world: World, mistake: Mistake): Generator<World> {
+function* nextStates(world: ModelState, mistake: InjectedBug): Generator<ModelState> {
   const { term, named, freeMs, hosts } = world;
-  const change = (node: Node, now: Partial<Host>): World => ({
+  const change = (node: Node, now: Partial<Host>): ModelState => ({
     ...world,
     hosts: { ...hosts, [node]: { ...hosts[node], ...now } },
   });
-  yield passes(world);
+  yield advanceTime(world);
   // The leader may depose a primary at any time, and names the next once the quorum-backed lease expires.
   if (named !== null && term < TERMS)
     yield { ...world, term: term + 1, named: null, freeMs: ENGINE_LEASE_MS };
@@ -94,33 +98,33 @@ function* following(world: World, mistake: Mistake): Generator<World> {
     if (named === node && mayBegin) yield change(node, { term, named, promoted: term, leaseMs: LEASE_MS });
     if (host.named !== node || host.promoted !== host.term) continue;
     const others = NODES.filter((other) => other !== node);
-    if (host.askedMs < LEASE_MS) yield change(node, { askedMs: LEASE_MS, yes: "" });
-    if (host.askedMs === 0) continue;
+    if (host.requestedMs < LEASE_MS) yield change(node, { requestedMs: LEASE_MS, yes: "" });
+    if (host.requestedMs === 0) continue;
     for (const other of others.filter((one) => !host.yes.includes(one))) {
-      const boundMs = answer(hosts[other], host.term, mistake);
+      const boundMs = grantDurationMs(hosts[other], host.term, mistake);
       if (boundMs === null) continue;
       const yes = NODES.filter((one) => one === other || host.yes.includes(one)).join("");
       const agreed = change(node, { yes });
       yield { ...agreed, hosts: { ...agreed.hosts, [other]: { ...hosts[other], boundMs } } };
     }
     const needed = mistake === "one is not asked" ? others.slice(1) : others;
-    if (host.askedMs > host.leaseMs && needed.every((other) => host.yes.includes(other)))
-      yield change(node, { leaseMs: host.askedMs, askedMs: 0, yes: "" });
+    if (host.requestedMs > host.leaseMs && needed.every((other) => host.yes.includes(other)))
+      yield change(node, { leaseMs: host.requestedMs, requestedMs: 0, yes: "" });
   }
 }
 
-const textOf = ({ term, named, freeMs, hosts }: World): string =>
+const textOf = ({ term, named, freeMs, hosts }: ModelState): string =>
   [term, named, freeMs, ...NODES.flatMap((node) => Object.values(hosts[node]) as unknown[])].join();
 
 /** Explores all reachable model states, stopping at the first with two primaries. */
-function search(mistake: Mistake): { readonly worlds: number; readonly two: World | null } {
+function search(mistake: InjectedBug): { readonly worlds: number; readonly two: ModelState | null } {
   const seen = new Set([textOf(START)]);
-  const open: World[] = [START];
+  const open: ModelState[] = [START];
   for (let world = open.pop(); world !== undefined; world = open.pop()) {
     const { hosts } = world;
-    const masters = NODES.filter((node) => hosts[node].leaseMs > 0);
-    if (masters.length > 1) return { worlds: seen.size, two: world };
-    for (const next of following(world, mistake)) {
+    const primaries = NODES.filter((node) => hosts[node].leaseMs > 0);
+    if (primaries.length > 1) return { worlds: seen.size, two: world };
+    for (const next of nextStates(world, mistake)) {
       const text = textOf(next);
       if (seen.has(text)) continue;
       seen.add(text);
@@ -145,15 +149,16 @@ test.each(["nobody is bound", "one is not asked", "later terms agree", "a restar
 
 test("the lease needs every current, last recorded or newly reported replica", () => {
   const log = withReplicaSet(["a", "b"], { level: 3 });
-  const ask = (told: readonly string[] = []) => consentersOf(log.state, { replicaset: SET, node: "a", told });
+  const grantors = (announced: readonly string[] = []) =>
+    failsafeGrantorsOf(log.state, { replicaset: SET, node: "a", announced });
   const of = { replicaset: SET, node: "a", position: null, version: 1 };
   log.must({ type: "master.grant", term: 0, ...of });
-  expect(ask(), "the registry was told nothing yet").toBeNull();
+  expect(grantors(), "the registry was told nothing yet").toBeNull();
   const term = log.state.masters.get(SET)?.term ?? 0;
   log.must({ type: "master.synced", replicaset: SET, term, nodes: [], among: ["b"] });
-  expect(ask()).toEqual([{ node: "b", peer: "peer-2" }]);
-  expect(ask(["elsewhere"]), "one that no host declares cannot be asked").toBeNull();
+  expect(grantors()).toEqual([{ node: "b", peer: "peer-2" }]);
+  expect(grantors(["elsewhere"]), "one that no host declares cannot be asked").toBeNull();
   log.must({ type: "replicaset.update", uuid: SET, nodes: [{ uuid: "a", master: true }] });
   log.must({ type: "config.apply" });
-  expect(ask()).toEqual([{ node: "b", peer: "peer-2" }]);
+  expect(grantors()).toEqual([{ node: "b", peer: "peer-2" }]);
 });

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import { copiesToRemove } from "#shared/databases/copies.ts";
+import { retainedDataToRemove } from "#shared/databases/copies.ts";
 
 const DAY = 86_400_000;
 const NOW = 100 * DAY;
@@ -20,5 +20,5 @@ test.each<[what: string, ages: number[], lacksBytes: number, gone: string[]]>([
   ["all older ones go when that is not enough", [1, 2, 3], 500, ["3", "2"]],
   ["the newest stays when the older ones are enough", [8, 9], 10, ["9"]],
 ])("retention of old data copies: %s", (_, ages, lacksBytes, gone) => {
-  expect(copiesToRemove(aged(...ages), { nowMs: NOW, lacksBytes })).toEqual(gone);
+  expect(retainedDataToRemove(aged(...ages), { nowMs: NOW, lacksBytes })).toEqual(gone);
 });

@@ -1,27 +1,27 @@
 import { expect, test } from "vitest";
 
-import { planned } from "#shared/databases/founding-orders.ts";
-import { DROP, foundSteps, JOIN } from "#shared/databases/founding.ts";
-import { RESTORE } from "#shared/databases/orders.ts";
+import { orderStep } from "#shared/databases/founding-orders.ts";
+import { DROP_TASK, createDatabaseSteps, JOIN_TASK } from "#shared/databases/founding.ts";
+import { RESTORE_TASK } from "#shared/databases/orders.ts";
 import { overdueOutcome } from "#shared/databases/overdue.ts";
-import { SWITCH } from "#shared/databases/switching.ts";
+import { SWITCHOVER_TASK } from "#shared/databases/switching.ts";
 import { jobCommand } from "#shared/jobs/wish.ts";
-import { breaches } from "#shared/registry/invariants.ts";
+import { invariantViolations } from "#shared/registry/invariants.ts";
 import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
 import { awaitedStep } from "#shared/registry/queries/jobs.ts";
 import type { Job } from "#shared/registry/records/job.ts";
-import { demandKnown } from "#shared/registry/requirements.ts";
-import { offers, sceneOf, withHosts } from "#test/support/instances.ts";
+import { requireRulesLevelFor } from "#shared/registry/requirements.ts";
+import { makeHostView, clusterViewOf, withHosts } from "#test/support/instances.ts";
 
 /** Runs a database creation job until its replica set is applied and a primary is chosen. */
-function creating({
+function startCreateJob({
   level = 4,
   fromBackup = false,
 }: { readonly level?: 3 | 4; readonly fromBackup?: boolean } = {}) {
   const log = withHosts(1, { level });
   const { state } = log;
-  const { liveness, report } = offers();
-  const scene = sceneOf(log, [{ liveness, report: report && { ...report, engines: ["redis"] } }]);
+  const { liveness, report } = makeHostView();
+  const clusterView = clusterViewOf(log, [{ liveness, report: report && { ...report, engines: ["redis"] } }]);
   const set = {
     replicaset: "s",
     name: "shop",
@@ -30,8 +30,12 @@ function creating({
     memory: null,
     port: null,
   } as const;
-  const restore = planned({ what: "restore_database", replicaset: "s", backup: "b", from: "peer-1" });
-  const { steps } = foundSteps(scene, { ...set, copies: ["a"] }, fromBackup ? restore : undefined);
+  const restore = orderStep({ what: "restore_database", replicaset: "s", backup: "b", from: "peer-1" });
+  const { steps } = createDatabaseSteps(
+    clusterView,
+    { ...set, copies: ["a"] },
+    fromBackup ? restore : undefined,
+  );
   const id = Number(log.must(jobCommand({ ops: [{ name: "X", params: {}, steps }] }, { name: "a" }))["id"]);
   const job = () => state.jobs.get(id) as Job;
   const finishStep = () =>
@@ -78,24 +82,24 @@ const [NONE, ALL] = [
 ];
 
 test("a create that times out is rolled back, and fails once its replicas are dropped", () => {
-  const { log, job, expire, finishStep, records } = creating();
+  const { log, job, expire, finishStep, records } = startCreateJob();
   expire();
   expect(records()).toEqual(NONE);
-  expect(awaitedStep(job())).toMatchObject({ work: DROP });
+  expect(awaitedStep(job())).toMatchObject({ work: DROP_TASK });
   finishStep();
   expect(job()).toMatchObject({ status: "error", ops: [{ error: { kind: "peer_timeout" } }] });
-  expect(breaches(log.state)).toEqual([]);
+  expect(invariantViolations(log.state)).toEqual([]);
 });
 
 test("a canceled create is rolled back", () => {
-  const { log, id, job, expire, records } = creating();
+  const { log, id, job, expire, records } = startCreateJob();
   log.must({ type: "job.cancel", id });
   expire();
   expect([job().status, records()]).toEqual(["canceled", NONE]);
 });
 
 test("a successful create skips its rollback", () => {
-  const { job, finishStep, records } = creating();
+  const { job, finishStep, records } = startCreateJob();
   finishStep();
   expect([job().status, job().ops[0]?.result, records()]).toEqual([
     "success",
@@ -105,7 +109,7 @@ test("a successful create skips its rollback", () => {
 });
 
 test("a database that may have acknowledged a write is not rolled back", () => {
-  const { job, serve, expire, records } = creating();
+  const { job, serve, expire, records } = startCreateJob();
   serve();
   expire();
   expect([job().status, records()]).toEqual(["error", ALL]);
@@ -114,7 +118,7 @@ test("a database that may have acknowledged a write is not rolled back", () => {
 test.each([false, true])(
   "a create from a backup is rolled back until the restore is committed (%s)",
   (isCommitted) => {
-    const { log, id, job, serve, finishStep, expire, records } = creating({ fromBackup: true });
+    const { log, id, job, serve, finishStep, expire, records } = startCreateJob({ fromBackup: true });
     serve();
     finishStep();
     if (isCommitted) log.must({ type: "master.restore", replicaset: "s", node: "a", job: id });
@@ -126,34 +130,34 @@ test.each([false, true])(
 );
 
 test("level 3 has no rollback steps", () => {
-  const { log, expire, records } = creating({ level: 3 });
+  const { log, expire, records } = startCreateJob({ level: 3 });
   expire();
   expect(records()).toEqual(ALL);
   const steps = [
     { do: "commands", commands: [{ type: "zone.create", name: "z" }], only: "rollback" },
   ] as const;
   expect(() =>
-    demandKnown(log.state, jobCommand({ ops: [{ name: "X", params: {}, steps }] }, { name: "a" })),
+    requireRulesLevelFor(log.state, jobCommand({ ops: [{ name: "X", params: {}, steps }] }, { name: "a" })),
   ).toThrow("rollback");
 });
 
 test("a timed-out task gets its outcome from the registry state", () => {
-  const { log, id, serve, primary, grant } = creating();
+  const { log, id, serve, primary, grant } = startCreateJob();
   const task = {
     peer: "peer-1",
     params: { replicaset: "s", node: "a", nodes: [{ uuid: "a" }] },
     outcome: null,
   };
   const outcome = (work: string) => JSON.stringify(overdueOutcome(log.state, id, work, task));
-  expect([JOIN, RESTORE, SWITCH].map(outcome)).toEqual(["null", "null", "null"]);
+  expect([JOIN_TASK, RESTORE_TASK, SWITCHOVER_TASK].map(outcome)).toEqual(["null", "null", "null"]);
   serve();
-  expect(outcome(JOIN)).toContain("the database was created");
+  expect(outcome(JOIN_TASK)).toContain("the database was created");
   log.must({ type: "master.writes", ...primary() });
-  expect(outcome(JOIN)).toContain('"ok":true');
+  expect(outcome(JOIN_TASK)).toContain('"ok":true');
   log.must({ type: "master.restore", replicaset: "s", node: "a", job: id });
-  expect(outcome(RESTORE)).toContain("the restore is committed");
-  expect(outcome(SWITCH)).toContain("a new primary is being chosen");
+  expect(outcome(RESTORE_TASK)).toContain("the restore is committed");
+  expect(outcome(SWITCHOVER_TASK)).toContain("a new primary is being chosen");
   grant();
   log.must({ type: "master.writes", ...primary() });
-  expect(outcome(RESTORE)).toContain('"ok":true');
+  expect(outcome(RESTORE_TASK)).toContain('"ok":true');
 });

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import { checkHealth, type OwnDatabase } from "#shared/databases/health.ts";
+import { checkHealth, type LocalDatabaseStatus } from "#shared/databases/health.ts";
 import type { EngineReport } from "#shared/model/engines.ts";
 
 const REPORT: EngineReport = {
@@ -14,7 +14,7 @@ const REPORT: EngineReport = {
   uptimeS: 1,
   replication: [],
 };
-const REPLICA: OwnDatabase = {
+const REPLICA: LocalDatabaseStatus = {
   uuid: "a",
   engine: "redis",
   replicaset: "set-1",
@@ -35,15 +35,15 @@ const STATES = {
   diverged: { ...REPLICA, report: { ...REPORT, diverged: true } },
   loading: { ...REPLICA, report: { ...REPORT, history: [] } },
   stopped: { ...REPLICA, report: null, lag: null },
-} as const satisfies Record<string, OwnDatabase>;
+} as const satisfies Record<string, LocalDatabaseStatus>;
 
-const ask = (url: string, ...databases: readonly OwnDatabase[]) => {
+const check = (url: string, ...databases: readonly LocalDatabaseStatus[]) => {
   const { pathname, searchParams } = new URL(url, "http://x");
   return checkHealth(pathname.split("/").filter(Boolean), searchParams, databases);
 };
 /** Returns the names of the database states for which the health check URL responds 200. */
-const well = (url: string) =>
-  Object.entries(STATES).flatMap(([name, database]) => (ask(url, database).status === 200 ? [name] : []));
+const passingStates = (url: string) =>
+  Object.entries(STATES).flatMap(([name, database]) => (check(url, database).status === 200 ? [name] : []));
 
 const RUNNING = ["primary", "replica", "safe", "drained", "off", "diverged"];
 test.each([
@@ -67,21 +67,24 @@ test.each([
   ["/liveness", Object.keys(STATES)],
   ["/shop/liveness", Object.keys(STATES)],
   ["/other/primary", []],
-])("%s passes for %j", (url, states) => expect(well(url)).toEqual(states));
+])("%s passes for %j", (url, states) => expect(passingStates(url)).toEqual(states));
 
 test("ambiguous, unknown or invalid checks return an error", () => {
   const other = { ...REPLICA, uuid: "b", replicaset: "set-2", setName: "cache" };
-  expect(ask("/replica", REPLICA, other)).toMatchObject({
+  expect(check("/replica", REPLICA, other)).toMatchObject({
     status: 404,
     body: { error: expect.stringContaining("/shop/replica") as unknown },
   });
-  expect(ask("/cache/replica", REPLICA, other)).toMatchObject({ status: 200, body: { replicaset: "cache" } });
-  expect(ask("/shop/toString", REPLICA).status).toBe(404);
-  expect(ask("/a/b/c", REPLICA).status).toBe(404);
-  expect(ask("/replica?lag=much", REPLICA).status).toBe(400);
-  expect(ask("/replica")).toMatchObject({ status: 503, body: { error: expect.anything() as unknown } });
+  expect(check("/cache/replica", REPLICA, other)).toMatchObject({
+    status: 200,
+    body: { replicaset: "cache" },
+  });
+  expect(check("/shop/toString", REPLICA).status).toBe(404);
+  expect(check("/a/b/c", REPLICA).status).toBe(404);
+  expect(check("/replica?lag=much", REPLICA).status).toBe(400);
+  expect(check("/replica")).toMatchObject({ status: 503, body: { error: expect.anything() as unknown } });
   // An unknown replication lag fails any check with a lag limit.
-  expect(ask("/replica?lag=1TB", { ...REPLICA, lag: null }).status).toBe(503);
+  expect(check("/replica?lag=1TB", { ...REPLICA, lag: null }).status).toBe(503);
 });
 
 test("a Tarantool replica is synchronous once it reports safe mode", () => {

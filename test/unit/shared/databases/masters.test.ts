@@ -1,18 +1,18 @@
 import { describe, expect, test } from "vitest";
 
 import type { EngineReport } from "#shared/model/engines.ts";
-import type { Master } from "#shared/registry/records/master.ts";
-import { isFormer } from "#shared/databases/generations.ts";
-import { IDLE_MS_MAX, nextStep, releaseMsOf, RELIEVED_AFTER_MS } from "#shared/databases/masters.ts";
-import type { MasterStep, Seat, SetView } from "#shared/databases/set-view.ts";
-import { RETURN_MS_MAX, REPORTS_MS_MAX, WHOLE_MS_MAX } from "#shared/databases/succession.ts";
+import type { Primary } from "#shared/registry/records/master.ts";
+import { predatesRestore } from "#shared/databases/generations.ts";
+import { IDLE_MS_MAX, nextStep, releaseMsOf, DRAIN_AFTER_MS } from "#shared/databases/masters.ts";
+import type { PrimaryStep, SetMember, SetView } from "#shared/databases/set-view.ts";
+import { RETURN_MS_MAX, REPORTS_MS_MAX, CATCH_UP_MS_MAX } from "#shared/databases/succession.ts";
 
 /** Number of changes each database reports; null means no report. An unlisted database's host is down. */
-type Answers = Readonly<Record<string, number | null>>;
+type ChangeCounts = Readonly<Record<string, number | null>>;
 
-interface Case extends Partial<Omit<SetView, "master" | "seats">> {
-  readonly master?: Partial<Master> | null;
-  readonly answers?: Answers;
+interface Case extends Partial<Omit<SetView, "master" | "setMembers">> {
+  readonly master?: Partial<Primary> | null;
+  readonly changeCounts?: ChangeCounts;
   readonly zones?: Readonly<Record<string, number>>;
   readonly nodes?: readonly string[];
   /** Nodes whose hosts are drained. */
@@ -20,10 +20,10 @@ interface Case extends Partial<Omit<SetView, "master" | "seats">> {
   readonly priorities?: Readonly<Record<string, number>>;
   /** Whether the replica set has ever been written to. */
   readonly begun?: boolean;
-  readonly engine?: Seat["engine"];
+  readonly engine?: SetMember["engine"];
 }
 
-const SERVING: Master = {
+const SERVING: Primary = {
   replicaset: "s",
   term: 7,
   node: "a",
@@ -34,7 +34,7 @@ const SERVING: Master = {
   position: null,
   version: 1,
 };
-const FREE: Partial<Master> = { node: null, former: "a", released: true };
+const FREE: Partial<Primary> = { node: null, former: "a", released: true };
 
 /** A healthy replication link to the primary. */
 const LINK = { uuid: "a", address: null, state: "follow", lagS: 0, error: null };
@@ -49,7 +49,7 @@ function reportWith(link: typeof LINK, changes = 9): EngineReport {
  */
 function decide({
   master = {},
-  answers = { a: 9, b: 9, c: 9 },
+  changeCounts = { a: 9, b: 9, c: 9 },
   zones = {},
   nodes = ["a", "b", "c"],
   drained = [],
@@ -57,10 +57,10 @@ function decide({
   begun = true,
   engine = "tarantool",
   ...more
-}: Case): MasterStep {
+}: Case): PrimaryStep {
   const known =
     master === null ? null : { ...SERVING, ...(begun ? { begun: true as const } : {}), ...master };
-  const seats = nodes.map((node): Seat => ({
+  const setMembers = nodes.map((node): SetMember => ({
     node,
     engine,
     zone: zones[node] ?? 1,
@@ -68,24 +68,24 @@ function decide({
     inService: !drained.includes(node),
     priority: priorities[node] ?? 100,
   }));
-  const isUp = (peer: string) => peer.slice("host-".length) in answers;
+  const isUp = (peer: string) => peer.slice("host-".length) in changeCounts;
   return nextStep({
     replicaset: "s",
     version: 1,
-    wish: "a",
-    seats,
+    configuredPrimary: "a",
+    setMembers,
     master: known,
-    freeMs: 0,
+    vacantMs: 0,
     idleMs: 0,
-    lastsMs: RELIEVED_AFTER_MS,
-    isLapsed: false,
+    recordAgeMs: DRAIN_AFTER_MS,
+    isLeaseExpired: false,
     isUp,
     isDown: (peer) => !isUp(peer),
     isPending: () => false,
     quorum: null,
     failover: true,
     reportOf: (node) => {
-      const changes = answers[node] ?? null;
+      const changes = changeCounts[node] ?? null;
       const takesWrites = known?.node === node;
       return changes === null ? null : { ...reportWith(LINK, changes), takesWrites };
     },
@@ -109,72 +109,80 @@ const grant = (node: string, more: object = {}) => ({
   version: 1,
   ...more,
 });
-const ask = (...nodes: string[]) => ({ type: "ask", nodes });
+const query = (...nodes: string[]) => ({ type: "ask", nodes });
 
 describe("a replica set with a primary", () => {
   test.each<[string, Case, object | null]>([
     ["is left alone", {}, null],
     ["is left alone when a newer version names the same one", { version: 2 }, null],
-    ["follows a newer version that names another one", { version: 2, wish: "b" }, release("b", 2)],
-    ["does not try a version again that was tried", { version: 1, wish: "b" }, null],
+    [
+      "follows a newer version that names another one",
+      { version: 2, configuredPrimary: "b" },
+      release("b", 2),
+    ],
+    ["does not try a version again that was tried", { version: 1, configuredPrimary: "b" }, null],
     [
       "waits for a wished master whose host is down",
-      { version: 2, wish: "b", answers: { a: 9, c: 9 } },
+      { version: 2, configuredPrimary: "b", changeCounts: { a: 9, c: 9 } },
       null,
     ],
     [
       "asks a wished master that does not answer",
-      { version: 2, wish: "b", answers: { a: 9, b: null } },
-      ask("b", "a"),
+      { version: 2, configuredPrimary: "b", changeCounts: { a: 9, b: null } },
+      query("b", "a"),
     ],
     [
       "waits for a wished master that has not begun to replicate",
-      { version: 2, wish: "b", answers: { a: 9, b: 0 } },
-      ask("b", "a"),
+      { version: 2, configuredPrimary: "b", changeCounts: { a: 9, b: 0 } },
+      query("b", "a"),
     ],
-    ["hands an empty set on", { version: 2, wish: "b", answers: { a: 0, b: 0 } }, release("b", 2)],
+    [
+      "hands an empty set on",
+      { version: 2, configuredPrimary: "b", changeCounts: { a: 0, b: 0 } },
+      release("b", 2),
+    ],
     [
       "does not take a master away that still waits for the data of the one before",
       {
         version: 2,
-        wish: "b",
+        configuredPrimary: "b",
         master: { former: "c", position: "{}" },
         reportOf: () => ({ position: '{"1":9}', takesWrites: false }) as EngineReport,
       },
-      ask("b", "a"),
+      query("b", "a"),
     ],
-    ["releases one whose host is dead", { answers: { b: 9, c: 9 } }, release(null, 1)],
+    ["releases one whose host is dead", { changeCounts: { b: 9, c: 9 } }, release(null, 1)],
     [
       "takes a version for followed whose master is dead",
-      { version: 2, answers: { b: 9 } },
+      { version: 2, changeCounts: { b: 9 } },
       release(null, 2),
     ],
     [
       "keeps a wish open that could not be followed when the master died",
-      { version: 2, wish: "b", answers: { c: 9 } },
+      { version: 2, configuredPrimary: "b", changeCounts: { c: 9 } },
       release(null, 1),
     ],
     ["releases one that has taken no writes for long", { idleMs: IDLE_MS_MAX }, release(null, 1)],
     [
       "keeps it while nobody else could go on",
-      { idleMs: IDLE_MS_MAX, answers: { a: 9 }, isDown: () => false },
+      { idleMs: IDLE_MS_MAX, changeCounts: { a: 9 }, isDown: () => false },
       null,
     ],
     [
       "keeps it while nobody has written yet",
-      { begun: false, idleMs: IDLE_MS_MAX, answers: { a: 0, b: 0 } },
+      { begun: false, idleMs: IDLE_MS_MAX, changeCounts: { a: 0, b: 0 } },
       null,
     ],
-    ["releases nobody when nobody can tell", { answers: { b: 9 }, isDown: () => false }, null],
-    ["releases nobody without failover", { answers: { b: 9 }, failover: false }, null],
+    ["releases nobody when nobody can tell", { changeCounts: { b: 9 }, isDown: () => false }, null],
+    ["releases nobody without failover", { changeCounts: { b: 9 }, failover: false }, null],
     [
       "does what an operator says when it is dead, without failover, too",
-      { answers: { b: 9 }, failover: false, version: 2, wish: "b" },
+      { changeCounts: { b: 9 }, failover: false, version: 2, configuredPrimary: "b" },
       release("b", 2),
     ],
     [
       "releases one that was taken out of the set",
-      { nodes: ["b", "c"], version: 2, wish: "b" },
+      { nodes: ["b", "c"], version: 2, configuredPrimary: "b" },
       release(null, 1),
     ],
     [
@@ -182,16 +190,16 @@ describe("a replica set with a primary", () => {
       { master: { host: "host-z" }, failover: false },
       release(null, 1),
     ],
-  ])("%s", (_what, its, step) => expect(decide(its)).toEqual(step));
+  ])("%s", (_what, testCase, step) => expect(decide(testCase)).toEqual(step));
 });
 
 describe("a configuration version that names another primary", () => {
   const down = { ...LINK, state: "down", lagS: null };
   const takesWrites = { position: "new:900", takesWrites: true, replication: [] } as unknown as EngineReport;
-  const named = (report: Partial<EngineReport>, more: Case = {}): MasterStep =>
+  const named = (report: Partial<EngineReport>, more: Case = {}): PrimaryStep =>
     decide({
       version: 2,
-      wish: "b",
+      configuredPrimary: "b",
       engine: "redis",
       master: { former: "b" },
       reportOf: (node) => (node === "a" ? takesWrites : { ...takesWrites, takesWrites: false, ...report }),
@@ -205,7 +213,7 @@ describe("a configuration version that names another primary", () => {
     ["has lost its master", { position: "new:800", replication: [{ ...down, error: "down for 9 s" }] }],
     ["follows the master before", { position: "old:800", replication: [{ ...LINK, uuid: "c" }] }],
   ])("does not cause a switchover while the target %s", (_what, report) =>
-    expect(named(report)).toEqual(ask("b", "a")),
+    expect(named(report)).toEqual(query("b", "a")),
   );
 
   test.each<[string, Partial<EngineReport>]>([
@@ -218,10 +226,10 @@ describe("a configuration version that names another primary", () => {
   test("replaces a dead, previously promoted primary even with failover disabled", () => {
     const step = decide({
       master: { former: "c" },
-      answers: { b: 9, c: 9 },
+      changeCounts: { b: 9, c: 9 },
       failover: false,
       version: 2,
-      wish: "b",
+      configuredPrimary: "b",
     });
     expect(step).toEqual(release("b", 2));
   });
@@ -235,25 +243,25 @@ describe("a replica set whose primary's host is drained", () => {
     [
       "waits until one does",
       { reportOf: (node) => reportWith(behind, node === "a" ? 9 : 5) },
-      ask("b", "c", "a"),
+      query("b", "c", "a"),
     ],
     ["does not take an idle link for lag", { reportOf: () => reportWith(behind) }, release("b", 1)],
     ["stays where all are drained", { drained: ["a", "b", "c"] }, null],
-    ["stays while nobody else is there", { answers: { a: 9 } }, null],
+    ["stays while nobody else is there", { changeCounts: { a: 9 } }, null],
     ["stays where only operators decide", { failover: false }, null],
-    ["stays for a while when it has just become the master", { lastsMs: RELIEVED_AFTER_MS - 1 }, null],
-  ])("%s", (_what, its, step) => expect(decide({ drained: ["a"], ...its })).toEqual(step));
+    ["stays for a while when it has just become the master", { recordAgeMs: DRAIN_AFTER_MS - 1 }, null],
+  ])("%s", (_what, testCase, step) => expect(decide({ drained: ["a"], ...testCase })).toEqual(step));
 
   test.each<[string, Case, object | null]>([
     ["is wished for in vain", {}, null],
     ["unless all are drained", { drained: ["a", "b", "c"] }, release("b", 2)],
     ["or only operators decide", { failover: false }, release("b", 2)],
-  ])("a requested primary on a drained host: %s", (_what, its, step) =>
-    expect(decide({ version: 2, wish: "b", drained: ["b"], ...its })).toEqual(step),
+  ])("a requested primary on a drained host: %s", (_what, testCase, step) =>
+    expect(decide({ version: 2, configuredPrimary: "b", drained: ["b"], ...testCase })).toEqual(step),
   );
 });
 
-const has = (history: string[]) =>
+const reportWithHistory = (history: string[]) =>
   ({ position: '{"1":9}', ...(history.length > 0 ? { history } : {}) }) as EngineReport;
 
 describe("a former primary that may still write", () => {
@@ -269,13 +277,13 @@ describe("a former primary that may still write", () => {
   const withFailsafeLease = (grantedBy: readonly string[], released: boolean) =>
     decide({
       master: { ...FREE, released },
-      freeMs: 3_600_000,
+      vacantMs: 3_600_000,
       reportOf: (node) =>
         node === "a" ? null : { ...reportWith(LINK), ...(grantedBy.includes(node) && { agreed: true }) },
     });
 
   test.each([[["b"]], [["c"]], [["b", "c"]]])("gets no successor under a failsafe lease from %j", (nodes) => {
-    expect(withFailsafeLease(nodes, false)).toEqual(ask("a", "b", "c"));
+    expect(withFailsafeLease(nodes, false)).toEqual(query("a", "b", "c"));
   });
 
   test("gets a successor once the failsafe lease has ended", () => {
@@ -289,7 +297,7 @@ describe("a former primary that may still write", () => {
 
 describe("a replica set without a primary", () => {
   test.each<[string, Case, object | null]>([
-    ["waits until nobody takes writes any more", { master: FREE, freeMs: -1 }, null],
+    ["waits until nobody takes writes any more", { master: FREE, vacantMs: -1 }, null],
     [
       "waits while its former master may go on with the consent of the others, who get more data from it",
       {
@@ -297,72 +305,75 @@ describe("a replica set without a primary", () => {
         reportOf: (node) =>
           node === "a" ? null : { ...reportWith(LINK), ...(node === "c" && { agreed: true }) },
       },
-      ask("a", "b", "c"),
+      query("a", "b", "c"),
     ],
     [
       "begins with the wished one",
-      { master: null, answers: { a: 0, b: 0 } },
+      { master: null, changeCounts: { a: 0, b: 0 } },
       grant("a", { term: 0, position: null }),
     ],
     [
       "does not begin before its wished master has had time",
-      { master: null, answers: { a: null, b: 0 } },
-      ask("a", "c"),
+      { master: null, changeCounts: { a: null, b: 0 } },
+      query("a", "c"),
     ],
     [
       "begins with another one when the wished one is down; it is still wished for",
-      { master: null, answers: { b: 0, c: 0 } },
+      { master: null, changeCounts: { b: 0, c: 0 } },
       grant("b", { term: 0, position: null, version: 0 }),
     ],
     [
       "waits for its first master without failover",
-      { master: null, answers: { b: 0 }, failover: false },
-      ask("a", "c"),
+      { master: null, changeCounts: { b: 0 }, failover: false },
+      query("a", "c"),
     ],
     [
       "begins with the one that has data, whoever is wished for",
-      { master: null, reportOf: (node) => has(node === "b" ? ["x"] : []) },
+      { master: null, reportOf: (node) => reportWithHistory(node === "b" ? ["x"] : []) },
       grant("b", { term: 0, position: null, version: 0 }),
     ],
     [
       "does not begin while one has not told yet what it has",
-      { master: null, reportOf: (node) => ({ ...has([]), ...(node === "b" ? { history: [] } : {}) }) },
-      ask("b"),
+      {
+        master: null,
+        reportOf: (node) => ({ ...reportWithHistory([]), ...(node === "b" ? { history: [] } : {}) }),
+      },
+      query("b"),
     ],
     [
       "does not begin where two have different data",
-      { master: null, reportOf: (node) => has(node === "a" ? [] : [node]) },
+      { master: null, reportOf: (node) => reportWithHistory(node === "a" ? [] : [node]) },
       { type: "rivals", nodes: ["b", "c"] },
     ],
     [
       "begins on a host in service, if there is one",
-      { master: null, answers: { a: 0, b: 0, c: 0 }, drained: ["a", "b"] },
+      { master: null, changeCounts: { a: 0, b: 0, c: 0 }, drained: ["a", "b"] },
       grant("c", { term: 0, position: null, version: 0 }),
     ],
-    ["gets the one with the most data", { master: FREE, answers: { a: 8, b: 8, c: 9 } }, grant("c")],
-    ["also on a drained host", { master: FREE, answers: { b: 8, c: 9 }, drained: ["c"] }, grant("c")],
+    ["gets the one with the most data", { master: FREE, changeCounts: { a: 8, b: 8, c: 9 } }, grant("c")],
+    ["also on a drained host", { master: FREE, changeCounts: { b: 8, c: 9 }, drained: ["c"] }, grant("c")],
     ["prefers one whose host is in service", { master: FREE, drained: ["b"] }, grant("c")],
-    ["asks all whose hosts are up", { master: FREE, answers: { a: null, b: 9, c: 9 } }, ask("a")],
+    ["asks all whose hosts are up", { master: FREE, changeCounts: { a: null, b: 9, c: 9 } }, query("a")],
     [
       "does not wait for them for ever",
-      { master: FREE, answers: { a: null, b: 9 }, freeMs: REPORTS_MS_MAX },
+      { master: FREE, changeCounts: { a: null, b: 9 }, vacantMs: REPORTS_MS_MAX },
       grant("b"),
     ],
-    ["does not wait for dead ones", { master: FREE, answers: { b: 9 } }, grant("b")],
+    ["does not wait for dead ones", { master: FREE, changeCounts: { b: 9 } }, grant("b")],
     ["prefers others to the one that has just given up", { master: FREE }, grant("b")],
     ["or that was replaced without a word", { master: { ...FREE, released: false } }, grant("b")],
     ["prefers the former master's zone", { master: FREE, zones: { a: 2, c: 2 } }, grant("c")],
-    ["prefers the wished one after that", { master: FREE, wish: "c" }, grant("c")],
+    ["prefers the wished one after that", { master: FREE, configuredPrimary: "c" }, grant("c")],
     [
       "never gets an empty one while another one may have data",
-      { master: FREE, answers: { b: 0, c: 0 }, freeMs: 1e9 },
-      ask("a", "b", "c"),
+      { master: FREE, changeCounts: { b: 0, c: 0 }, vacantMs: 1e9 },
+      query("a", "b", "c"),
     ],
     [
       "takes one that got its data at once and has followed no write since",
       {
         master: FREE,
-        answers: { b: 0 },
+        changeCounts: { b: 0 },
         reportOf: (node) =>
           node === "b" ? ({ position: '{"1":0}', history: ["s"] } as unknown as EngineReport) : null,
       },
@@ -370,44 +381,44 @@ describe("a replica set without a primary", () => {
     ],
     [
       "goes on with the former one where nobody else has anything",
-      { master: FREE, answers: { a: 0, b: 0, c: 0 } },
+      { master: FREE, changeCounts: { a: 0, b: 0, c: 0 } },
       grant("a", { position: '{"1":0}' }),
     ],
     [
       "waits for what the former one had beyond the others",
-      { master: { ...FREE, position: '{"1":10}' }, freeMs: REPORTS_MS_MAX },
-      ask("a", "b", "c"),
+      { master: { ...FREE, position: '{"1":10}' }, vacantMs: REPORTS_MS_MAX },
+      query("a", "b", "c"),
     ],
     [
       "gives that up at last",
-      { master: { ...FREE, position: '{"1":10}' }, freeMs: WHOLE_MS_MAX },
+      { master: { ...FREE, position: '{"1":10}' }, vacantMs: CATCH_UP_MS_MAX },
       grant("b"),
     ],
     [
       "prefers who has all of it to who has more of something else",
       {
         master: { ...FREE, position: '{"1":9}' },
-        answers: { b: 9, c: 50 },
+        changeCounts: { b: 9, c: 50 },
         reportOf: (node) => ({ position: node === "b" ? '{"1":9}' : '{"2":50}' }) as EngineReport,
       },
       grant("b"),
     ],
     [
       "begins anew where the former one had nothing",
-      { begun: false, master: FREE, answers: { a: 0, b: 0 }, wish: "b" },
+      { begun: false, master: FREE, changeCounts: { a: 0, b: 0 }, configuredPrimary: "b" },
       grant("b", { position: null }),
     ],
     [
       "waits for the former one without failover",
-      { master: FREE, failover: false, answers: { b: 9, c: 9 } },
-      ask("a"),
+      { master: FREE, failover: false, changeCounts: { b: 9, c: 9 } },
+      query("a"),
     ],
     [
       "does not, once an operator has named another one",
-      { master: FREE, failover: false, answers: { b: 9 }, version: 2, wish: "b" },
+      { master: FREE, failover: false, changeCounts: { b: 9 }, version: 2, configuredPrimary: "b" },
       grant("b", { version: 2 }),
     ],
-  ])("%s", (_what, its, step) => expect(decide(its)).toEqual(step));
+  ])("%s", (_what, testCase, step) => expect(decide(testCase)).toEqual(step));
 });
 
 describe("a node with stale data", () => {
@@ -415,14 +426,14 @@ describe("a node with stale data", () => {
   test.each<[string, Case, object | null]>([
     [
       "is not chosen, however long nobody else comes",
-      { master: lost, answers: { c: 9 }, freeMs: 1e9 },
-      ask("a", "b", "c"),
+      { master: lost, changeCounts: { c: 9 }, vacantMs: 1e9 },
+      query("a", "b", "c"),
     ],
     [
       "although it has written more",
       {
         master: lost,
-        answers: { b: 9, c: 50 },
+        changeCounts: { b: 9, c: 50 },
         reportOf: (node) =>
           node === "a" ? null : ({ position: node === "b" ? '{"1":9}' : '{"1":8,"2":50}' } as EngineReport),
       },
@@ -430,53 +441,57 @@ describe("a node with stale data", () => {
     ],
     [
       "unlike one that has all that the others have, and more",
-      { master: lost, answers: { a: 9, b: 9, c: 10 } },
+      { master: lost, changeCounts: { a: 9, b: 9, c: 10 } },
       grant("c", { position: '{"1":10}' }),
     ],
     [
       "but not while another one does not answer, which may have even more",
-      { master: lost, answers: { a: 9, c: 10 } },
+      { master: lost, changeCounts: { a: 9, c: 10 } },
       grant("a"),
     ],
     [
       "nor although the one that had most comes back empty",
-      { master: lost, answers: { a: 0, c: 9 }, freeMs: 1e9 },
-      ask("a", "b", "c"),
+      { master: lost, changeCounts: { a: 0, c: 9 }, vacantMs: 1e9 },
+      query("a", "b", "c"),
     ],
     [
       "is chosen once an operator has named it",
-      { master: lost, answers: { c: 9 }, version: 5, wish: "c" },
+      { master: lost, changeCounts: { c: 9 }, version: 5, configuredPrimary: "c" },
       grant("c", { version: 5 }),
     ],
     [
       "not where that was before the others were lost",
-      { master: lost, answers: { c: 9 }, version: 4, wish: "c", freeMs: 1e9 },
-      ask("a", "b", "c"),
+      { master: lost, changeCounts: { c: 9 }, version: 4, configuredPrimary: "c", vacantMs: 1e9 },
+      query("a", "b", "c"),
     ],
     ["is no reason to end a master that was cut off", { master: { synced: [] }, idleMs: IDLE_MS_MAX }, null],
-  ])("%s", (_what, its, step) => expect(decide(its)).toEqual(step));
+  ])("%s", (_what, testCase, step) => expect(decide(testCase)).toEqual(step));
 });
 
 describe("a node excluded or ranked lower by replica-priority", () => {
   test.each<[string, Case, object | null]>([
     [
       "gets no writes when the master is lost",
-      { master: FREE, answers: { b: 50, c: 9 }, priorities: { b: 0 } },
+      { master: FREE, changeCounts: { b: 50, c: 9 }, priorities: { b: 0 } },
       grant("c"),
     ],
     [
       "not even where nobody else is left",
-      { master: FREE, answers: { b: 9 }, priorities: { b: 0 }, freeMs: 1e9 },
-      ask("a", "b", "c"),
+      { master: FREE, changeCounts: { b: 9 }, priorities: { b: 0 }, vacantMs: 1e9 },
+      query("a", "b", "c"),
     ],
     ["nor those of a drained host", { drained: ["a"], priorities: { b: 0 } }, release("c", 1)],
-    ["is followed when it is wished for", { version: 2, wish: "b", priorities: { b: 0 } }, release("b", 2)],
+    [
+      "is followed when it is wished for",
+      { version: 2, configuredPrimary: "b", priorities: { b: 0 } },
+      release("b", 2),
+    ],
     [
       "comes after others with as much data by its number",
       { master: FREE, priorities: { b: 101 } },
       grant("c"),
     ],
-  ])("%s", (_what, its, step) => expect(decide(its)).toEqual(step));
+  ])("%s", (_what, testCase, step) => expect(decide(testCase)).toEqual(step));
 });
 
 describe("election when a Redis that stayed up lacks the latest writes", () => {
@@ -511,14 +526,14 @@ describe("election when a Redis that stayed up lacks the latest writes", () => {
   ])("%s", (_, reports, node, more = {}) => {
     const master = { ...FREE, began, ...more };
     const reportOf = (one: string) => (reports[one] ?? null) as EngineReport | null;
-    expect(decide({ master, engine: "redis", reportOf, freeMs: 1e9 })).toMatchObject({ node });
+    expect(decide({ master, engine: "redis", reportOf, vacantMs: 1e9 })).toMatchObject({ node });
   });
 
   test("loses no write that reached a quorum", () => {
     const reports: Record<string, object> = { b: running("old:90000"), c: running("new:5100") };
     const reportOf = (one: string) => (reports[one] ?? null) as EngineReport | null;
     const master = { ...FREE, began };
-    expect(decide({ master, engine: "redis", reportOf, quorum: 2, freeMs: 1e9 })).toMatchObject({
+    expect(decide({ master, engine: "redis", reportOf, quorum: 2, vacantMs: 1e9 })).toMatchObject({
       node: "c",
     });
   });
@@ -528,7 +543,7 @@ describe("election after all nodes restarted, as in a power cut", () => {
   /** Builds a case of restarted nodes from each one's last recorded change count and timestamp. */
   const after = (notes: Readonly<Record<string, readonly [changes: number, at: number]>>): Case => ({
     master: FREE,
-    answers: Object.fromEntries(Object.keys(notes).map((node) => [node, 9])),
+    changeCounts: Object.fromEntries(Object.keys(notes).map((node) => [node, 9])),
     reportOf: (node) => {
       const [changes, dataAt = 0] = notes[node] ?? [];
       return changes === undefined ? null : { ...reportWith(LINK, changes), restored: true, dataAt };
@@ -544,7 +559,7 @@ describe("election after all nodes restarted, as in a power cut", () => {
       "unless more of what it had written is on the disk of another one",
       {
         master: FREE,
-        answers: { a: 9, b: 9, c: 9 },
+        changeCounts: { a: 9, b: 9, c: 9 },
         engine: "redis",
         reportOf: (node) => {
           const atMost = `h:${{ a: 50, b: 60, c: 70 }[node]}`;
@@ -563,7 +578,7 @@ describe("election after all nodes restarted, as in a power cut", () => {
     [
       "a replica is waited for that may have had power all the time",
       after({ a: [8, 0], b: [9, 900] }),
-      ask("a", "b", "c"),
+      query("a", "b", "c"),
     ],
     [
       "not one that lacked data before",
@@ -574,7 +589,7 @@ describe("election after all nodes restarted, as in a power cut", () => {
       "not one that goes on from what another one had written last",
       {
         master: { ...FREE, synced: [] },
-        answers: { a: 9, b: 9, c: 9 },
+        changeCounts: { a: 9, b: 9, c: 9 },
         reportOf: (node) =>
           node === "a"
             ? { ...reportWith(LINK, 5), restored: true, dataAt: 0, atMost: '{"1":8}' }
@@ -586,7 +601,7 @@ describe("election after all nodes restarted, as in a power cut", () => {
       "not even where it seems to have more, as it counted otherwise before",
       {
         master: { ...FREE, synced: ["c"] },
-        answers: { a: 9, b: 9, c: 9 },
+        changeCounts: { a: 9, b: 9, c: 9 },
         reportOf: (node) =>
           node === "a"
             ? ({ position: '{"2":50}', restored: true, dataAt: 0 } as EngineReport)
@@ -598,7 +613,7 @@ describe("election after all nodes restarted, as in a power cut", () => {
       "it goes on also where it has forgotten how much it had",
       {
         master: FREE,
-        answers: { a: 9, b: 9, c: 9 },
+        changeCounts: { a: 9, b: 9, c: 9 },
         engine: "redis",
         reportOf: (node) =>
           ({
@@ -613,7 +628,7 @@ describe("election after all nodes restarted, as in a power cut", () => {
       "another one does not that has forgotten it",
       {
         master: FREE,
-        answers: { a: 9, b: 9, c: 9 },
+        changeCounts: { a: 9, b: 9, c: 9 },
         engine: "redis",
         reportOf: (node) =>
           ({
@@ -624,80 +639,84 @@ describe("election after all nodes restarted, as in a power cut", () => {
       },
       grant("a", { position: "of-a:8" }),
     ],
-    ["it is waited for", after({ b: [9, 0], c: [8, 0] }), ask("a", "b", "c")],
-    ["not for ever", { ...after({ b: [9, 0], c: [8, 0] }), freeMs: RETURN_MS_MAX }, grant("b")],
-  ])("%s", (_what, its, step) => expect(decide(its)).toEqual(step));
+    ["it is waited for", after({ b: [9, 0], c: [8, 0] }), query("a", "b", "c")],
+    ["not for ever", { ...after({ b: [9, 0], c: [8, 0] }), vacantMs: RETURN_MS_MAX }, grant("b")],
+  ])("%s", (_what, testCase, step) => expect(decide(testCase)).toEqual(step));
 });
 
 describe("election among restarted Tarantools while c is unresponsive", () => {
   const after = (uptimes: Readonly<Record<string, number>>): Case => ({
     master: { ...FREE, position: '{"1":9}' },
-    freeMs: REPORTS_MS_MAX,
+    vacantMs: REPORTS_MS_MAX,
     reportOf: (node) => {
       const uptimeS = uptimes[node];
       return uptimeS === undefined ? null : { ...reportWith(LINK), reloaded: true, uptimeS };
     },
   });
   test.each<[string, Case, object]>([
-    ["waits: c may have what the master has lost", after({ a: 600 }), ask("a", "b", "c")],
-    ["or what a replica has lost", after({ b: 1 }), ask("a", "b", "c")],
-    ["not for ever", { ...after({ a: 1 }), freeMs: RETURN_MS_MAX }, grant("a")],
+    ["waits: c may have what the master has lost", after({ a: 600 }), query("a", "b", "c")],
+    ["or what a replica has lost", after({ b: 1 }), query("a", "b", "c")],
+    ["not for ever", { ...after({ a: 1 }), vacantMs: RETURN_MS_MAX }, grant("a")],
     ["not where the replica has restarted long ago", after({ b: 600 }), grant("b")],
     ["not where each write was on the disk first", { ...after({ a: 1 }), quorum: 2 }, grant("a")],
-  ])("%s", (_what, its, step) => expect(decide(its)).toEqual(step));
+  ])("%s", (_what, testCase, step) => expect(decide(testCase)).toEqual(step));
 });
 
 describe("a replica set being restored from a backup", () => {
-  const awaiting = (node: string, more: Partial<Master> = {}) => ({
+  const awaiting = (node: string, more: Partial<Primary> = {}) => ({
     ...FREE,
     restore: { index: 5, node, job: 1, awaited: true as const },
     ...more,
   });
   test.each<[string, Case, object | null]>([
-    ["waits for the node that gets it", { master: awaiting("b"), answers: { a: 99, c: 99 } }, ask("b")],
+    [
+      "waits for the node that gets it",
+      { master: awaiting("b"), changeCounts: { a: 99, c: 99 } },
+      query("b"),
+    ],
     [
       "waits until that has loaded it",
       { master: awaiting("b"), reportOf: () => ({ history: [], position: "" }) as unknown as EngineReport },
-      ask("b"),
+      query("b"),
     ],
     [
       "goes on there, however little that is",
-      { master: awaiting("b"), answers: { a: 99, b: 2 } },
+      { master: awaiting("b"), changeCounts: { a: 99, b: 2 } },
       grant("b", { position: '{"1":2}' }),
     ],
-    ["not while the former master may take writes", { master: awaiting("b"), freeMs: -1 }, null],
+    ["not while the former master may take writes", { master: awaiting("b"), vacantMs: -1 }, null],
     [
       "nor where that one would not ask the node for its consent",
       { master: awaiting("b", { released: false, among: ["c"] }) },
-      ask("b"),
+      query("b"),
     ],
     [
       "follows no version meanwhile",
-      { master: awaiting("b"), version: 4, wish: "c" },
+      { master: awaiting("b"), version: 4, configuredPrimary: "c" },
       grant("b", { version: 4 }),
     ],
-  ])("%s", (_what, its, step) => expect(decide(its)).toEqual(step));
+  ])("%s", (_what, testCase, step) => expect(decide(testCase)).toEqual(step));
 
   test("treats data from before the restore or from another set as obsolete", () => {
-    const master: Master = { ...SERVING, restore: { index: 5, node: "b", job: 1 } };
-    const from = (replicaset: string, index: number) => isFormer(master, { replicaset, index });
+    const primary: Primary = { ...SERVING, restore: { index: 5, node: "b", job: 1 } };
+    const from = (replicaset: string, index: number) => predatesRestore(primary, { replicaset, index });
     expect([from("s", 4), from("s", 5), from("s", 6), from("other", 9)]).toEqual([true, false, false, true]);
-    expect([isFormer(master, undefined), isFormer(SERVING, undefined), isFormer(null, undefined)]).toEqual([
-      true,
-      false,
-      false,
-    ]);
+    expect([
+      predatesRestore(primary, undefined),
+      predatesRestore(SERVING, undefined),
+      predatesRestore(null, undefined),
+    ]).toEqual([true, false, false]);
   });
 });
 
 describe("a replica set with a write quorum", () => {
   const LOST: Case = {
     quorum: 2,
-    freeMs: REPORTS_MS_MAX,
+    vacantMs: REPORTS_MS_MAX,
     master: { ...FREE, synced: ["b"], among: ["b", "c"], released: false },
   };
   const from = (reports: Readonly<Record<string, Partial<EngineReport>>>) => ({
-    answers: Object.fromEntries(Object.keys(reports).map((node) => [node, 9])),
+    changeCounts: Object.fromEntries(Object.keys(reports).map((node) => [node, 9])),
     reportOf: (node: string) => {
       const report = reports[node];
       return report === undefined ? null : ({ position: '{"1":9}', ...report } as EngineReport);
@@ -706,11 +725,11 @@ describe("a replica set with a write quorum", () => {
   test.each<[string, Case, object]>([
     [
       "waits until all but fewer than those have told what they have",
-      { answers: { b: 9 } },
-      ask("a", "b", "c"),
+      { changeCounts: { b: 9 } },
+      query("a", "b", "c"),
     ],
-    ["goes on with those that have", { answers: { b: 9, c: 5 } }, grant("b")],
-    ["takes the one with most, whoever was known to have all", { answers: { b: 8, c: 9 } }, grant("c")],
+    ["goes on with those that have", { changeCounts: { b: 9, c: 5 } }, grant("b")],
+    ["takes the one with most, whoever was known to have all", { changeCounts: { b: 8, c: 9 } }, grant("c")],
     [
       "takes who has the writes of the last master, not who has more",
       from({ b: { turn: 6 }, c: { turn: 5, position: '{"1":20}' } }),
@@ -719,7 +738,7 @@ describe("a replica set with a write quorum", () => {
     [
       "counts nobody who has diverged",
       from({ b: {}, c: { diverged: true, position: '{"1":20}' } }),
-      ask("a", "b", "c"),
+      query("a", "b", "c"),
     ],
     [
       "goes on without a last master that cannot, and without what only that has",
@@ -734,27 +753,27 @@ describe("a replica set with a write quorum", () => {
       { ...from({ a: { stuck: true }, b: {} }), master: { ...FREE, position: '{"1":9}' } },
       grant("b"),
     ],
-    ["but not with too few", from({ a: { stuck: true }, b: {} }), ask("a", "b", "c")],
-    ["counts nobody without data", { answers: { b: 9, c: 0 } }, ask("a", "b", "c")],
+    ["but not with too few", from({ a: { stuck: true }, b: {} }), query("a", "b", "c")],
+    ["counts nobody without data", { changeCounts: { b: 9, c: 0 } }, query("a", "b", "c")],
     [
       "gives the data of one that is not to lead to the next master",
-      { answers: { b: 8, c: 9 }, priorities: { c: 0 } },
+      { changeCounts: { b: 8, c: 9 }, priorities: { c: 0 } },
       grant("b"),
     ],
     [
       "does what an operator asks for",
-      { answers: { c: 5 }, wish: "c", version: 2 },
+      { changeCounts: { c: 5 }, configuredPrimary: "c", version: 2 },
       grant("c", { position: '{"1":5}', version: 2 }),
     ],
     [
       "needs more answers where the set has grown",
-      { nodes: ["a", "b", "c", "d", "e"], quorum: 3, answers: { d: 9, e: 9, b: 9 } },
-      ask("a", "b", "c", "d", "e"),
+      { nodes: ["a", "b", "c", "d", "e"], quorum: 3, changeCounts: { d: 9, e: 9, b: 9 } },
+      query("a", "b", "c", "d", "e"),
     ],
     [
       "needs all where a write was answered by the master alone",
-      { quorum: 1, answers: { b: 9, c: 9 } },
-      ask("a", "b", "c"),
+      { quorum: 1, changeCounts: { b: 9, c: 9 } },
+      query("a", "b", "c"),
     ],
   ])("%s", (_, more, step) => {
     expect(decide({ ...LOST, ...more })).toEqual(step);
@@ -771,8 +790,8 @@ describe("a replica set with a write quorum", () => {
     });
     const running = (offset: number) => ({ position: `h:${offset}`, history: ["h"] });
     const at = (node: string, offset: number) => grant(node, { position: `h:${offset}` });
-    const waits = ask("a", "b", "c");
-    test.each<[string, Parameters<typeof from>[0], object, Partial<Master>?]>([
+    const waits = query("a", "b", "c");
+    test.each<[string, Parameters<typeof from>[0], object, Partial<Primary>?]>([
       [
         "goes on with the last master, from where that is, though a replica has noted more",
         { a: restarted(100, 1300), b: restarted(230, 1290), c: restarted(90, 1200) },
@@ -819,11 +838,11 @@ describe("a replica set with a write quorum", () => {
       ],
     ])("%s", (_, reports, step, more = {}) => {
       const master = { ...LOST.master, ...more };
-      expect(decide({ ...LOST, ...from(reports), master, engine: "redis", freeMs: 1e9 })).toEqual(step);
+      expect(decide({ ...LOST, ...from(reports), master, engine: "redis", vacantMs: 1e9 })).toEqual(step);
     });
 
     test("does not wait for the last primary if every write is on both of two nodes", () => {
-      const two = { nodes: ["a", "b"], master: { ...LOST.master, among: ["b"] }, freeMs: 1e9 };
+      const two = { nodes: ["a", "b"], master: { ...LOST.master, among: ["b"] }, vacantMs: 1e9 };
       expect(decide({ ...LOST, ...from({ b: restarted(9, 99) }), ...two, engine: "redis" })).toEqual(
         at("b", 9),
       );
@@ -833,7 +852,7 @@ describe("a replica set with a write quorum", () => {
       const named = {
         ...LOST,
         ...from({ b: restarted(20, 99), c: restarted(9, 99) }),
-        wish: "c",
+        configuredPrimary: "c",
         version: 2,
       };
       expect(decide({ ...named, engine: "redis" })).toEqual({ ...at("c", 9), version: 2 });
@@ -842,6 +861,6 @@ describe("a replica set with a write quorum", () => {
 
   test("one replica suffices if the former primary reported its final position", () => {
     const master = { ...FREE, position: '{"1":9}' };
-    expect(decide({ ...LOST, master, answers: { b: 9 } })).toEqual(grant("b"));
+    expect(decide({ ...LOST, master, changeCounts: { b: 9 } })).toEqual(grant("b"));
   });
 });

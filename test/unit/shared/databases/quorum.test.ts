@@ -2,13 +2,13 @@ import { expect, test } from "vitest";
 
 import type { ConfigVersion } from "#shared/registry/records/config-version.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
-import { isEnough, majorityOf, quorumOf } from "#shared/databases/quorum.ts";
+import { intersectsEveryQuorum, majorityOf, quorumOf } from "#shared/databases/quorum.ts";
 
-test("isEnough requires enough reports to intersect every write quorum", () => {
+test("intersectsEveryQuorum requires enough reports to intersect every write quorum", () => {
   for (let size = 1; size <= 9; size += 1) {
     const quorum = majorityOf(size);
-    expect(isEnough(size - quorum, size, quorum)).toBe(false);
-    expect(isEnough(size - quorum + 1, size, quorum)).toBe(true);
+    expect(intersectsEveryQuorum(size - quorum, size, quorum)).toBe(false);
+    expect(intersectsEveryQuorum(size - quorum + 1, size, quorum)).toBe(true);
   }
 });
 

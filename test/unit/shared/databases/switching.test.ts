@@ -1,11 +1,11 @@
 import { expect, test } from "vitest";
 
-import { placesOf } from "#shared/databases/seats.ts";
-import { switchSteps } from "#shared/databases/switching.ts";
-import { offers, sceneOf } from "#test/support/instances.ts";
+import { nodeLocationsOf } from "#shared/databases/seats.ts";
+import { switchoverSteps } from "#shared/databases/switching.ts";
+import { makeHostView, clusterViewOf } from "#test/support/instances.ts";
 import { SET, withReplicaSet } from "#test/support/replica-set.ts";
 
-function served() {
+function makeReplicaSet() {
   const log = withReplicaSet(["a", "b", "c"], { level: 3, engine: "redis" });
   log.must({ type: "master.grant", replicaset: SET, term: 0, node: "a", position: null, version: 1 });
   return log;
@@ -13,14 +13,14 @@ function served() {
 
 /** Plans a switchover and returns the candidates in order of preference, or the reason for its rejection. */
 function planned(
-  log: ReturnType<typeof served>,
+  log: ReturnType<typeof makeReplicaSet>,
   to?: string,
-  hosts: Parameters<typeof sceneOf>[1] = [offers(), offers(), offers()],
+  hosts: Parameters<typeof clusterViewOf>[1] = [makeHostView(), makeHostView(), makeHostView()],
 ): unknown {
   const set = log.state.replicaSets.get(SET);
   if (set === undefined) throw new Error("there is no set");
-  const known = { set, places: placesOf(log.state) };
-  const { steps } = switchSteps(sceneOf(log, hosts), known, { replicaset: SET, ...(to && { to }) });
+  const known = { set, places: nodeLocationsOf(log.state) };
+  const { steps } = switchoverSteps(clusterViewOf(log, hosts), known, { replicaset: SET, ...(to && { to }) });
   const [step] = steps;
   if (step?.do === "fail") return (step.error.facts as { reason: string }).reason;
   if (step?.do === "hosts") return step.tasks.map(({ peer, params }) => [peer, params["to"]]);
@@ -28,7 +28,7 @@ function planned(
 }
 
 test("the primary's host switches over to the best or the named replica", () => {
-  const log = served();
+  const log = makeReplicaSet();
   expect(planned(log)).toEqual([["peer-1", ["b", "c"]]]);
   for (const name of ["c", "TNT3.public.i", "db-c", "tnt3.public.i:db-c"])
     expect(planned(log, name)).toEqual([["peer-1", ["c"]]]);
@@ -39,7 +39,7 @@ test("the primary's host switches over to the best or the named replica", () => 
 });
 
 test("excludes a disabled or priority-0 replica and reports why", () => {
-  const log = served();
+  const log = makeReplicaSet();
   log.must({ type: "node.update", uuid: "b", cfg: { "replica-priority": 0 } });
   expect(planned(log)).toEqual([["peer-1", ["c"]]]);
   expect(planned(log, "b")).toBe("the copy on tnt2.public.i may not lead: its replica-priority is 0");
@@ -51,8 +51,8 @@ test("excludes a disabled or priority-0 replica and reports why", () => {
 });
 
 test("if the primary's host is unresponsive, the error points to automatic failover", () => {
-  const log = served();
-  const hosts = [undefined, offers(), offers()];
+  const log = makeReplicaSet();
+  const hosts = [undefined, makeHostView(), makeHostView()];
   expect(planned(log, "b", hosts)).toMatch(/does not answer: another copy takes them soon by itself$/);
   log.must({ type: "cluster.configure", automatic_failover: false });
   expect(planned(log, "b", hosts)).toMatch(/: muster cluster set --automatic-failover on$/);

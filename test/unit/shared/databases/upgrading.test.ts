@@ -1,22 +1,27 @@
 import { expect, test } from "vitest";
 
-import { placesOf } from "#shared/databases/seats.ts";
-import { COMPLETE, UPGRADE, upgradeSteps, type UpgradeWish } from "#shared/databases/upgrading.ts";
-import { offers, sceneOf } from "#test/support/instances.ts";
+import { nodeLocationsOf } from "#shared/databases/seats.ts";
+import {
+  COMPLETE_UPGRADE_TASK,
+  UPGRADE_TASK,
+  upgradeSteps,
+  type UpgradeSpec,
+} from "#shared/databases/upgrading.ts";
+import { makeHostView, clusterViewOf } from "#test/support/instances.ts";
 import { SET, withReplicaSet } from "#test/support/replica-set.ts";
 
 /** Plans an upgrade and lists its host tasks in order. A deferred step yields the nodes upgraded by then. */
 function planned(
-  wish: Omit<UpgradeWish, "replicaset"> = {},
-  hosts = [offers(), offers(), offers()],
+  spec: Omit<UpgradeSpec, "replicaset"> = {},
+  hosts = [makeHostView(), makeHostView(), makeHostView()],
   writer = "a",
 ) {
   const log = withReplicaSet(["a", "b", "c"], { level: 3, engine: "redis" });
   log.must({ type: "master.grant", replicaset: SET, term: 0, node: writer, position: null, version: 1 });
   const set = log.state.replicaSets.get(SET);
   if (set === undefined) throw new Error("there is no set");
-  const known = { set, places: placesOf(log.state) };
-  return upgradeSteps(sceneOf(log, hosts), known, { replicaset: SET, ...wish }).steps.flatMap(
+  const known = { set, places: nodeLocationsOf(log.state) };
+  return upgradeSteps(clusterViewOf(log, hosts), known, { replicaset: SET, ...spec }).steps.flatMap(
     (step): (string | readonly string[])[] => {
       if (step.do === "plan") return [(step.order as { done: readonly string[] }).done];
       return step.do === "hosts" ? [`${step.work} ${step.tasks.map(({ peer }) => peer).join(" ")}`] : [];
@@ -25,17 +30,17 @@ function planned(
 }
 
 test("upgrades replicas one at a time, and the primary last", () => {
-  expect(planned()).toEqual([`${UPGRADE} peer-2`, `${UPGRADE} peer-3`, ["b", "c"]]);
-  const complete = `${COMPLETE} peer-1 peer-2 peer-3`;
-  expect(planned({ done: ["b", "c"] })).toEqual([`${UPGRADE} peer-1`, complete]);
+  expect(planned()).toEqual([`${UPGRADE_TASK} peer-2`, `${UPGRADE_TASK} peer-3`, ["b", "c"]]);
+  const complete = `${COMPLETE_UPGRADE_TASK} peer-1 peer-2 peer-3`;
+  expect(planned({ done: ["b", "c"] })).toEqual([`${UPGRADE_TASK} peer-1`, complete]);
   // The primary changed during the upgrade.
-  expect(planned({ done: ["b", "c"] }, undefined, "b")).toEqual([`${UPGRADE} peer-1`, complete]);
+  expect(planned({ done: ["b", "c"] }, undefined, "b")).toEqual([`${UPGRADE_TASK} peer-1`, complete]);
   expect(planned({ done: ["a", "b", "c"] })).toEqual([complete]);
 });
 
 test("skips unresponsive hosts", () => {
   const away = { liveness: "dead", report: null } as const;
-  expect(planned({}, [offers(), away, offers()])).toEqual([`${UPGRADE} peer-3`, ["c"]]);
+  expect(planned({}, [makeHostView(), away, makeHostView()])).toEqual([`${UPGRADE_TASK} peer-3`, ["c"]]);
   expect(planned({}, [away, away, away])).toEqual([]);
 });
 
@@ -56,11 +61,15 @@ test.each([
       nodes: uuids.map((uuid) => ({ uuid, off: false })),
       ...(promise === "safe" && { promise }),
     };
-    const scene = sceneOf(
+    const clusterView = clusterViewOf(
       log,
-      Array.from({ length: up }, () => offers()),
+      Array.from({ length: up }, () => makeHostView()),
     );
-    const { steps } = upgradeSteps(scene, { set, places: placesOf(log.state) }, { replicaset: SET });
+    const { steps } = upgradeSteps(
+      clusterView,
+      { set, places: nodeLocationsOf(log.state) },
+      { replicaset: SET },
+    );
     expect(JSON.stringify(steps).includes("takes no writes")).toBe(warns);
   },
 );

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import { waitsForNewer } from "#shared/databases/waiting.ts";
+import { describeBlockedElection } from "#shared/databases/waiting.ts";
 import { SET, withReplicaSet } from "#test/support/replica-set.ts";
 
 test("a stale node reports the awaited nodes, its own data and how to force a switchover", () => {
@@ -8,13 +8,13 @@ test("a stale node reports the awaited nodes, its own data and how to force a sw
   const term = () => log.state.masters.get(SET)?.term ?? 0;
   log.must({ type: "master.grant", replicaset: SET, term: 0, node: "a", position: null, version: 1 });
   log.must({ type: "master.synced", replicaset: SET, term: term(), nodes: ["b"], among: ["b", "c"] });
-  expect(waitsForNewer(log.state, "c", {}), "there is a master").toBeNull();
+  expect(describeBlockedElection(log.state, "c", {}), "there is a master").toBeNull();
   log.must({ type: "master.release", replicaset: SET, term: term(), next: null, version: 1 });
-  expect(waitsForNewer(log.state, "a", {})).toBeNull();
-  expect(waitsForNewer(log.state, "b", {})).toBeNull();
+  expect(describeBlockedElection(log.state, "a", {})).toBeNull();
+  expect(describeBlockedElection(log.state, "b", {})).toBeNull();
   const name = (uuid: string) => log.state.nodes.get(uuid)?.name;
   const report = { dataBytes: 5 * 2 ** 20, until: "yesterday" };
-  expect(waitsForNewer(log.state, "c", report)).toBe(
+  expect(describeBlockedElection(log.state, "c", report)).toBe(
     `its set waits for ${name("a")} and ${name("b")}, with newer data; to go on with what this one has (5 MiB, complete until yesterday) instead: muster databases switch ${SET} --to ${name("c")} --force`,
   );
 });
@@ -28,10 +28,12 @@ test("in safe mode, reports how many nodes the election waits for", () => {
   log.must({ type: "master.grant", replicaset: SET, term: 0, node: "a", position: null, version: 1 });
   log.must({ type: "master.serve", replicaset: SET, term: term(), lease_ms: null });
   log.must({ type: "master.release", replicaset: SET, term: term(), next: null, version: 1 });
-  expect(waitsForNewer(log.state, "b", {})).toContain("waits until 2 of its 3 nodes tell what they have");
+  expect(describeBlockedElection(log.state, "b", {})).toContain(
+    "waits until 2 of its 3 nodes tell what they have",
+  );
   const released = { type: "master.released", replicaset: SET, term: term(), position: '{"1":5}' } as const;
   log.must(released);
-  expect(waitsForNewer(log.state, "b", {})).toBeNull();
+  expect(describeBlockedElection(log.state, "b", {})).toBeNull();
 });
 
 test("identifies nodes with the same name by their hosts", () => {
@@ -54,7 +56,7 @@ test("identifies nodes with the same name by their hosts", () => {
   log.must({ type: "master.grant", replicaset: SET, term: 0, node: "a", position: null, version: 2 });
   log.must({ type: "master.synced", replicaset: SET, term: term(), nodes: ["b"], among: ["b", "c"] });
   log.must({ type: "master.release", replicaset: SET, term: term(), next: null, version: 2 });
-  expect(waitsForNewer(log.state, "c", {})).toBe(
+  expect(describeBlockedElection(log.state, "c", {})).toBe(
     "its set waits for tnt1.public.i and tnt2.public.i, with newer data; to go on with what this one has instead: muster databases switch shop --to tnt3.public.i --force",
   );
 });

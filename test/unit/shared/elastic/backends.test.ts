@@ -1,9 +1,9 @@
 import { beforeEach, expect, test } from "vitest";
 
 import type { InstanceReport } from "#shared/model/instances.ts";
-import { balancerOn } from "#shared/elastic/backends.ts";
+import { balancerSpecFor } from "#shared/elastic/backends.ts";
 import { nodesOfCluster } from "#shared/registry/queries/elastic.ts";
-import { offers, sceneOf, withHosts } from "#test/support/instances.ts";
+import { makeHostView, clusterViewOf, withHosts } from "#test/support/instances.ts";
 import type { RegistryLog } from "#test/support/registry-log.ts";
 
 let log: RegistryLog;
@@ -51,12 +51,17 @@ beforeEach(() => {
 const nodes = () => nodesOfCluster(log.state, "farm");
 
 /** Returns the backend ports of host 1's load balancer when host 2 reports `state` for the first instance. */
-function served(state: InstanceReport["state"] | null, liveness: "alive" | "suspect" | "dead" = "alive") {
+function backendPorts(
+  state: InstanceReport["state"] | null,
+  liveness: "alive" | "suspect" | "dead" = "alive",
+) {
   const [{ instance } = { instance: "" }] = nodes();
   const report = { uuid: instance, memory: 0, vcpus: 1, why: "" };
-  const heard = offers({ instances: state === null ? [] : [{ ...report, state }] });
-  const scene = sceneOf(log, [offers(), { ...heard, liveness }]);
-  return balancerOn(scene, "peer-1", log.state.elasticClusters.get("farm"))?.backends.map(({ port }) => port);
+  const hostStatus = makeHostView({ instances: state === null ? [] : [{ ...report, state }] });
+  const clusterView = clusterViewOf(log, [makeHostView(), { ...hostStatus, liveness }]);
+  return balancerSpecFor(clusterView, "peer-1", log.state.elasticClusters.get("farm"))?.backends.map(
+    ({ port }) => port,
+  );
 }
 
 test.each<[InstanceReport["state"] | null, readonly number[]]>([
@@ -67,10 +72,10 @@ test.each<[InstanceReport["state"] | null, readonly number[]]>([
   // The host has not reported the instance yet.
   [null, [15_001, 15_002]],
 ])("selects backends when an instance is reported as %s", (state, ports) => {
-  expect(served(state)).toEqual(ports);
+  expect(backendPorts(state)).toEqual(ports);
 });
 
 test("ignores the reports of a dead host", () => {
-  expect(served("failed", "suspect")).toEqual([15_002]);
-  expect(served("failed", "dead")).toEqual([15_001, 15_002]);
+  expect(backendPorts("failed", "suspect")).toEqual([15_002]);
+  expect(backendPorts("failed", "dead")).toEqual([15_001, 15_002]);
 });

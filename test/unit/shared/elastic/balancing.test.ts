@@ -1,11 +1,14 @@
 import { describe, expect, test } from "vitest";
 
-import { slotChanges, slotsIn } from "#shared/elastic/haproxy.ts";
-import { cookie, readBalancing } from "#test/support/balancing.ts";
+import { slotUpdateCommands, parseServerSlots } from "#shared/elastic/haproxy.ts";
+import { sessionPersistence, parseBalancingPolicy } from "#test/support/balancing.ts";
 
 test.each([
-  [cookie("APP_COOKIE", "a\n  bind :1"), "the 'cookie_name' may have letters, digits and _ . - only"],
-  [cookie("APP_COOKIE"), "the 'session_persistence' APP_COOKIE needs a 'cookie_name'"],
+  [
+    sessionPersistence("APP_COOKIE", "a\n  bind :1"),
+    "the 'cookie_name' may have letters, digits and _ . - only",
+  ],
+  [sessionPersistence("APP_COOKIE"), "the 'session_persistence' APP_COOKIE needs a 'cookie_name'"],
   [
     { health_monitor: { url_path: "/' x" } },
     "the 'url_path' must begin with / and have no spaces and quotes",
@@ -21,15 +24,15 @@ test.each([
   [{ vip: { address: "www" } }, "the 'address' for 'vip' must be an IP address"],
   [{ pool: { protocol: "TCP" } }, "the 'protocol' of 'pool' and 'vip' must be HTTP for both or for none"],
 ])("rejects %o", (properties, sentence) => {
-  expect(readBalancing(properties)).toEqual({ fault: sentence, balancing: null });
+  expect(parseBalancingPolicy(properties)).toEqual({ fault: sentence, balancing: null });
 });
 
 test("a disabled policy yields no load balancing", () => {
-  expect(readBalancing({ vip: { admin_state_up: false } })).toEqual({ fault: null, balancing: null });
+  expect(parseBalancingPolicy({ vip: { admin_state_up: false } })).toEqual({ fault: null, balancing: null });
 });
 
 describe("assigning HAProxy server slots", () => {
-  const said = [
+  const serversState = [
     "1",
     "# be_id be_name srv_id srv_name srv_addr srv_op_state srv_admin_state srv_port",
     "3 nodes 1 n1 10.0.0.1 2 4 15001",
@@ -43,11 +46,11 @@ describe("assigning HAProxy server slots", () => {
   ];
 
   test("issues no commands when the slots already match", () => {
-    expect(slotChanges(slotsIn(said), [two, one])).toEqual([]);
+    expect(slotUpdateCommands(parseServerSlots(serversState), [two, one])).toEqual([]);
   });
 
   test("enables the new backend before disabling the old one", () => {
-    expect(slotChanges(slotsIn(said), [two, { ...one, port: 15_003 }])).toEqual([
+    expect(slotUpdateCommands(parseServerSlots(serversState), [two, { ...one, port: 15_003 }])).toEqual([
       "set server nodes/n3 addr 10.0.0.1 port 15003",
       "set server nodes/n3 state ready",
       "set server nodes/n1 state maint",

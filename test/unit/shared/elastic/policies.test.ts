@@ -3,11 +3,11 @@ import { describe, expect, test } from "vitest";
 import { Prng } from "#shared/lib/prng.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import { batchesOf } from "#shared/elastic/batches.ts";
-import { distributed } from "#shared/elastic/distribution.ts";
-import { growthOf, regrowthOf } from "#shared/elastic/plans/growth.ts";
-import { victimsOf } from "#shared/elastic/victims.ts";
+import { distributeByWeight } from "#shared/elastic/distribution.ts";
+import { planNewInstances, planReplacementInstances } from "#shared/elastic/plans/growth.ts";
+import { selectNodesToRemove } from "#shared/elastic/victims.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
-import { offers, sceneOf, withHosts } from "#test/support/instances.ts";
+import { makeHostView, clusterViewOf, withHosts } from "#test/support/instances.ts";
 
 /** Returns the `n`th elastic node, created `n` seconds after the epoch. */
 function node(n: number, more: Partial<ElasticNode> = {}): ElasticNode {
@@ -51,7 +51,7 @@ describe("weighted distribution across zones", () => {
     [{ a: 1, b: 3 }, -1, { a: 1 }],
     [{ a: 0, b: 4 }, -2, { b: 2 }],
   ])("%o and %i more: %o", (current, count, plan) => {
-    const found = distributed(zones, new Map(Object.entries(current)), count);
+    const found = distributeByWeight(zones, new Map(Object.entries(current)), count);
     expect(found === null ? null : Object.fromEntries(found)).toEqual(plan);
   });
 
@@ -60,12 +60,12 @@ describe("weighted distribution across zones", () => {
       { name: "a", weight: 100 },
       { name: "b", weight: 300, cap: 2 },
     ];
-    expect(distributed(capped, new Map(), 4)).toBeNull();
-    expect(distributed(capped, new Map([["a", 1]]), 2)).toEqual(new Map([["b", 2]]));
+    expect(distributeByWeight(capped, new Map(), 4)).toBeNull();
+    expect(distributeByWeight(capped, new Map([["a", 1]]), 2)).toEqual(new Map([["b", 2]]));
   });
 
   test("returns no plan when all weights are zero", () => {
-    expect(distributed([{ name: "a", weight: 0 }], new Map(), 1)).toBeNull();
+    expect(distributeByWeight([{ name: "a", weight: 0 }], new Map(), 1)).toBeNull();
   });
 });
 
@@ -77,7 +77,7 @@ describe("scale-in selection", () => {
     ["OLDEST_FIRST", ["n3", "n4", "n1"]],
     ["YOUNGEST_FIRST", ["n4", "n3", "n5"]],
   ] as const)("picks failed and tainted nodes, then by %s", (criteria, ids) => {
-    const victims = victimsOf({ profiles }, nodes, 3, {
+    const victims = selectNodesToRemove({ profiles }, nodes, 3, {
       criteria,
       policies: { regions: null, zones: null },
       random,
@@ -91,8 +91,8 @@ describe("scale-in selection", () => {
       { name: "b", weight: 1 },
     ];
     const placed = [1, 2, 3, 4].map((n) => node(n, { zone: n === 1 ? "a" : "b" }));
-    const wish = { criteria: "OLDEST_FIRST", policies: { regions: null, zones }, random } as const;
-    expect(victimsOf({ profiles }, placed, 2, wish).map(({ id }) => id)).toEqual(["n2", "n3"]);
+    const spec = { criteria: "OLDEST_FIRST", policies: { regions: null, zones }, random } as const;
+    expect(selectNodesToRemove({ profiles }, placed, 2, spec).map(({ id }) => id)).toEqual(["n2", "n3"]);
   });
 });
 
@@ -119,9 +119,9 @@ describe("regions are node groups with a tag", () => {
   });
   const profile = log.state.profiles.get("p");
   if (profile === undefined) throw new Error("no profile");
-  const scene = sceneOf(
+  const clusterView = clusterViewOf(
     log,
-    [1, 2, 3, 4].map(() => offers()),
+    [1, 2, 3, 4].map(() => makeHostView()),
   );
   const share = (name: string, weight = 100) => ({ name, weight });
 
@@ -130,7 +130,10 @@ describe("regions are node groups with a tag", () => {
     [[share("east", 300), share("RegionOne")], null, { "peer-1": 2, "peer-2": 1, "peer-4": 1 }],
     [[share("east"), share("west")], [share("e2"), share("w1")], { "peer-2": 2, "peer-3": 2 }],
   ])("places nodes by regions %o and zones %o", (regions, zones, hosts) => {
-    const growth = growthOf(scene, profile, 4, { nodes: [], policies: { regions, zones, affinity: null } });
+    const growth = planNewInstances(clusterView, profile, 4, {
+      nodes: [],
+      policies: { regions, zones, affinity: null },
+    });
     if (typeof growth === "string") throw new Error(growth);
     const found = growth.nodes.map(({ place, count }) => [place.host ?? "none", count] as const);
     expect(Object.fromEntries(found)).toEqual(hosts);
@@ -138,7 +141,10 @@ describe("regions are node groups with a tag", () => {
 
   test("a recreated node stays in its region if that has capacity", () => {
     const hostsOf = (region: string) => {
-      const growth = regrowthOf(scene, profile, [node(1, { region }), node(2, { region })]);
+      const growth = planReplacementInstances(clusterView, profile, [
+        node(1, { region }),
+        node(2, { region }),
+      ]);
       return typeof growth === "string" ? [] : growth.nodes.map(({ place }) => place.host);
     };
     expect(hostsOf("west")).toEqual(["peer-3"]);

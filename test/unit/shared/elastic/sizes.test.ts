@@ -1,6 +1,6 @@
 import { describe, expect, test } from "vitest";
 
-import { resized, type Adjustment } from "#shared/elastic/sizes.ts";
+import { computeResize, type Adjustment } from "#shared/elastic/sizes.ts";
 
 // The expected sizes and error messages come from a real Senlin 14.0.0.
 
@@ -24,8 +24,8 @@ describe("desired capacity after an adjustment", () => {
     [4, by("CHANGE_IN_PERCENTAGE", 0, 1), 3],
     [4, by("CHANGE_IN_CAPACITY", 1, 3), 5],
   ])("%i nodes, %o: %i", (current, adjustment, desired) => {
-    const wish = { adjustment, minSize: null, maxSize: null, strict: true };
-    expect(resized({ ...CLUSTER, desired: current }, current, wish)).toMatchObject({ desired });
+    const spec = { adjustment, minSize: null, maxSize: null, strict: true };
+    expect(computeResize({ ...CLUSTER, desired: current }, current, spec)).toMatchObject({ desired });
   });
 });
 
@@ -37,9 +37,9 @@ describe("a non-strict resize is clamped to the size limits", () => {
     ["a higher minimum", 2, { minSize: 4 }, { desired: 4, minSize: 4 }],
     ["a lower maximum", 5, { maxSize: 3 }, { desired: 3, maxSize: 3 }],
     ["no maximum any more", 5, { maxSize: -1, adjustment: by("EXACT_CAPACITY", 9) }, { desired: 9 }],
-  ])("%s", (_what, current, wish, sizes) => {
+  ])("%s", (_what, current, spec, sizes) => {
     const cluster = { minSize: 1, maxSize: 5, desired: current };
-    expect(resized(cluster, current, { ...loose, ...wish })).toMatchObject(sizes);
+    expect(computeResize(cluster, current, { ...loose, ...spec })).toMatchObject(sizes);
   });
 });
 
@@ -70,7 +70,7 @@ describe("a strict resize reports the first violated limit", () => {
       { maxSize: 3 },
       "The specified max_size (3) is less than the current desired_capacity (4) of the cluster.",
     ],
-  ])("%o", (wish, sentence) => {
-    expect(resized({ minSize: 2, maxSize: 8, desired: 4 }, 4, { ...strict, ...wish })).toBe(sentence);
+  ])("%o", (spec, sentence) => {
+    expect(computeResize({ minSize: 2, maxSize: 8, desired: 4 }, 4, { ...strict, ...spec })).toBe(sentence);
   });
 });

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 
 import { templateOf } from "#shared/elastic/template.ts";
-import { offers, sceneOf, withHosts } from "#test/support/instances.ts";
+import { makeHostView, clusterViewOf, withHosts } from "#test/support/instances.ts";
 
 const NOVA = "os.nova.server-1.0";
 const DOCKER = "container.dockerinc.docker-1.0";
@@ -13,8 +13,10 @@ test.each([
   ["process", NOVA, { flavor: "m1.small" }, []],
   ["process", DOCKER, {}, []],
 ] as const)("a %s of a profile %s %j has the disks %j", (kind, type, more, disks) => {
-  const scene = sceneOf(withHosts(1, { level: 3 }), [offers({ systems: [{ name: "web", kind }] })]);
-  const made = templateOf(scene, { type, spec: { properties: { image: "web", ...more } } });
+  const clusterView = clusterViewOf(withHosts(1, { level: 3 }), [
+    makeHostView({ systems: [{ name: "web", kind }] }),
+  ]);
+  const made = templateOf(clusterView, { type, spec: { properties: { image: "web", ...more } } });
   expect(made).toMatchObject({ kind, disks, disk_template: disks.length > 0 ? "file" : "diskless" });
   expect(made).not.toHaveProperty("rootDisk");
 });

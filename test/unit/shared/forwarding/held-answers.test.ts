@@ -1,24 +1,24 @@
 import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 
-import { AnswerReader } from "#shared/forwarding/answers.ts";
+import { ReplyReader } from "#shared/forwarding/answers.ts";
 import { CommandReader } from "#shared/forwarding/commands.ts";
-import { HeldAnswers, UNKNOWN, type Gate } from "#shared/forwarding/held-answers.ts";
+import { ReplyBuffer, UNKNOWN, type ConfirmationGate } from "#shared/forwarding/held-answers.ts";
 
 const bytes = (text: string): Uint8Array => Buffer.from(text);
 const command = (...words: readonly string[]): string =>
   `*${words.length}\r\n${words.map((word) => `$${Buffer.byteLength(word)}\r\n${word}\r\n`).join("")}`;
 
 /** Splits the text into byte chunks at the given offsets. */
-function cut(text: string, places: readonly number[]): readonly Uint8Array[] {
+function splitAt(text: string, offsets: readonly number[]): readonly Uint8Array[] {
   const all = bytes(text);
-  const at = [0, ...places.map((place) => place % (all.length + 1)), all.length].toSorted((a, b) => a - b);
+  const at = [0, ...offsets.map((place) => place % (all.length + 1)), all.length].toSorted((a, b) => a - b);
   return at.slice(1).map((to, i) => all.subarray(at[i], to));
 }
-const places = fc.array(fc.nat(100_000), { maxLength: 12 });
+const offsets = fc.array(fc.nat(100_000), { maxLength: 12 });
 
 /** Samples of every Redis reply type in RESP2 and RESP3. */
-const ANSWERS = [
+const RESPONSES = [
   "+OK\r\n",
   "+QUEUED\r\n",
   "-ERR no such 12 thing\r\n",
@@ -53,9 +53,9 @@ describe("with arbitrary chunk boundaries", () => {
     );
     const plain = (text = ""): string => Buffer.from(text).toString("latin1").slice(0, 32).toLowerCase();
     fc.assert(
-      fc.property(sent, places, (all, at) => {
+      fc.property(sent, offsets, (all, at) => {
         const reader = new CommandReader();
-        const pieces = cut(all.map(({ text }) => text).join(""), at);
+        const pieces = splitAt(all.map(({ text }) => text).join(""), at);
         const found = pieces.flatMap(
           (piece) => reader.push(piece)?.map(({ name }) => name) ?? ["unreadable"],
         );
@@ -67,17 +67,17 @@ describe("with arbitrary chunk boundaries", () => {
 
   test("parses each reply", () => {
     fc.assert(
-      fc.property(fc.array(fc.constantFrom(...ANSWERS)), places, (all, at) => {
-        const reader = new AnswerReader();
+      fc.property(fc.array(fc.constantFrom(...RESPONSES)), offsets, (all, at) => {
+        const reader = new ReplyReader();
         const found: string[] = [];
         let present = "";
-        for (const piece of cut(all.join(""), at)) {
+        for (const piece of splitAt(all.join(""), at)) {
           for (let from = 0; from < piece.length;) {
             const to = reader.read(piece, from) ?? 0;
             expect(to).toBeGreaterThan(from);
             present += Buffer.from(piece.subarray(from, to)).toString();
             from = to;
-            if (!reader.isWhole) continue;
+            if (!reader.isComplete) continue;
             expect(reader.isQueued).toBe(present === "+QUEUED\r\n");
             found.push(present);
             present = "";
@@ -97,25 +97,25 @@ const WRITES = ["set", "incr", "exec", "eval"];
 
 /** Simulates one proxied Redis connection and the replies its client receives. */
 class Connection {
-  readonly #answers = new HeldAnswers((name) => WRITES.includes(name));
+  readonly #responses = new ReplyBuffer((name) => WRITES.includes(name));
   ends = false;
 
   sent(...commands: readonly (readonly string[])[]): void {
-    for (const words of commands) this.#answers.sent(bytes(command(...words)));
+    for (const words of commands) this.#responses.onRequestData(bytes(command(...words)));
   }
 
-  got(text: string): Gate | null {
-    return this.#answers.got(bytes(text));
+  got(text: string): ConfirmationGate | null {
+    return this.#responses.onReplyData(bytes(text));
   }
 
   take(): string {
-    const { pieces, ends } = this.#answers.take();
+    const { pieces, ends } = this.#responses.take();
     this.ends ||= ends;
     return pieces.map((piece) => Buffer.from(piece).toString()).join("");
   }
 
   get heldBytes(): number {
-    return this.#answers.bytes;
+    return this.#responses.bytes;
   }
 }
 
@@ -125,7 +125,7 @@ test("holds a write's reply and later replies, but not earlier ones", () => {
   const gate = one.got("$1\r\n0\r\n+OK\r\n$1\r\n1\r\n");
   expect(one.take()).toBe("$1\r\n0\r\n");
   expect(gate).not.toBeNull();
-  (gate as Gate).state = "open";
+  (gate as ConfirmationGate).state = "open";
   expect(one.take()).toBe("+OK\r\n$1\r\n1\r\n");
   expect(one.heldBytes).toBe(0);
 });
@@ -140,7 +140,7 @@ test("does not hold replies to reads", () => {
 test("replaces only the replies of unconfirmed writes with an error", () => {
   const one = new Connection();
   one.sent(["SET", "a", "1"], ["GET", "a"], ["INCR", "b"], ["GET", "a"]);
-  const first = one.got("+OK\r\n$1\r\n1\r\n:1") as Gate;
+  const first = one.got("+OK\r\n$1\r\n1\r\n:1") as ConfirmationGate;
   const second = one.got("2\r\n$1\r\n1\r\n");
   expect(second).toBeNull();
   first.state = "lost";
@@ -158,7 +158,7 @@ test("holds a transaction only at EXEC", () => {
   one.sent(["EXEC"]);
   const gate = one.got("*1\r\n+OK\r\n");
   expect(one.take()).toBe("");
-  (gate as Gate).state = "open";
+  (gate as ConfirmationGate).state = "open";
   expect(one.take()).toBe("*1\r\n+OK\r\n");
 });
 
@@ -198,46 +198,51 @@ test("holds a subscriber's replies only after a write", () => {
   one.sent(["SET", "a", "1"]);
   const gate = one.got("+OK\r\n");
   expect(one.take()).toBe("");
-  (gate as Gate).state = "lost";
+  (gate as ConfirmationGate).state = "lost";
   expect(one.take()).toBe("");
   expect(one.ends).toBe(true);
 });
 
 test("holds all replies over TLS", () => {
-  const answers = new HeldAnswers(() => false);
-  answers.sent(new Uint8Array([0x16, 3, 1]));
-  expect(answers.got(new Uint8Array([0x16, 3, 3]))).not.toBeNull();
-  expect(answers.take().pieces).toEqual([]);
+  const responses = new ReplyBuffer(() => false);
+  responses.onRequestData(new Uint8Array([0x16, 3, 1]));
+  expect(responses.onReplyData(new Uint8Array([0x16, 3, 3]))).not.toBeNull();
+  expect(responses.take().pieces).toEqual([]);
 });
 
 test("for any chunking, replies arrive intact and write replies only after confirmation", () => {
-  const talk = fc.array(
+  const exchanges = fc.array(
     fc.constantFrom(
-      { words: ["SET", "a", "1"], answer: "+OK\r\n" },
-      { words: ["INCR", "a"], answer: ":12\r\n" },
-      { words: ["EVAL", "x", "0"], answer: "*2\r\n$3\r\nabc\r\n:1\r\n" },
-      { words: ["GET", "a"], answer: "$5\r\n12345\r\n" },
-      { words: ["PING"], answer: "+PONG\r\n" },
+      { words: ["SET", "a", "1"], response: "+OK\r\n" },
+      { words: ["INCR", "a"], response: ":12\r\n" },
+      { words: ["EVAL", "x", "0"], response: "*2\r\n$3\r\nabc\r\n:1\r\n" },
+      { words: ["GET", "a"], response: "$5\r\n12345\r\n" },
+      { words: ["PING"], response: "+PONG\r\n" },
     ),
     { minLength: 1 },
   );
   fc.assert(
-    fc.property(talk, places, fc.array(fc.boolean(), { minLength: 12, maxLength: 12 }), (all, at, opens) => {
-      const one = new Connection();
-      one.sent(...all.map(({ words }) => words));
-      const gates: Gate[] = [];
-      let got = "";
-      const whole = all.map(({ answer }) => answer).join("");
-      for (const [i, piece] of cut(whole, at).entries()) {
-        const gate = one.got(Buffer.from(piece).toString());
-        if (gate !== null) gates.push(gate);
-        if (opens[i] === true) for (const each of gates.splice(0)) each.state = "open";
-        got += one.take();
-        if (gates.length > 0) expect(got.length).toBeLessThan(whole.length);
-      }
-      for (const gate of gates) gate.state = "open";
-      expect(got + one.take()).toBe(whole);
-      expect(one.heldBytes).toBe(0);
-    }),
+    fc.property(
+      exchanges,
+      offsets,
+      fc.array(fc.boolean(), { minLength: 12, maxLength: 12 }),
+      (all, at, opens) => {
+        const one = new Connection();
+        one.sent(...all.map(({ words }) => words));
+        const gates: ConfirmationGate[] = [];
+        let got = "";
+        const whole = all.map(({ response }) => response).join("");
+        for (const [i, piece] of splitAt(whole, at).entries()) {
+          const gate = one.got(Buffer.from(piece).toString());
+          if (gate !== null) gates.push(gate);
+          if (opens[i] === true) for (const each of gates.splice(0)) each.state = "open";
+          got += one.take();
+          if (gates.length > 0) expect(got.length).toBeLessThan(whole.length);
+        }
+        for (const gate of gates) gate.state = "open";
+        expect(got + one.take()).toBe(whole);
+        expect(one.heldBytes).toBe(0);
+      },
+    ),
   );
 });

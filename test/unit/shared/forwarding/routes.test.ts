@@ -3,14 +3,14 @@ import { expect, test } from "vitest";
 import { assignmentOf } from "#shared/databases/assignment.ts";
 import { routesOf } from "#shared/forwarding/routes.ts";
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
-import { atPorts } from "#shared/sentinel/at-ports.ts";
-import { watchedSets } from "#shared/sentinel/watched-sets.ts";
+import { withProxyPorts } from "#shared/sentinel/at-ports.ts";
+import { advertisedSets } from "#shared/sentinel/watched-sets.ts";
 import { SET, withReplicaSet } from "#test/support/replica-set.ts";
 
 const NODES = ["a", "b", "c"];
 
 /** Creates a replica set with a proxy port, plus helpers to change its primary and read its routes. */
-function served({
+function makeFixture({
   engine = "redis",
   promise,
   port = 10_000,
@@ -34,7 +34,7 @@ function served({
 }
 
 test("a replica set's port routes to the primary, and has no target without one", () => {
-  const { grant, release, routes } = served();
+  const { grant, release, routes } = makeFixture();
   expect(routes()).toMatchObject([{ replicaset: SET, port: 10_000, target: null, safe: null }]);
   grant("a");
   const [before] = routes();
@@ -44,17 +44,17 @@ test("a replica set's port routes to the primary, and has no target without one"
 });
 
 test("creates no route for a port that a database node uses", () => {
-  expect(served({ port: 3301 }).routes()).toEqual([]);
+  expect(makeFixture({ port: 3301 }).routes()).toEqual([]);
 });
 
 test("in safe mode, Redis replies are held until a quorum has the write", () => {
-  const { log, grant, routes } = served({ promise: "safe" });
+  const { log, grant, routes } = makeFixture({ promise: "safe" });
   grant("a");
   expect(routes()[0]?.safe).toEqual({ replicas: 1, login: { name: "app", password: "p:w" } });
   // Sentinel clients are also directed to the proxy port.
-  const sets = watchedSets(log.state, () => true);
+  const sets = advertisedSets(log.state, () => true);
   expect(sets[0]?.master).toMatchObject({ host: "a", port: "3301" });
-  expect(atPorts(sets, log.state)[0]?.master).toMatchObject({ host: "a", port: "10000" });
+  expect(withProxyPorts(sets, log.state)[0]?.master).toMatchObject({ host: "a", port: "10000" });
 });
 
 test.each([
@@ -76,13 +76,13 @@ test.each([
 });
 
 test("Tarantool in safe mode needs no confirmation by the proxy", () => {
-  const { grant, routes } = served({ engine: "tarantool", promise: "safe" });
+  const { grant, routes } = makeFixture({ engine: "tarantool", promise: "safe" });
   grant("a");
   expect(routes()[0]?.safe).toBeNull();
 });
 
 test("the read port prefers the local replica, then another replica, then the primary", () => {
-  const { log, dead, grant, routes } = served();
+  const { log, dead, grant, routes } = makeFixture();
   const nodes = NODES.map((uuid, i) => (i === 0 ? { uuid, master: true } : { uuid }));
   log.must({ type: "replicaset.update", uuid: SET, nodes, read_port: 10_001 });
   log.must({ type: "config.apply" });
@@ -104,7 +104,7 @@ test.each([
   ["redis", { target: { host: "a" }, readOnly: { protocol: "resp", login: { name: "app" } } }],
   ["tarantool", { target: { host: "a" }, readOnly: { protocol: "iproto" } }],
 ] as const)("the read port blocks writes when it routes to the primary: %s", (engine, route) => {
-  const { log, dead, grant, routes } = served({ engine });
+  const { log, dead, grant, routes } = makeFixture({ engine });
   const nodes = NODES.map((uuid, i) => ({ uuid, master: i === 0 }));
   log.must({ type: "replicaset.update", uuid: SET, nodes, read_port: 10_001 });
   log.must({ type: "config.apply" });
@@ -119,15 +119,15 @@ test.each([
   [{ promise: "safe", port: 3301 }, false],
   [{}, false],
 ] as const)("blocks direct writes and checks disks only if all proxies can confirm writes: %j", (set, is) => {
-  const { log, routes } = served(set);
-  expect(assignmentOf(log.state, "b")?.following("a")?.replicaSet?.writesViaPort ?? false).toBe(is);
+  const { log, routes } = makeFixture(set);
+  expect(assignmentOf(log.state, "b")?.desiredState("a")?.replicaSet?.writesViaPort ?? false).toBe(is);
   expect(routes()[0]?.peers?.map(({ host }) => host)).toEqual(is ? ["b", "c"] : undefined);
 });
 
 test.each([3, 4])("creates the read-only user only from rules level 4: level %i", (level) => {
-  const { log } = served({ engine: "tarantool", level });
+  const { log } = makeFixture({ engine: "tarantool", level });
   const nodes = NODES.map((uuid, i) => ({ uuid, master: i === 0 }));
   log.must({ type: "replicaset.update", uuid: SET, nodes, read_port: 10_001 });
   log.must({ type: "config.apply" });
-  expect(assignmentOf(log.state, "a")?.following("a")?.replicaSet?.hasReadPort ?? false).toBe(level === 4);
+  expect(assignmentOf(log.state, "a")?.desiredState("a")?.replicaSet?.hasReadPort ?? false).toBe(level === 4);
 });

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import { writersAmong } from "#shared/forwarding/writing-commands.ts";
+import { writeCommandClassifier } from "#shared/forwarding/writing-commands.ts";
 
 /** An entry in the reply to `COMMAND`, in the format of Redis 7. */
 function entry(name: string, flags: readonly string[], subcommands: readonly unknown[] = []): unknown[] {
@@ -20,18 +20,18 @@ const COMMANDS = [
 ];
 
 test.each(["set", "exec", "eval", "xgroup", "unlisted"])("%s needs confirmation", (name) => {
-  expect(writersAmong(COMMANDS)(name)).toBe(true);
+  expect(writeCommandClassifier(COMMANDS)(name)).toBe(true);
 });
 
 test.each(["get", "multi", "eval_ro", "object", "json.get"])("%s needs no confirmation", (name) => {
-  expect(writersAmong(COMMANDS)(name)).toBe(false);
+  expect(writeCommandClassifier(COMMANDS)(name)).toBe(false);
 });
 
 test("the shorter entries of Redis 6 are classified by their flags", () => {
-  const mayWrite = writersAmong(COMMANDS.map((command) => command.slice(0, 7)));
+  const mayWrite = writeCommandClassifier(COMMANDS.map((command) => command.slice(0, 7)));
   expect(["set", "exec", "get"].map(mayWrite)).toEqual([true, true, false]);
 });
 
 test("without a command table, even reads need confirmation", () => {
-  expect(writersAmong(null)("get")).toBe(true);
+  expect(writeCommandClassifier(null)("get")).toBe(true);
 });

@@ -1,23 +1,23 @@
 import { describe, expect, test } from "vitest";
 
 import { allocate } from "#shared/instances/allocation.ts";
-import type { ConnectedCard } from "#shared/instances/cards.ts";
+import type { ResolvedNic } from "#shared/instances/cards.ts";
 import { seedFiles } from "#shared/instances/cloud-init.ts";
-import { changesTo, newMachine, type Hypervisor } from "#shared/instances/machine.ts";
-import { meantParameter, parameterFault, parametersOf } from "#shared/model/hypervisor-parameters.ts";
+import { diffDevices, newVmHardware, type Hypervisor } from "#shared/instances/machine.ts";
+import { normalizeParameter, parameterError, parametersOf } from "#shared/model/hypervisor-parameters.ts";
 import type { Network } from "#shared/registry/records/network.ts";
-import { offers, sceneOf, wantInstance, withHosts } from "#test/support/instances.ts";
+import { makeHostView, clusterViewOf, makeInstanceSpec, withHosts } from "#test/support/instances.ts";
 
 const WITH_KVM: Hypervisor = {
   types: ["pc-i440fx-8.0", "pc-i440fx-7.2"],
   whyEmulated: null,
-  endsAtPanic: true,
+  exitsOnPanic: true,
 };
 const WITHOUT: Hypervisor = { ...WITH_KVM, whyEmulated: "there is none" };
 const disk = (uuid: string, size = 1) => ({ uuid, size });
-const card = (uuid: string, link = "") => ({ uuid, link, mac: "aa:00:00:00:00:01", model: "e1000" });
-const build = (said: Record<string, string>, on = WITH_KVM, disks = [disk("a"), disk("b")]) =>
-  newMachine({ memory: 128, vcpus: 1, disks, cards: [card("n")] }, parametersOf(said), on);
+const nic = (uuid: string, link = "") => ({ uuid, link, mac: "aa:00:00:00:00:01", model: "e1000" });
+const build = (rawParams: Record<string, string>, on = WITH_KVM, disks = [disk("a"), disk("b")]) =>
+  newVmHardware({ memory: 128, vcpus: 1, disks, cards: [nic("n")] }, parametersOf(rawParams), on);
 
 describe("a new VM", () => {
   test("uses KVM when available, unless kvm_flag disables it", () => {
@@ -38,26 +38,28 @@ describe("a new VM", () => {
 
   test("is placed on a KVM host even if another has more capacity", () => {
     const systems = [{ name: "web", kind: "vm" as const }];
-    const slow = offers({ systems: [{ name: "web", kind: "vm", emulated: true }] }, { memory: 65_536 });
-    const hostFor = (hosts: Parameters<typeof sceneOf>[1], hvparams = {}) => {
+    const slow = makeHostView({ systems: [{ name: "web", kind: "vm", emulated: true }] }, { memory: 65_536 });
+    const hostFor = (hosts: Parameters<typeof clusterViewOf>[1], hvparams = {}) => {
       const guest = {
-        ...wantInstance(1, { kind: "vm", hvparams }),
+        ...makeInstanceSpec(1, { kind: "vm", hvparams }),
         nics: [],
         diskTemplate: "diskless" as const,
       };
-      const [found] = allocate(sceneOf(withHosts(hosts.length), hosts), [guest], { ignorePolicy: true });
+      const [found] = allocate(clusterViewOf(withHosts(hosts.length), hosts), [guest], {
+        ignorePolicy: true,
+      });
       return found?.host === null ? found.reasons.join() : found?.host.peer;
     };
-    expect([hostFor([slow, offers({ systems })]), hostFor([slow])]).toEqual(["peer-2", "peer-1"]);
+    expect([hostFor([slow, makeHostView({ systems })]), hostFor([slow])]).toEqual(["peer-2", "peer-1"]);
     expect(hostFor([slow], { kvm_flag: "enabled" })).toContain("has no KVM");
   });
 });
 
 test("retained devices keep their bus slots, and a NIC with a changed link is replaced", () => {
-  const wanted = { disks: [disk("c"), disk("b", 5)], cards: [card("n", "bridged br0")] };
-  expect(changesTo(build({}), wanted)).toEqual({
-    removed: { disks: [{ ...disk("a"), slot: 4 }], cards: [{ ...card("n"), slot: 3 }] },
-    added: { disks: [{ ...disk("c"), slot: 4 }], cards: [{ ...card("n", "bridged br0"), slot: 3 }] },
+  const desired = { disks: [disk("c"), disk("b", 5)], cards: [nic("n", "bridged br0")] };
+  expect(diffDevices(build({}), desired)).toEqual({
+    removed: { disks: [{ ...disk("a"), slot: 4 }], cards: [{ ...nic("n"), slot: 3 }] },
+    added: { disks: [{ ...disk("c"), slot: 4 }], cards: [{ ...nic("n", "bridged br0"), slot: 3 }] },
     grown: [{ ...disk("b", 5), slot: 5 }],
   });
 });
@@ -70,13 +72,13 @@ test.each([
   [{ cdrom_image_path: "/etc/shadow" }, "files of a host"],
   [{ kernel_args: "a\nb" }, "one line"],
 ])("hvparams %j are refused", (given, reason) => {
-  expect(parameterFault(given)).toContain(reason);
+  expect(parameterError(given)).toContain(reason);
   expect(parametersOf(given), "and count for nothing where they are in the registry").toEqual(parametersOf());
 });
 
 test("flags and choices are case-insensitive; names and arguments keep their case", () => {
-  const said = { use_localtime: "True", nic_type: " E1000", cpu_type: "EPYC", kernel_args: "A=B" };
-  expect(Object.entries(said).map(([name, text]) => meantParameter(name, text))).toEqual([
+  const rawParams = { use_localtime: "True", nic_type: " E1000", cpu_type: "EPYC", kernel_args: "A=B" };
+  expect(Object.entries(rawParams).map(([name, text]) => normalizeParameter(name, text))).toEqual([
     "true",
     "e1000",
     "EPYC",
@@ -87,7 +89,7 @@ test("flags and choices are case-insensitive; names and arguments keep their cas
 test("cloud-init gets static addresses for bridged NICs and a single default route", () => {
   const network = { subnet: "192.0.2.0/24", gateway: "192.0.2.1" } as Network;
   const on = (link: string, n: number) =>
-    ({ link, network, ip: `192.0.2.${n}`, mac: `m${n}` }) as ConnectedCard;
+    ({ link, network, ip: `192.0.2.${n}`, mac: `m${n}` }) as ResolvedNic;
   const params = { dns: "192.0.2.53, 192.0.2.54", ssh_key: "ssh-ed25519 A a: b\r\n\r\nssh-rsa B\r\n" };
   const files = seedFiles({
     uuid: "u",

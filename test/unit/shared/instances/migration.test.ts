@@ -1,34 +1,34 @@
 import { expect, test } from "vitest";
 
-import { fateOf } from "#shared/instances/migration.ts";
+import { migrationOutcomeOf } from "#shared/instances/migration.ts";
 import { instanceView } from "#shared/instances/views.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import type { Command } from "#shared/registry/commands.ts";
 import { hostLoads } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import { offers, sceneOf, wantInstance, withHosts } from "#test/support/instances.ts";
+import { makeHostView, clusterViewOf, makeInstanceSpec, withHosts } from "#test/support/instances.ts";
 
 const uuid = "i-1";
 const [FROM, TO] = ["peer-1", "peer-2"];
 
 /** Creates a VM and starts its live migration. */
-function begin() {
+function startMigration() {
   const log = withHosts(3, { level: 3 });
-  log.must({ type: "instance.create", ...wantInstance(1, { kind: "vm" }), nics: [], host: FROM });
+  log.must({ type: "instance.create", ...makeInstanceSpec(1, { kind: "vm" }), nics: [], host: FROM });
   log.must({ type: "instance.migrate", uuid, to: TO });
   const now = () => log.state.instances.get(uuid);
   const { index } = log.state;
   const { term } = now() as Instance;
   /** Returns the migration outcome at source and destination, given the applied log index. */
   const fates = (instance = now(), applied = log.state.index) => [
-    fateOf({ side: "source", index, term }, instance, { self: FROM, applied }),
-    fateOf({ side: "destination", index, term }, instance, { self: TO, applied }),
+    migrationOutcomeOf({ side: "source", index, term }, instance, { self: FROM, applied }),
+    migrationOutcomeOf({ side: "destination", index, term }, instance, { self: TO, applied }),
   ];
   return { log, now, index, fates };
 }
 
 test("a migrating VM counts on both hosts until the log records the outcome", () => {
-  const { log, fates, index } = begin();
+  const { log, fates, index } = startMigration();
   expect([FROM, TO].map((peer) => hostLoads(log.state).get(peer)?.memory)).toEqual([128, 128]);
   expect(fates()).toEqual(["open", "open"]);
   log.must({ type: "instance.migrated", uuid, migration: index });
@@ -38,7 +38,7 @@ test("a migrating VM counts on both hosts until the log records the outcome", ()
 });
 
 test("a host whose log lags after a restart treats the migration as undecided", () => {
-  const { now, fates, index } = begin();
+  const { now, fates, index } = startMigration();
   const { migration: _, ...before } = now() as Instance;
   expect(fates(before, index - 1)).toEqual(["open", "open"]);
 });
@@ -47,7 +47,7 @@ test("at most one host resumes the migrated VM, for any command sequence (seeds 
   const ends = new Set<string>();
   for (let seed = 1; seed <= 300; seed += 1) {
     const prng = new Prng(seed);
-    const { log, now, index, fates } = begin();
+    const { log, now, index, fates } = startMigration();
     const runners = new Set<number>();
     for (let step = 0; step < 12; step += 1) {
       const { term = 0, migration } = now() ?? {};
@@ -74,7 +74,7 @@ test("rejects VMs until the rules level supports them", () => {
   const log = withHosts(1);
   const create = {
     type: "instance.create",
-    ...wantInstance(1, { kind: "vm" }),
+    ...makeInstanceSpec(1, { kind: "vm" }),
     nics: [],
     host: FROM,
   } satisfies Command;
@@ -82,11 +82,11 @@ test("rejects VMs until the rules level supports them", () => {
 });
 
 test("the status stays running between the migration's commit and the hosts' reports", () => {
-  const { log, now, index } = begin();
-  const says = (state: "up" | "starting") =>
-    offers({ instances: [{ uuid, state, memory: 128, vcpus: 1, why: "" }] });
+  const { log, now, index } = startMigration();
+  const reporting = (state: "up" | "starting") =>
+    makeHostView({ instances: [{ uuid, state, memory: 128, vcpus: 1, why: "" }] });
   log.must({ type: "instance.migrated", uuid, migration: index });
-  expect(instanceView(sceneOf(log, [says("up"), says("starting")]), now() as Instance).status).toBe(
-    "running",
-  );
+  expect(
+    instanceView(clusterViewOf(log, [reporting("up"), reporting("starting")]), now() as Instance).status,
+  ).toBe("running");
 });

@@ -1,36 +1,36 @@
 import { describe, expect, test } from "vitest";
 
 import {
-  batchesOf,
-  coarsened,
-  countOf,
-  runOf,
-  RUNS_MAX,
-  united,
-  type Run,
+  blockBatches,
+  coarsenRanges,
+  countBlocks,
+  blockRangeOf,
+  BLOCK_RANGES_MAX,
+  mergeRanges,
+  type BlockRange,
 } from "#shared/instances/blocks.ts";
-import { nextStep, whyItWaits } from "#shared/instances/failover.ts";
+import { nextFailoverStep, whyNoFailover } from "#shared/instances/failover.ts";
 import { moveInstance } from "#shared/instances/moves.ts";
 import { replaceDisks } from "#shared/instances/replacing.ts";
-import { createInstance, remakeDisks } from "#shared/instances/work.ts";
+import { createInstance, recreateDisks } from "#shared/instances/work.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import type { Command } from "#shared/registry/commands.ts";
-import { holderOf, hostLoads } from "#shared/registry/queries/instances.ts";
+import { diskOwnerOf, hostLoads } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import { offers, sceneOf, wantInstance, withHosts } from "#test/support/instances.ts";
+import { makeHostView, clusterViewOf, makeInstanceSpec, withHosts } from "#test/support/instances.ts";
 
 const uuid = "i-1";
 const [A, B, C] = ["peer-1", "peer-2", "peer-3"];
-const WISH = wantInstance(1, {
+const SPEC = makeInstanceSpec(1, {
   kind: "vm",
   disk_template: "drbd",
   disks: [{ uuid: "d-1", name: null, size: 60_000 }],
 });
-const CREATE = { type: "instance.create", ...WISH, nics: [], host: A, secondary: B } as const;
-const machines = (room = 100_000) => offers({ systems: [{ name: "web", kind: "vm" }], room });
+const CREATE = { type: "instance.create", ...SPEC, nics: [], host: A, secondary: B } as const;
+const vmHost = (room = 100_000) => makeHostView({ systems: [{ name: "web", kind: "vm" }], room });
 
 /** Creates a VM on the first host with an up-to-date disk replica on the second. */
-function begin() {
+function createMirroredVm() {
   const log = withHosts(3, { level: 3 });
   const now = () => log.state.instances.get(uuid) as Instance;
   const epoch = () => now().replica?.epoch ?? 0;
@@ -43,21 +43,21 @@ test("a VM never moves to a host that lacks an acknowledged write (seeds 1 to 50
   let moves = 0;
   for (let seed = 1; seed <= 500; seed += 1) {
     const prng = new Prng(seed);
-    const { log, now, epoch } = begin();
+    const { log, now, epoch } = createMirroredVm();
     /** Hosts with every acknowledged write. Commands in `issued` may be applied late or twice. */
-    let whole = new Set([A, B]);
-    const said: Command[] = [];
+    let upToDate = new Set([A, B]);
+    const issued: Command[] = [];
     for (let step = 0; step < 40; step += 1) {
       const before = now();
       const { term, replica, migration } = before;
-      const [host, peer] = [holderOf(before) ?? "", prng.pick([A, B, C])];
+      const [host, peer] = [diskOwnerOf(before) ?? "", prng.pick([A, B, C])];
       // The VM's host reports `caught_up` only for a replica it writes to, and writes without the replica only after
       // the log has recorded that.
       if (replica !== undefined && before.host !== null && prng.chance(0.3)) {
-        whole.add(replica.host);
-        said.push({ type: "instance.caught_up", uuid, epoch: epoch(), state: "mirrored" });
+        upToDate.add(replica.host);
+        issued.push({ type: "instance.caught_up", uuid, epoch: epoch(), state: "mirrored" });
       }
-      said.push(
+      issued.push(
         prng.pick<Command>([
           { type: "instance.behind", uuid, host, epoch: epoch() },
           { type: "instance.release", uuid, next: prng.pick([peer, replica?.host ?? null, null]) },
@@ -68,10 +68,10 @@ test("a VM never moves to a host that lacks an acknowledged write (seeds 1 to 50
           { type: "instance.mirror", uuid, to: prng.pick([peer, peer, null]) },
         ]),
       );
-      const command = prng.pick(said.slice(prng.chance(0.8) ? -2 : 0));
+      const command = prng.pick(issued.slice(prng.chance(0.8) ? -2 : 0));
       if (log.apply(command).result?.ok !== true) continue;
-      const holder = holderOf(now()) ?? "";
-      expect([seed, step, whole.has(holder), now().replica?.host === holder]).toEqual([
+      const holder = diskOwnerOf(now()) ?? "";
+      expect([seed, step, upToDate.has(holder), now().replica?.host === holder]).toEqual([
         seed,
         step,
         true,
@@ -79,7 +79,7 @@ test("a VM never moves to a host that lacks an acknowledged write (seeds 1 to 50
       ]);
       if (holder !== host) moves += 1;
       if (["instance.behind", "instance.migrated", "instance.mirror"].includes(command.type))
-        whole = new Set([command.type === "instance.behind" ? command.host : holder]);
+        upToDate = new Set([command.type === "instance.behind" ? command.host : holder]);
     }
   }
   expect(moves).toBeGreaterThan(100);
@@ -100,46 +100,51 @@ test("a disk replica requires two hosts, a drbd VM and rules level 3", () => {
 });
 
 test("a replica uses disk but no memory, and needs a host with free space", () => {
-  const { log } = begin();
+  const { log } = createMirroredVm();
   expect(hostLoads(log.state).get(B)).toMatchObject({ disk: 60_000, memory: 0, instances: [] });
-  const second = { ...WISH, uuid: "i-2", name: "second" };
+  const second = { ...SPEC, uuid: "i-2", name: "second" };
   const plan = (room: number) =>
-    createInstance(sceneOf(log, [machines(), machines(room), machines()]), second, { ignorePolicy: true });
+    createInstance(clusterViewOf(log, [vmHost(), vmHost(room), vmHost()]), second, { ignorePolicy: true });
   expect(JSON.stringify(plan(100_000).steps)).toContain("a second host has to take its replica");
   expect(plan(130_000).steps[0]).toMatchObject({ commands: [{ host: C, secondary: B }] });
 });
 
 test("a VM fails over to its replica unless the replica is behind", () => {
-  const { log, now, epoch } = begin();
-  const view = { registry: log.state, isMember: () => true, isLost: () => true, isFree: false };
-  const scene = () => sceneOf(log, [undefined, machines(), machines()]);
-  expect([nextStep(now(), view), moveInstance(scene(), now()).host?.peer]).toEqual(["release", B]);
+  const { log, now, epoch } = createMirroredVm();
+  const view = { registry: log.state, isMember: () => true, isLost: () => true, hasLeaseExpired: false };
+  const clusterView = () => clusterViewOf(log, [undefined, vmHost(), vmHost()]);
+  expect([nextFailoverStep(now(), view), moveInstance(clusterView(), now()).host?.peer]).toEqual([
+    "release",
+    B,
+  ]);
   log.must({ type: "instance.behind", uuid, host: A, epoch: epoch() });
-  expect([nextStep(now(), view), moveInstance(scene(), now()).host]).toEqual([null, null]);
-  expect(whyItWaits(log.state, now())).toMatch(/its replica on .* is behind/);
-  expect(moveInstance(scene(), now(), { evenIfBehind: true }).host?.peer).toBe(B);
+  expect([nextFailoverStep(now(), view), moveInstance(clusterView(), now()).host]).toEqual([null, null]);
+  expect(whyNoFailover(log.state, now())).toMatch(/its replica on .* is behind/);
+  expect(moveInstance(clusterView(), now(), { evenIfBehind: true }).host?.peer).toBe(B);
 });
 
 test("refuses to trust a never-synced replica or to erase a complete one", () => {
-  const { log, now } = begin();
+  const { log, now } = createMirroredVm();
   log.must({ type: "instance.stop", uuid });
-  const scene = sceneOf(log, [machines(), machines(), machines()]);
-  expect(JSON.stringify(remakeDisks(scene, now()).steps)).toContain("its replica has all of them");
-  expect(replaceDisks(scene, now(), "new_secondary", {}).steps[0]).toMatchObject({ commands: [{ to: C }] });
+  const clusterView = clusterViewOf(log, [vmHost(), vmHost(), vmHost()]);
+  expect(JSON.stringify(recreateDisks(clusterView, now()).steps)).toContain("its replica has all of them");
+  expect(replaceDisks(clusterView, now(), "new_secondary", {}).steps[0]).toMatchObject({
+    commands: [{ to: C }],
+  });
   log.must({ type: "instance.mirror", uuid, to: C });
   expect(log.apply({ type: "instance.trust", uuid }).result?.ok).toBe(false);
 });
 
 describe("block ranges", () => {
   test("cover each touched block exactly once", () => {
-    const runs = united([runOf(262_143, 2), [5, 7], [1, 3], [6, 6], [9, 9]]);
-    expect([...batchesOf(runs, 2)]).toEqual([[0, 1], [2, 5], [6]]);
+    const runs = mergeRanges([blockRangeOf(262_143, 2), [5, 7], [1, 3], [6, 6], [9, 9]]);
+    expect([...blockBatches(runs, 2)]).toEqual([[0, 1], [2, 5], [6]]);
   });
 
   test("are coarsened to the message limit without dropping any block", () => {
-    const many = Array.from({ length: 3 * RUNS_MAX }, (_, i): Run => [i * i, i * i + 1]);
-    const few = coarsened(many);
-    expect(few.length).toBeLessThanOrEqual(RUNS_MAX);
-    expect(countOf(united([...few, ...many]))).toBe(countOf(few));
+    const many = Array.from({ length: 3 * BLOCK_RANGES_MAX }, (_, i): BlockRange => [i * i, i * i + 1]);
+    const few = coarsenRanges(many);
+    expect(few.length).toBeLessThanOrEqual(BLOCK_RANGES_MAX);
+    expect(countBlocks(mergeRanges([...few, ...many]))).toBe(countBlocks(few));
   });
 });

@@ -1,12 +1,12 @@
 import { expect, test } from "vitest";
 
-import { fillerOf, isShort, nextLookMs, reserveOf } from "#shared/instances/reserve.ts";
+import { instanceFillingDisk, isLowOnSpace, nextCheckDelayMs, reserveOf } from "#shared/instances/reserve.ts";
 
 const GIB = 1024 ** 3;
 const disk = (total: number, free: number) => ({ totalBytes: total * GIB, freeBytes: free * GIB });
-const weighed = (free: number, taken: Readonly<Record<string, number>>) => ({
+const usage = (free: number, taken: Readonly<Record<string, number>>) => ({
   ...disk(100, free),
-  taken: new Map(Object.entries(taken).map(([uuid, gib]) => [uuid, gib * GIB])),
+  usedByInstance: new Map(Object.entries(taken).map(([uuid, gib]) => [uuid, gib * GIB])),
 });
 
 test("reserves 2 GiB, or a tenth of a small disk", () => {
@@ -14,18 +14,18 @@ test("reserves 2 GiB, or a tenth of a small disk", () => {
 });
 
 test("polls a disk before the fastest writer could fill it", () => {
-  expect([disk(100, 50), disk(100, 10), disk(100, 6.1), disk(100, 1)].map(nextLookMs)).toEqual([
+  expect([disk(100, 50), disk(100, 10), disk(100, 6.1), disk(100, 1)].map(nextCheckDelayMs)).toEqual([
     10_000, 2000, 100, 100,
   ]);
-  expect([disk(100, 6.1), disk(100, 5.9)].map(isShort)).toEqual([false, true]);
+  expect([disk(100, 6.1), disk(100, 5.9)].map(isLowOnSpace)).toEqual([false, true]);
 });
 
 test.each([
-  ["who has taken most since", weighed(5, { a: 1, b: 30 }), weighed(1.5, { a: 4, b: 30.5 }), "a"],
-  ["nobody while the reserve is whole", weighed(5, { a: 1 }), weighed(3, { a: 3 }), null],
-  ["nobody when others fill the disk", weighed(5, { a: 1 }), weighed(1, { a: 1.5 }), null],
-  ["nobody when nothing is taken any more", weighed(1, { a: 1 }), weighed(1, { a: 1 }), null],
-  ["nobody for what it had before it began", weighed(5, { a: 1 }), weighed(1.5, { a: 1, b: 40 }), null],
+  ["who has taken most since", usage(5, { a: 1, b: 30 }), usage(1.5, { a: 4, b: 30.5 }), "a"],
+  ["nobody while the reserve is whole", usage(5, { a: 1 }), usage(3, { a: 3 }), null],
+  ["nobody when others fill the disk", usage(5, { a: 1 }), usage(1, { a: 1.5 }), null],
+  ["nobody when nothing is taken any more", usage(1, { a: 1 }), usage(1, { a: 1 }), null],
+  ["nobody for what it had before it began", usage(5, { a: 1 }), usage(1.5, { a: 1, b: 40 }), null],
 ])("the instance to stop is %s", (_, before, now, filler) => {
-  expect(fillerOf(before, now)).toBe(filler);
+  expect(instanceFillingDisk(before, now)).toBe(filler);
 });

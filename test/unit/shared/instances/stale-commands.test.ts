@@ -1,8 +1,8 @@
 import { beforeEach, describe, expect, test } from "vitest";
 
-import { fateOf } from "#shared/instances/migration.ts";
+import { migrationOutcomeOf } from "#shared/instances/migration.ts";
 import type { Command } from "#shared/registry/commands.ts";
-import { wantInstance, withHosts } from "#test/support/instances.ts";
+import { makeInstanceSpec, withHosts } from "#test/support/instances.ts";
 import { kindOf, type RegistryLog } from "#test/support/registry-log.ts";
 
 const uuid = "i-1";
@@ -10,7 +10,7 @@ const uuid = "i-1";
 let log: RegistryLog;
 beforeEach(() => {
   log = withHosts(3, { level: 3 });
-  const spec = wantInstance(1, {
+  const spec = makeInstanceSpec(1, {
     kind: "vm",
     disk_template: "file",
     disks: [{ uuid: "d-1", name: null, size: 64 }],
@@ -63,7 +63,7 @@ describe.each([
 
 test("the destination discards the machine of an aborted migration during and after a newer one", () => {
   const part = { side: "destination", term: instance()?.term ?? 0, index: migrate() } as const;
-  const outcome = () => fateOf(part, instance(), { self: "peer-2", applied: log.state.index });
+  const outcome = () => migrationOutcomeOf(part, instance(), { self: "peer-2", applied: log.state.index });
   commit({ type: "instance.stays", uuid, migration: part.index });
   const migration = migrate();
   expect(outcome()).toBe("ends");

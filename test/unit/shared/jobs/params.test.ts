@@ -1,12 +1,12 @@
 import { expect, test } from "vitest";
 
-import { shownParams } from "#shared/jobs/params.ts";
+import { sanitizeParams } from "#shared/jobs/params.ts";
 import { JOB_PARAMS_CHARS_MAX } from "#shared/registry/limits.ts";
 
 test("masks secrets by key name, at any depth and in any naming style", () => {
   const osparams_secret = { root_password: "x" };
   const given = { name: "a", osparams_secret, hv: [{ "VNC-Password": "x", apiKey: "x" }], rapi_token: null };
-  expect(shownParams(given)).toEqual({
+  expect(sanitizeParams(given)).toEqual({
     name: "a",
     osparams_secret: "[secret]",
     hv: [{ "VNC-Password": "[secret]", apiKey: "[secret]" }],
@@ -15,17 +15,17 @@ test("masks secrets by key name, at any depth and in any naming style", () => {
 });
 
 test.each(["DB_PASS", "dbPwd", "pass", "root-pass"])("masks %s", (name) => {
-  expect(shownParams({ [name]: "x" })).toEqual({ [name]: "[secret]" });
+  expect(sanitizeParams({ [name]: "x" })).toEqual({ [name]: "[secret]" });
 });
 
 test.each(["bypass", "passive", "compass_host"])("does not mask %s", (name) => {
-  expect(shownParams({ [name]: "x" })).toEqual({ [name]: "x" });
+  expect(sanitizeParams({ [name]: "x" })).toEqual({ [name]: "x" });
 });
 
 test("truncates large parameters to stay within the size limit", () => {
   const tags = Array.from({ length: 4096 }, (_, n) => `${n}`.padStart(128, "x"));
   const deep = { a: { b: { c: { d: { e: { f: { g: { h: { i: 1 } } } } } } } } };
-  const shown = shownParams({ kind: "cluster", tags, note: "y".repeat(2000), deep });
+  const shown = sanitizeParams({ kind: "cluster", tags, note: "y".repeat(2000), deep });
   expect(shown).toMatchObject({ kind: "cluster" });
   expect((shown["tags"] as string[]).at(-1)).toBe("…");
   expect(JSON.stringify(shown).length).toBeLessThan(JOB_PARAMS_CHARS_MAX);

@@ -1,15 +1,19 @@
 import { expect, test } from "vitest";
 
-import { CHANGE, FOLLOW, JUDGE } from "#shared/databases/changing.ts";
-import { DROP, HOST, JOIN } from "#shared/databases/founding.ts";
-import { BACK_UP, RENEW, RESTORE } from "#shared/databases/orders.ts";
-import { SWITCH } from "#shared/databases/switching.ts";
-import { COMPLETE, UPGRADE } from "#shared/databases/upgrading.ts";
-import { TELL } from "#shared/elastic/plans/farewell.ts";
-import { PREPARE, RECEIVE, SEND } from "#shared/instances/remote.ts";
-import { SETTLE } from "#shared/instances/steps.ts";
-import { EXPORT, IMPORT, REMAKE } from "#shared/instances/work.ts";
-import { shownTimes, timeLines, WORKS } from "#shared/jobs/times.ts";
+import { CHANGE_TASK, FOLLOW_TASK, VALIDATE_TASK } from "#shared/databases/changing.ts";
+import { DROP_TASK, HOST_TASK, JOIN_TASK } from "#shared/databases/founding.ts";
+import { BACKUP_TASK, REINITIALIZE_TASK, RESTORE_TASK } from "#shared/databases/orders.ts";
+import { SWITCHOVER_TASK } from "#shared/databases/switching.ts";
+import { COMPLETE_UPGRADE_TASK, UPGRADE_TASK } from "#shared/databases/upgrading.ts";
+import { DELETION_HOOK_TASK } from "#shared/elastic/plans/farewell.ts";
+import {
+  PREPARE_TRANSFER_TASK,
+  RECEIVE_INSTANCE_TASK,
+  SEND_INSTANCE_TASK,
+} from "#shared/instances/remote.ts";
+import { SETTLE_TASK } from "#shared/instances/steps.ts";
+import { EXPORT_TASK, IMPORT_TASK, RECREATE_DISKS_TASK } from "#shared/instances/work.ts";
+import { timelineOf, timingLogLines, TASK_DESCRIPTIONS } from "#shared/jobs/times.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import { emptyState } from "#shared/registry/empty-state.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
@@ -36,37 +40,37 @@ test.each<[JobTime, string]>([
   [{ do: "until", on: "elasticClusters/c1", field: "working" }, "wait for the nodes of cluster farm"],
   [{ do: "until", on: "instances/i2" }, "wait until instance gone1 is gone"],
   [{ do: "until", on: "zones/4", field: "name" }, "wait for the name of zones/4"],
-  [{ do: "hosts", on: SETTLE }, "make, start or stop the instance"],
+  [{ do: "hosts", on: SETTLE_TASK }, "make, start or stop the instance"],
   [{ do: "hosts", on: "of.tomorrow", hosts: 3 }, "of.tomorrow (the last of 3 hosts)"],
   [{ do: "node", on: "n1", host: "h2", former: "h1" }, "node n1, moved from h1"],
 ])("%j reads as: %s", (time, text) => {
-  expect(shownTimes(state, jobWith(time))[0]?.text).toBe(text);
+  expect(timelineOf(state, jobWith(time))[0]?.text).toBe(text);
 });
 
 test("every host task type has a description", () => {
   const all = [
-    SETTLE,
-    EXPORT,
-    IMPORT,
-    REMAKE,
-    PREPARE,
-    SEND,
-    RECEIVE,
-    TELL,
-    RENEW,
-    BACK_UP,
-    RESTORE,
-    HOST,
-    JOIN,
-    DROP,
-    UPGRADE,
-    COMPLETE,
-    SWITCH,
-    JUDGE,
-    CHANGE,
-    FOLLOW,
+    SETTLE_TASK,
+    EXPORT_TASK,
+    IMPORT_TASK,
+    RECREATE_DISKS_TASK,
+    PREPARE_TRANSFER_TASK,
+    SEND_INSTANCE_TASK,
+    RECEIVE_INSTANCE_TASK,
+    DELETION_HOOK_TASK,
+    REINITIALIZE_TASK,
+    BACKUP_TASK,
+    RESTORE_TASK,
+    HOST_TASK,
+    JOIN_TASK,
+    DROP_TASK,
+    UPGRADE_TASK,
+    COMPLETE_UPGRADE_TASK,
+    SWITCHOVER_TASK,
+    VALIDATE_TASK,
+    CHANGE_TASK,
+    FOLLOW_TASK,
   ];
-  expect(all.filter((work) => WORKS[work] === undefined)).toEqual([]);
+  expect(all.filter((work) => TASK_DESCRIPTIONS[work] === undefined)).toEqual([]);
 });
 
 test("a running step lists the hosts that have not reported", () => {
@@ -81,20 +85,20 @@ test("a running step lists the hosts that have not reported", () => {
     status: "running",
     waits: true,
   } as unknown as Job;
-  expect(shownTimes(state, job)[0]).toMatchObject({ text: "make", host: "host-b, c, d and 1 more" });
+  expect(timelineOf(state, job)[0]).toMatchObject({ text: "make", host: "host-b, c, d and 1 more" });
 });
 
 test("separates wait time from run time and lists nodes after the step that awaited them", () => {
   const error = { kind: "peer_timeout", facts: { peer: "h3" } } as const;
   const job = jobWith(
-    { do: "hosts", on: SETTLE, host: "h1", ms: 500, ran: 300, serial: 1 },
+    { do: "hosts", on: SETTLE_TASK, host: "h1", ms: 500, ran: 300, serial: 1 },
     { do: "node", on: "n1", host: "h2", from: 500, ms: 80, serial: 2 },
     { do: "until", on: "elasticClusters/c1", field: "working", from: 500, ms: 100, serial: 3 },
     { do: "commands", on: "elasticcluster.end", from: 600 },
-    { do: "hosts", on: TELL, host: "h3", from: 600, ms: 50, error, serial: 4 },
+    { do: "hosts", on: DELETION_HOOK_TASK, host: "h3", from: 600, ms: 50, error, serial: 4 },
     { do: "pause", from: 650, open: true },
   );
-  const shown = shownTimes(state, job);
+  const shown = timelineOf(state, job);
   expect(shown.map((one) => [one.do, one.beganAt, one.endedAt, one.waited, one.ran])).toEqual([
     ["hosts", 1000, 1500, 200, 300],
     ["until", 1500, 1600, 100, 0],
@@ -103,7 +107,7 @@ test("separates wait time from run time and lists nodes after the step that awai
     ["hosts", 1600, 1650, 50, 0],
     ["pause", 1650, null, 0, 0],
   ]);
-  expect(timeLines(state, job)).toEqual([
+  expect(timingLogLines(state, job)).toEqual([
     { serial: 1, op: 0, at: 1500, text: "make, start or stop the instance: 0.30 s on h1, after 0.20 s" },
     { serial: 2, op: 0, at: 1580, text: "node n1: 0.08 s on h2" },
     { serial: 3, op: 0, at: 1600, text: "wait for the nodes of cluster farm: 0.10 s" },

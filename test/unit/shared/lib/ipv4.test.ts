@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import { addressNumber, addressText, placeIn, subnetOf } from "#shared/lib/ipv4.ts";
+import { addressNumber, addressText, offsetInSubnet, subnetOf } from "#shared/lib/ipv4.ts";
 
 test.each([
   ["0.0.0.0", 0],
@@ -29,11 +29,7 @@ test.each(["192.0.2.1/24", "192.0.2.0", "192.0.2.0/33", "192.0.2.0/"])("rejects 
 
 test("returns an address's offset in a subnet, or null outside it", () => {
   const subnet = subnetOf("10.0.0.4/30") ?? { first: 0, size: 0 };
-  expect(["10.0.0.3", "10.0.0.4", "10.0.0.7", "10.0.0.8", "x"].map((one) => placeIn(subnet, one))).toEqual([
-    null,
-    0,
-    3,
-    null,
-    null,
-  ]);
+  expect(
+    ["10.0.0.3", "10.0.0.4", "10.0.0.7", "10.0.0.8", "x"].map((one) => offsetInSubnet(subnet, one)),
+  ).toEqual([null, 0, 3, null, null]);
 });

@@ -29,7 +29,7 @@ test("canonical JSON preserves the value and is independent of key order", () =>
     property(jsonValue(), (value) => {
       const text = canonicalJson(value);
       expect(JSON.parse(text)).toEqual(JSON.parse(JSON.stringify(value)));
-      expect(canonicalJson(turned(value))).toBe(text);
+      expect(canonicalJson(withKeysReversed(value))).toBe(text);
     }),
   );
 });
@@ -41,8 +41,8 @@ test("matches the reference implementation for sorted and unsorted keys, keeping
   assert(
     property(dictionary(anyText, jsonValue({ stringUnit: "binary" })), anyText, (record, text) => {
       const value = { b: record, a: [text, record], 10: -0, 9: 1e21 };
-      expect(canonicalJson(value)).toBe(plainly(value));
-      expect(canonicalJson(JSON.parse(plainly(value)))).toBe(plainly(value));
+      expect(canonicalJson(value)).toBe(referenceJson(value));
+      expect(canonicalJson(JSON.parse(referenceJson(value)))).toBe(referenceJson(value));
     }),
   );
 });
@@ -57,19 +57,19 @@ test.each([
 });
 
 /** Unoptimized reference implementation of canonical JSON. */
-function plainly(value: unknown): string {
-  if (Array.isArray(value)) return `[${value.map(plainly).join(",")}]`;
+function referenceJson(value: unknown): string {
+  if (Array.isArray(value)) return `[${value.map(referenceJson).join(",")}]`;
   if (typeof value !== "object" || value === null) return JSON.stringify(value);
   const fields = Object.entries(value).toSorted(([a], [b]) => byText(a, b));
-  return `{${fields.map(([key, item]) => `${JSON.stringify(key)}:${plainly(item)}`).join(",")}}`;
+  return `{${fields.map(([key, item]) => `${JSON.stringify(key)}:${referenceJson(item)}`).join(",")}}`;
 }
 
-function turned(value: unknown): unknown {
-  if (Array.isArray(value)) return value.map(turned);
+function withKeysReversed(value: unknown): unknown {
+  if (Array.isArray(value)) return value.map(withKeysReversed);
   if (typeof value !== "object" || value === null) return value;
   return Object.fromEntries(
     Object.entries(value)
       .toReversed()
-      .map(([key, item]) => [key, turned(item)]),
+      .map(([key, item]) => [key, withKeysReversed(item)]),
   );
 }

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import { contentOf, type RedisFile } from "#shared/lib/redis-files.ts";
+import { parseRedisFile, type RedisFile } from "#shared/lib/redis-files.ts";
 
 const utf8 = (text: string) => new TextEncoder().encode(text);
 const utf16 = (text: string) => new Uint8Array(Buffer.from(`\uFEFF${text}`, "utf16le"));
@@ -12,12 +12,12 @@ test.each([
   ["among empty lines", utf8("\r\ndefault:Old-pass-1\r\n  \r\n")],
   ["as Notepad once did", utf16("default:Old-pass-1\r\n")],
 ])("parses a login file %s", (_, bytes) => {
-  expect(contentOf("login_file", bytes)).toEqual({ name: "default", password: "Old-pass-1" });
+  expect(parseRedisFile("login_file", bytes)).toEqual({ name: "default", password: "Old-pass-1" });
 });
 
 test("a password may hold colons, spaces and quotes", () => {
   const password = ` a:b "c" 'd'  `;
-  expect(contentOf("login_file", utf8(`admin:${password}\n`))).toEqual({ name: "admin", password });
+  expect(parseRedisFile("login_file", utf8(`admin:${password}\n`))).toEqual({ name: "admin", password });
 });
 
 const CONF = `# commands
@@ -32,7 +32,7 @@ test.each([
   ["\n", ""],
   ["\r\n", "\uFEFF"],
 ])("renamed commands are read out of a redis.conf", (end, mark) => {
-  const renamed = contentOf("renamed_commands_file", utf8(mark + CONF.replaceAll("\n", end)));
+  const renamed = parseRedisFile("renamed_commands_file", utf8(mark + CONF.replaceAll("\n", end)));
   expect(renamed).toEqual(
     new Map([
       ["CONFIG", "cfg-7f3a"],
@@ -54,17 +54,17 @@ test.each<[RedisFile, string, string]>([
   ["renamed_commands_file", "CONFIG secret", "has no line `rename-command"],
   ["renamed_commands_file", 'rename-command CONFIG ""', "disables CONFIG, which the agent needs"],
 ])("rejects an invalid %s without revealing its content", (file, text, rule) => {
-  const said = contentOf(file, utf8(text));
-  expect(said).toContain(rule);
-  expect(said).not.toContain("secret");
+  const message = parseRedisFile(file, utf8(text));
+  expect(message).toContain(rule);
+  expect(message).not.toContain("secret");
 });
 
 test("reports an unsupported encoding", () => {
-  expect(contentOf("login_file", new Uint8Array([0x61, 0x3a, 0xe4, 0x62]))).toContain(
+  expect(parseRedisFile("login_file", new Uint8Array([0x61, 0x3a, 0xe4, 0x62]))).toContain(
     "neither UTF-8 nor UTF-16",
   );
 });
 
 test("strips the byte-order mark from a key file", () => {
-  expect(contentOf("tls_key_file", utf8(`\uFEFF${KEY}`))).toEqual({ pem: KEY });
+  expect(parseRedisFile("tls_key_file", utf8(`\uFEFF${KEY}`))).toEqual({ pem: KEY });
 });

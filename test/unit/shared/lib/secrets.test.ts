@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import { withoutSecrets, withSecretsKept } from "#shared/lib/secrets.ts";
+import { withoutSecrets, restoreMaskedSecrets } from "#shared/lib/secrets.ts";
 
 test.each([
   { "tls-key-file-pass": "hunter2" },
@@ -12,7 +12,7 @@ test.each([
 ])("%j is masked, and survives being written back", (stored) => {
   const shown = withoutSecrets(stored);
   expect(JSON.stringify(shown)).not.toContain("hunter2");
-  expect(withSecretsKept({ ...shown, more: 1 }, stored)).toEqual({ ...stored, more: 1 });
+  expect(restoreMaskedSecrets({ ...shown, more: 1 }, stored)).toEqual({ ...stored, more: 1 });
 });
 
 test("other values are shown, and a secret can be changed", () => {
@@ -23,5 +23,5 @@ test("other values are shown, and a secret can be changed", () => {
     requirepass: "",
   };
   expect(withoutSecrets(plain)).toEqual(plain);
-  expect(withSecretsKept({ token: "new" }, { token: "old" })).toEqual({ token: "new" });
+  expect(restoreMaskedSecrets({ token: "new" }, { token: "old" })).toEqual({ token: "new" });
 });

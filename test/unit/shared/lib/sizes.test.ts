@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import { sizeIn } from "#shared/lib/sizes.ts";
+import { parseSizeMib } from "#shared/lib/sizes.ts";
 
 test.each([
   [512, 512],
@@ -14,5 +14,5 @@ test.each([
   [1.5, null],
   [null, null],
 ])("%j is %j MiB", (text, mib) => {
-  expect(sizeIn(text)).toBe(mib);
+  expect(parseSizeMib(text)).toBe(mib);
 });

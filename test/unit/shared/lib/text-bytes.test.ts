@@ -2,8 +2,8 @@ import { createSecureContext } from "node:tls";
 
 import { expect, test } from "vitest";
 
-import { textOf } from "#shared/lib/text-bytes.ts";
-import { issue } from "#test/support/certificates.ts";
+import { decodeTextFile } from "#shared/lib/text-bytes.ts";
+import { issueTestCertificate } from "#test/support/certificates.ts";
 
 const utf8 = (text: string) => Buffer.from(text);
 const utf16 = (text: string) => Buffer.from(text, "utf16le");
@@ -18,23 +18,23 @@ test.each([
   ["the line ends of old Macs", utf8("Größe\r2\r")],
   ["several line ends", utf8("Größe\r\n2\r")],
 ])("decodes text in %s", (_how, bytes) => {
-  expect(textOf(bytes)).toBe("Größe\n2\n");
+  expect(decodeTextFile(bytes)).toBe("Größe\n2\n");
 });
 
 test("decodes an empty file as an empty string", () => {
-  expect(textOf(Buffer.alloc(0))).toBe("");
+  expect(decodeTextFile(Buffer.alloc(0))).toBe("");
 });
 
 test.each(["\n", "\r\n", "\r"])(
   "rejects a legacy code page with the line number, for line ending %j",
   (end) => {
     const bytes = Buffer.from(["one", "two", "Größe"].join(end), "latin1");
-    expect(() => textOf(bytes)).toThrow("is neither UTF-8 nor UTF-16 (line 3); save it as UTF-8");
+    expect(() => decodeTextFile(bytes)).toThrow("is neither UTF-8 nor UTF-16 (line 3); save it as UTF-8");
   },
 );
 
 test.each(["\r\n", "\r"])("OpenSSL reads certificates and keys saved with %j", async (end) => {
-  const { certificate, key } = await issue({ name: "host" });
-  const saved = (pem: string) => textOf(utf8(pem.replaceAll("\n", end)));
+  const { certificate, key } = await issueTestCertificate({ name: "host" });
+  const saved = (pem: string) => decodeTextFile(utf8(pem.replaceAll("\n", end)));
   expect(() => createSecureContext({ cert: saved(certificate), key: saved(key) })).not.toThrow();
 });

@@ -1,10 +1,10 @@
 import { describe, expect, test } from "vitest";
 
-import { isVendorsVersion, isVersion } from "#shared/lib/compare-versions.ts";
-import { faultIn, savedJson } from "#shared/lib/json-place.ts";
-import { lostNumber } from "#shared/lib/lost-numbers.ts";
+import { isRedisEnterpriseVersion, isVersion } from "#shared/lib/compare-versions.ts";
+import { findJsonError, parseLenientJson } from "#shared/lib/json-place.ts";
+import { findLossyNumber } from "#shared/lib/lost-numbers.ts";
 import { isMistypedAddress } from "#shared/lib/number-host.ts";
-import { looksLike } from "#shared/lib/same-name.ts";
+import { areEquivalentNames } from "#shared/lib/same-name.ts";
 
 // Tests the parsing of user-supplied JSON, addresses, names and versions.
 
@@ -20,28 +20,30 @@ describe("locating JSON errors", () => {
     ['{"a": {"b": 1}', "line 1, column 15"],
     ["{'a': 1}", "line 1, column 2"],
     ["[1]]", "line 1, column 4"],
-  ])("%j", (text, place) => {
+  ])("%j", (text, location) => {
     expect(() => JSON.parse(text) as unknown).toThrow();
-    expect(faultIn(text)).toEqual({ place, twice: null });
+    expect(findJsonError(text)).toEqual({ location, duplicateKey: null });
   });
 
   test("finds no error in valid JSON, even with very long strings", () => {
     const value = { a: [1, -2.5e3, true, null, '\u00e9"\\\n', { a: {} }, []], b: "x".repeat(200_000) };
-    expect(faultIn(JSON.stringify(value, null, 2))).toBeNull();
-    expect(faultIn(' "a" ')).toBeNull();
+    expect(findJsonError(JSON.stringify(value, null, 2))).toBeNull();
+    expect(findJsonError(' "a" ')).toBeNull();
   });
 
   test("reports a duplicate key, even if escaped", () => {
-    expect(faultIn('{"a": {"a": 1}, "b": [{"a": 1}, {"a": 2}],\n "\\u0061": 2}')).toEqual({
-      place: "line 2, column 2",
-      twice: "a",
+    expect(findJsonError('{"a": {"a": 1}, "b": [{"a": 1}, {"a": 2}],\n "\\u0061": 2}')).toEqual({
+      location: "line 2, column 2",
+      duplicateKey: "a",
     });
   });
 
   test("ignores comments and preserves error positions", () => {
     const text = '{ // "x"\n "a": "http://b#c /* d */", /* e\n f */ "g": 1 # h\n}';
-    expect(savedJson(text)).toEqual({ value: { a: "http://b#c /* d */", g: 1 } });
-    expect(savedJson(text.replace("}", ", nothing}"))).toEqual({ fault: "is not JSON: line 4, column 3" });
+    expect(parseLenientJson(text)).toEqual({ value: { a: "http://b#c /* d */", g: 1 } });
+    expect(parseLenientJson(text.replace("}", ", nothing}"))).toEqual({
+      fault: "is not JSON: line 4, column 3",
+    });
   });
 });
 
@@ -52,7 +54,7 @@ test("detects numbers that parsing would silently alter", () => {
     ['{"a": -1E-999}', "-1E-999"],
     ['{"a": 1152921504606846976, "b": 0e999, "c": 3.14159265358979323846, "d": "9007199254740993"}', null],
   ] as const) {
-    expect(lostNumber(json)).toBe(lost);
+    expect(findLossyNumber(json)).toBe(lost);
   }
 });
 
@@ -73,15 +75,15 @@ test("detects zero-padded, shortened and hexadecimal IPv4 addresses", () => {
 });
 
 test("names match regardless of case, trailing dot and Unicode normalization", () => {
-  expect(looksLike("Host-1.Example.", "host-1.example")).toBe(true);
-  expect(looksLike("rené", "rene\u0301")).toBe(true);
-  expect(looksLike("host-1", "host-2")).toBe(false);
+  expect(areEquivalentNames("Host-1.Example.", "host-1.example")).toBe(true);
+  expect(areEquivalentNames("rené", "rene\u0301")).toBe(true);
+  expect(areEquivalentNames("host-1", "host-2")).toBe(false);
 });
 
 test("recognizes the vendor's version numbers", () => {
   for (const version of ["7.4.2-54", "100.0.21-16135", "7.8", "6.4.2-61"]) {
-    expect([isVersion(version), isVendorsVersion(version)]).toEqual([true, true]);
+    expect([isVersion(version), isRedisEnterpriseVersion(version)]).toEqual([true, true]);
   }
-  expect(isVendorsVersion("0.2.0")).toBe(false);
+  expect(isRedisEnterpriseVersion("0.2.0")).toBe(false);
   expect(isVersion("7")).toBe(false);
 });

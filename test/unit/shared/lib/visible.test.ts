@@ -1,6 +1,6 @@
 import { describe, expect, test } from "vitest";
 
-import { visible, visibleInJson, visibleLines } from "#shared/lib/visible.ts";
+import { escapeControls, escapeControlsInJson, escapeControlsInLines } from "#shared/lib/visible.ts";
 
 const RED = "\u001b[31mred";
 
@@ -12,11 +12,11 @@ describe("escaping untrusted text for a terminal", () => {
     ["abc\u202etxt.exe", "abc\\u202etxt.exe"],
     ["Zürich 東京 🖥", "Zürich 東京 🖥"],
   ])("escapes any control characters in %j", (text, shown) => {
-    expect(visible(text)).toBe(shown);
+    expect(escapeControls(text)).toBe(shown);
   });
 
   test("preserves newlines in multi-line text", () => {
-    expect(visibleLines(`one\n${RED}`)).toBe("one\n\\u001b[31mred");
+    expect(escapeControlsInLines(`one\n${RED}`)).toBe("one\n\\u001b[31mred");
   });
 
   test.each([
@@ -27,6 +27,6 @@ describe("escaping untrusted text for a terminal", () => {
     ["C:\\u001b \\\\", "C:\\u001b \\\\"],
     ['say "hi"', 'say "hi"'],
   ])("%j parses as harmless text after escaping inside JSON", (text, read) => {
-    expect(JSON.parse(visibleInJson(JSON.stringify({ text })))).toEqual({ text: read });
+    expect(JSON.parse(escapeControlsInJson(JSON.stringify({ text })))).toEqual({ text: read });
   });
 });

@@ -1,13 +1,13 @@
 import { describe, expect, test } from "vitest";
 
 import { Prng } from "#shared/lib/prng.ts";
-import { ALL_MAX, Neighbourhood } from "#shared/membership/neighbourhood.ts";
+import { FULL_MESH_MEMBERS_MAX, Neighbourhood } from "#shared/membership/neighbourhood.ts";
 import { Rings, RINGS } from "#shared/membership/rings.ts";
 
 const idsOf = (count: number): string[] => Array.from({ length: count }, (_, i) => `12D3KooW-host-${i}`);
 
 /** Returns the peer topology as computed by each live member. */
-function allOf(
+function topologiesOf(
   members: readonly string[],
   given: { readonly live?: readonly string[]; readonly voters?: readonly string[] } = {},
 ): Map<string, Neighbourhood> {
@@ -31,13 +31,14 @@ function reachOf(all: ReadonlyMap<string, Neighbourhood>): { steps: number; reac
 }
 
 test("a small cluster is fully connected", () => {
-  for (const { near, links } of allOf(idsOf(ALL_MAX)).values()) expect([near, links]).toEqual([null, null]);
+  for (const { near, links } of topologiesOf(idsOf(FULL_MESH_MEMBERS_MAX)).values())
+    expect([near, links]).toEqual([null, null]);
 });
 
-describe.each([ALL_MAX + 1, 60, 1000])("among %i members", (count) => {
+describe.each([FULL_MESH_MEMBERS_MAX + 1, 60, 1000])("among %i members", (count) => {
   const ids = idsOf(count);
   const voters = ids.slice(0, 5);
-  const all = allOf(ids, { voters });
+  const all = topologiesOf(ids, { voters });
 
   test("neighbor sets are small and symmetric", () => {
     for (const [id, { near }] of all) {
@@ -62,8 +63,8 @@ describe.each([ALL_MAX + 1, 60, 1000])("among %i members", (count) => {
   });
 
   test("a voter eventually probes every other voter", () => {
-    const asked = new Set(Array.from({ length: 50 }, (_, turn) => all.get(ids[0] ?? "")?.targetIn(turn)));
-    for (const voter of voters.slice(1)) expect(asked).toContain(voter);
+    const probed = new Set(Array.from({ length: 50 }, (_, turn) => all.get(ids[0] ?? "")?.targetIn(turn)));
+    for (const voter of voters.slice(1)) expect(probed).toContain(voter);
   });
 
   test("indirect-probe helpers have links to both prober and target", () => {
@@ -90,8 +91,8 @@ describe.each([ALL_MAX + 1, 60, 1000])("among %i members", (count) => {
 test("former neighbors keep dialing a dead member but drop it from their neighbor sets", () => {
   const ids = idsOf(60);
   const [gone = "", ...live] = ids;
-  const before = allOf(ids);
-  const after = allOf(ids, { live });
+  const before = topologiesOf(ids);
+  const after = topologiesOf(ids, { live });
   const callers = live.filter((id) => after.get(id)?.links?.has(gone));
   expect(new Set(callers)).toEqual(before.get(gone)?.near);
   for (const { near } of after.values()) expect(near?.has(gone)).toBe(false);

@@ -1,17 +1,17 @@
 import { describe, expect, test } from "vitest";
 
 import { Prng } from "#shared/lib/prng.ts";
-import { Search } from "#shared/membership/search.ts";
+import { FallbackPeerSearch } from "#shared/membership/search.ts";
 
 const MEMBERS = Array.from({ length: 100 }, (_, i) => `peer-${i}`);
-const WANTED: ReadonlySet<string> = new Set(MEMBERS.slice(0, 10));
-const NOBODY: ReadonlySet<string> = new Set();
+const DESIRED: ReadonlySet<string> = new Set(MEMBERS.slice(0, 10));
+const NO_PEERS: ReadonlySet<string> = new Set();
 
 function searchOf(): (atS: number, connected?: ReadonlySet<string>) => number {
   const prng = new Prng(1);
-  const search = new Search(() => prng.next());
-  return (atS, connected = NOBODY) =>
-    search.links(WANTED, { members: MEMBERS, connected, nowMs: atS * 1000 }).size;
+  const search = new FallbackPeerSearch(() => prng.next());
+  return (atS, connected = NO_PEERS) =>
+    search.links(DESIRED, { members: MEMBERS, connected, nowMs: atS * 1000 }).size;
 }
 
 describe("a host with no connections", () => {
@@ -33,7 +33,7 @@ describe("a host with no connections", () => {
     const found = linksAt(40, new Set(["peer-99"]));
     expect(linksAt(90, new Set(["peer-99"]))).toBe(found);
     expect(linksAt(100, new Set(["peer-99"]))).toBeGreaterThan(found);
-    expect(linksAt(101, new Set(["peer-3"]))).toBe(WANTED.size);
-    expect(linksAt(130)).toBe(WANTED.size);
+    expect(linksAt(101, new Set(["peer-3"]))).toBe(DESIRED.size);
+    expect(linksAt(130)).toBe(DESIRED.size);
   });
 });

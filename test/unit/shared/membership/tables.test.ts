@@ -2,14 +2,14 @@ import { describe, expect, test } from "vitest";
 
 import { Prng } from "#shared/lib/prng.ts";
 import { BUCKETS, BucketHashes, bucketOf } from "#shared/membership/bucket-hashes.ts";
-import { Disagreement } from "#shared/membership/disagreement.ts";
-import { DrawSet } from "#shared/membership/draw-set.ts";
+import { AntiEntropyTrigger } from "#shared/membership/disagreement.ts";
+import { SampleSet } from "#shared/membership/draw-set.ts";
 import { LocalHealth } from "#shared/membership/health.ts";
 import { outranks, type Status } from "#shared/membership/merge.ts";
-import type { Rumour } from "#shared/membership/messages.ts";
-import { repeatsMax, Rumours } from "#shared/membership/rumours.ts";
+import type { GossipUpdate } from "#shared/membership/messages.ts";
+import { repeatsMax, GossipQueue } from "#shared/membership/rumours.ts";
 import { MemberTable } from "#shared/membership/table.ts";
-import { confirmationsWanted, Suspicion, suspicionMs } from "#shared/membership/suspicion.ts";
+import { expectedConfirmations, Suspicion, suspicionMs } from "#shared/membership/suspicion.ts";
 
 describe("precedence (SWIM, section 4.2)", () => {
   const at = (incarnation: number, status: Status) => ({ incarnation, status });
@@ -31,8 +31,8 @@ describe("precedence (SWIM, section 4.2)", () => {
     [at(2, "suspect"), at(1, "left"), true],
     [at(1, "left"), at(2, "alive"), false],
     [at(1, "dead"), at(2, "alive"), false],
-  ])("%j replaces %j: %s", (news, held, expected) => {
-    expect(outranks(news, held)).toBe(expected);
+  ])("%j replaces %j: %s", (update, held, expected) => {
+    expect(outranks(update, held)).toBe(expected);
   });
 });
 
@@ -60,7 +60,7 @@ describe("suspicion timeout (Lifeguard, section IV-B)", () => {
     [4, 2],
     [100, 2],
   ])("%i members: up to %i confirmations shorten it", (members, expected) => {
-    expect(confirmationsWanted(members)).toBe(expected);
+    expect(expectedConfirmations(members)).toBe(expected);
   });
 
   test("counts only distinct confirmations, up to the expected number", () => {
@@ -81,19 +81,19 @@ describe("suspicion timeout (Lifeguard, section IV-B)", () => {
 
 test("local health stays between 0 and 8", () => {
   const health = new LocalHealth();
-  health.better();
-  expect([health.score, health.stretch]).toEqual([0, 1]);
-  health.worse(3);
-  health.worse();
-  expect([health.score, health.stretch]).toEqual([4, 5]);
-  health.worse(100);
+  health.improve();
+  expect([health.score, health.multiplier]).toEqual([0, 1]);
+  health.degrade(3);
+  health.degrade();
+  expect([health.score, health.multiplier]).toEqual([4, 5]);
+  health.degrade(100);
   expect(health.score).toBe(8);
-  health.better();
+  health.improve();
   expect(health.score).toBe(7);
 });
 
 describe("gossip queue", () => {
-  const rumour = (peer: string, status: Status, incarnation = 1, by = "x"): Rumour =>
+  const rumour = (peer: string, status: Status, incarnation = 1, by = "x"): GossipUpdate =>
     status === "suspect" ? { peer, status, incarnation, by } : { peer, status, incarnation };
 
   test.each([
@@ -104,7 +104,7 @@ describe("gossip queue", () => {
     [1000, 16],
   ])("with %i members, each update is sent %i times", (members, times) => {
     expect(repeatsMax(members)).toBe(times);
-    const rumours = new Rumours();
+    const rumours = new GossipQueue();
     rumours.add(rumour("a", "alive"));
     for (let i = 0; i < times; i += 1) expect(rumours.take(5, members)).toHaveLength(1);
     expect(rumours.take(5, members)).toEqual([]);
@@ -112,7 +112,7 @@ describe("gossip queue", () => {
   });
 
   test("sends the least-transmitted updates first", () => {
-    const rumours = new Rumours();
+    const rumours = new GossipQueue();
     rumours.add(rumour("a", "alive"));
     rumours.take(1, 10);
     rumours.add(rumour("b", "dead"));
@@ -120,14 +120,14 @@ describe("gossip queue", () => {
   });
 
   test("sends equally transmitted updates in insertion order", () => {
-    const rumours = new Rumours();
+    const rumours = new GossipQueue();
     for (const peer of ["a", "b", "c"]) rumours.add(rumour(peer, "alive"));
     const taken = [1, 2, 3].map((count) => rumours.take(count, 10).map(({ peer }) => peer));
     expect(taken).toEqual([["a"], ["b", "c"], ["a", "b", "c"]]);
   });
 
   test("a newer update replaces an older one; suspicions from different members coexist", () => {
-    const rumours = new Rumours();
+    const rumours = new GossipQueue();
     rumours.add(rumour("a", "alive", 1));
     rumours.add(rumour("a", "suspect", 1, "x"));
     rumours.add(rumour("a", "suspect", 1, "y"));
@@ -175,19 +175,19 @@ describe("member table hashes", () => {
 
 describe("triggering a table sync", () => {
   test("syncs after a 2 s mismatch, at most every 5 s", () => {
-    const disagreement = new Disagreement();
-    expect(disagreement.seen(false, 1000)).toBe(false);
-    expect(disagreement.seen(false, 2900)).toBe(false);
-    expect(disagreement.seen(true, 2950)).toBe(false);
-    expect(disagreement.seen(false, 3000)).toBe(false);
-    expect(disagreement.seen(false, 5000)).toBe(true);
-    expect(disagreement.seen(false, 9900)).toBe(false);
-    expect(disagreement.seen(false, 10_000)).toBe(true);
+    const disagreement = new AntiEntropyTrigger();
+    expect(disagreement.onComparison(false, 1000)).toBe(false);
+    expect(disagreement.onComparison(false, 2900)).toBe(false);
+    expect(disagreement.onComparison(true, 2950)).toBe(false);
+    expect(disagreement.onComparison(false, 3000)).toBe(false);
+    expect(disagreement.onComparison(false, 5000)).toBe(true);
+    expect(disagreement.onComparison(false, 9900)).toBe(false);
+    expect(disagreement.onComparison(false, 10_000)).toBe(true);
   });
 
   test("syncs immediately with a returning member, at most every second", () => {
-    const disagreement = new Disagreement();
-    expect([0, 900, 1000, 1500].map((nowMs) => disagreement.returned(nowMs))).toEqual([
+    const disagreement = new AntiEntropyTrigger();
+    expect([0, 900, 1000, 1500].map((nowMs) => disagreement.onPeerReturned(nowMs))).toEqual([
       true,
       false,
       true,
@@ -238,18 +238,18 @@ describe("probe schedule (SWIM, section 4.3)", () => {
 describe("random member sampling", () => {
   test("is uniform, has no duplicates and skips the excluded member", () => {
     const prng = new Prng(3);
-    const set = new DrawSet(() => prng.next());
+    const set = new SampleSet(() => prng.next());
     for (const peer of ["a", "b", "c", "d", "gone"]) set.mark(peer, true);
     set.mark("gone", false);
     set.mark("a", true);
     const counts = new Map<string, number>();
     for (let i = 0; i < 3000; i += 1) {
-      const drawn = set.draw(2, "d");
+      const drawn = set.sample(2, "d");
       expect(new Set(drawn).size).toBe(2);
       for (const peer of drawn) counts.set(peer, (counts.get(peer) ?? 0) + 1);
     }
     expect([...counts.keys()].toSorted()).toEqual(["a", "b", "c"]);
     for (const count of counts.values()) expect(Math.abs(count - 2000)).toBeLessThan(150);
-    expect([set.size, set.draw(9, null).length, set.draw(9, "a").length]).toEqual([4, 4, 3]);
+    expect([set.size, set.sample(9, null).length, set.sample(9, "a").length]).toEqual([4, 4, 3]);
   });
 });

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import { CLOCKS as tarantool, OFFSETS as redis } from "#shared/model/positions.ts";
+import { VCLOCK_COMPARATOR as tarantool, OFFSET_COMPARATOR as redis } from "#shared/model/positions.ts";
 
 test.each<[string, string, boolean]>([
   ['{"1":5}', '{"1":5}', true],
@@ -10,8 +10,8 @@ test.each<[string, string, boolean]>([
   // Vclock component 0 is not replicated, so it is ignored.
   ['{"1":5}', '{"0":3,"1":5}', true],
   ["{}", "{}", true],
-])("Tarantool position %s has reached %s: %s", (position, wanted, has) => {
-  expect(tarantool.reaches(position, wanted)).toBe(has);
+])("Tarantool position %s has reached %s: %s", (position, desired, has) => {
+  expect(tarantool.reaches(position, desired)).toBe(has);
 });
 
 test.each<[string, string, boolean]>([
@@ -20,8 +20,8 @@ test.each<[string, string, boolean]>([
   ["abc:101", "abc:100", true],
   // Offsets from different replication histories are not comparable.
   ["def:500", "abc:100", false],
-])("Redis position %s has reached %s: %s", (position, wanted, has) => {
-  expect(redis.reaches(position, wanted)).toBe(has);
+])("Redis position %s has reached %s: %s", (position, desired, has) => {
+  expect(redis.reaches(position, desired)).toBe(has);
 });
 
 test("progress is the sum of replicated vclock components, or the Redis offset", () => {

@@ -1,12 +1,12 @@
 import { assert, beforeEach, expect, test } from "vitest";
 
-import { jobCommand, type JobWish } from "#shared/jobs/wish.ts";
+import { jobCommand, type JobSpec } from "#shared/jobs/wish.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import { plansFor } from "#shared/orders/planner.ts";
 import type { Command, CommandOf } from "#shared/registry/commands.ts";
 import { CREATE_CLUSTERS, renameJob, resize } from "#test/support/elastic-jobs.ts";
-import { offers, sceneOf, wantInstance, withHosts } from "#test/support/instances.ts";
+import { makeHostView, clusterViewOf, makeInstanceSpec, withHosts } from "#test/support/instances.ts";
 import type { RegistryLog } from "#test/support/registry-log.ts";
 
 let log: RegistryLog;
@@ -15,11 +15,15 @@ beforeEach(() => {
   for (const command of CREATE_CLUSTERS) log.must(command);
 });
 
-const submit = (job: JobWish) => log.must(jobCommand(job, { name: "admin" }));
+const submit = (job: JobSpec) => log.must(jobCommand(job, { name: "admin" }));
 const names = () => [...log.state.elasticClusters.values()].map(({ name }) => name);
 
 function plan(): CommandOf<"job.plans"> {
-  const plans = plansFor({ scene: sceneOf(log, [offers()]), random: new Prng(1), at: epochMs(0) });
+  const plans = plansFor({
+    clusterView: clusterViewOf(log, [makeHostView()]),
+    random: new Prng(1),
+    at: epochMs(0),
+  });
   assert(plans !== null, "no job waits for a plan");
   return { type: "job.plans", ...plans };
 }
@@ -27,7 +31,7 @@ function plan(): CommandOf<"job.plans"> {
 test.each<[string, Command]>([
   ["elasticClusters a", resize("a")],
   ["elasticClusters b", resize("b")],
-  ["instances", { type: "instance.create", ...wantInstance(1), nics: [], host: "peer-1" }],
+  ["instances", { type: "instance.create", ...makeInstanceSpec(1), nics: [], host: "peer-1" }],
 ])("a batch of plans is refused after a change of %s, and succeeds when planned again", (what, change) => {
   submit(renameJob("a", "first"));
   submit(renameJob("b", "second"));

@@ -15,7 +15,7 @@ interface Host {
   readonly uid: number;
   readonly zone: string | null;
   joining: boolean;
-  heir: boolean;
+  isReplacement: boolean;
   present: boolean;
   failed: boolean;
   /** `silent` means unresponsive, but not for long enough to count as dead. */
@@ -23,7 +23,7 @@ interface Host {
   leaving: boolean;
 }
 
-interface Move {
+interface HostEvent {
   readonly host: number;
   readonly what:
     | "elect"
@@ -39,7 +39,7 @@ interface Move {
 }
 
 const arbitraryHost = fc.record({ zone: fc.constantFrom(...ZONES), joining: fc.boolean() });
-const arbitraryMove: fc.Arbitrary<Move> = fc.record({
+const arbitraryMove: fc.Arbitrary<HostEvent> = fc.record({
   host: fc.nat({ max: 8 }),
   what: fc.constantFrom(
     "elect",
@@ -55,7 +55,7 @@ const arbitraryMove: fc.Arbitrary<Move> = fc.record({
   ),
 });
 
-class World {
+class Simulation {
   readonly hosts: Host[];
   voters: string[] = ["h1"];
   learners: string[] = [];
@@ -69,7 +69,7 @@ class World {
       uid: i + 1,
       zone,
       joining: joining && i > 0,
-      heir: false,
+      isReplacement: false,
       present: true,
       failed: false,
       life: "alive",
@@ -84,10 +84,10 @@ class World {
   }
 
   hasMajority(voters: readonly string[]): boolean {
-    const answering = voters.filter(
+    const responsive = voters.filter(
       (peer) => this.hosts.find((host) => host.peer === peer)?.life === "alive",
     );
-    return 2 * answering.length > voters.length;
+    return 2 * responsive.length > voters.length;
   }
 
   view(leader: Host): VoterView {
@@ -95,13 +95,13 @@ class World {
     const match = (peer: string) => [peer, { match: 1000, active: this.#life(peer) === "alive" }] as const;
     return {
       self: leader.peer,
-      members: here.map(({ peer, uid, zone, joining, heir, failed }) => ({
+      members: here.map(({ peer, uid, zone, joining, isReplacement, failed }) => ({
         peer,
         uid,
         rack_id: zone,
         status: joining ? ("joining" as const) : ("active" as const),
         failedAt: failed ? epochMs(1) : null,
-        ...(heir ? { tookOverAt: epochMs(1) } : {}),
+        ...(isReplacement ? { tookOverAt: epochMs(1) } : {}),
       })),
       config: { voters: this.voters, outgoing: [], learners: this.learners },
       alive: new Set(here.filter(({ life }) => life === "alive").map(({ peer }) => peer)),
@@ -113,7 +113,7 @@ class World {
     };
   }
 
-  happen({ host: number, what }: Move): void {
+  applyEvent({ host: number, what }: HostEvent): void {
     const host = this.hosts[number % this.hosts.length] as Host;
     const last = this.hosts.filter(({ present }) => present).length === 1;
     if (what === "elect") this.youngestLeads = !this.youngestLeads;
@@ -132,7 +132,7 @@ class World {
         ...host,
         peer,
         joining: true,
-        heir: true,
+        isReplacement: true,
         present: true,
         failed: false,
         life: "alive",
@@ -145,22 +145,23 @@ class World {
     return this.voters.filter((peer) => this.hosts.some((host) => host.peer === peer && !host.present));
   }
 
-  get coming(): number {
+  get pendingReplacements(): number {
     return this.hosts.filter(
-      ({ peer, present, joining, heir }) => present && joining && heir && !this.voters.includes(peer),
+      ({ peer, present, joining, isReplacement }) =>
+        present && joining && isReplacement && !this.voters.includes(peer),
     ).length;
   }
 
   /** Returns how many more voters may fail without losing the quorum. Pending departures are ignored. */
-  spare(voters: readonly string[], leader: Host): number {
-    const well = this.hosts.filter(
+  faultTolerance(voters: readonly string[], leader: Host): number {
+    const healthy = this.hosts.filter(
       (host) =>
         voters.includes(host.peer) &&
         host.present &&
         host.life !== "dead" &&
         (!host.failed || host === leader),
     );
-    return well.length - (voters.length + 1) / 2;
+    return healthy.length - (voters.length + 1) / 2;
   }
 
   #life(peer: string): Host["life"] | undefined {
@@ -169,46 +170,51 @@ class World {
 }
 
 /** Asserts that a voter plan is safe, independently of the planner's logic. */
-function judge(world: World, leader: Host, plan: VoterPlan): void {
-  expect(world.hasMajority(world.voters)).toBe(true);
-  expect(world.hasMajority(plan.voters)).toBe(true);
+function checkPlan(simulation: Simulation, leader: Host, plan: VoterPlan): void {
+  expect(simulation.hasMajority(simulation.voters)).toBe(true);
+  expect(simulation.hasMajority(plan.voters)).toBe(true);
   const staysOdd = plan.voters.length % 2 === 1;
   expect(staysOdd).toBe(true);
   const changed =
-    plan.voters.some((peer) => !world.voters.includes(peer)) || plan.voters.length !== world.voters.length;
+    plan.voters.some((peer) => !simulation.voters.includes(peer)) ||
+    plan.voters.length !== simulation.voters.length;
   if (!changed) return;
-  expect(plan.voters.length).toBeLessThanOrEqual(Math.min(5, world.poolSize));
+  expect(plan.voters.length).toBeLessThanOrEqual(Math.min(5, simulation.poolSize));
   expect(plan.learners).toEqual([]);
-  const held = plan.voters.filter((peer) => world.vacant.includes(peer));
-  expect(held.length).toBeLessThanOrEqual(world.coming);
+  const held = plan.voters.filter((peer) => simulation.vacant.includes(peer));
+  expect(held.length).toBeLessThanOrEqual(simulation.pendingReplacements);
   const calm =
-    world.vacant.length <= world.coming &&
-    world.poolSize >= 5 &&
-    world.hosts.every((host) => !(host.leaving || (host.joining && world.voters.includes(host.peer))));
-  if (calm && plan.voters.length < world.voters.length) {
-    expect(world.spare(plan.voters, leader)).toBeGreaterThan(world.spare(world.voters, leader));
+    simulation.vacant.length <= simulation.pendingReplacements &&
+    simulation.poolSize >= 5 &&
+    simulation.hosts.every(
+      (host) => !(host.leaving || (host.joining && simulation.voters.includes(host.peer))),
+    );
+  if (calm && plan.voters.length < simulation.voters.length) {
+    expect(simulation.faultTolerance(plan.voters, leader)).toBeGreaterThan(
+      simulation.faultTolerance(simulation.voters, leader),
+    );
   }
   for (const peer of plan.voters) {
     if (held.includes(peer)) continue;
-    const host = world.hosts.find((one) => one.peer === peer) as Host;
+    const host = simulation.hosts.find((one) => one.peer === peer) as Host;
     expect(host.present && !host.joining && !host.leaving).toBe(true);
-    if (world.voters.includes(peer)) continue;
+    if (simulation.voters.includes(peer)) continue;
     expect(host.life === "alive" && !host.failed).toBe(true);
-    expect(world.learners).toContain(peer); // A new voter must first catch up as a learner.
+    expect(simulation.learners).toContain(peer); // A new voter must first catch up as a learner.
   }
   if (leader.present && !leader.leaving) expect(plan.voters).toContain(leader.peer);
 }
 
 /** Applies voter plans until the planner returns none. */
-function settle(world: World): void {
+function settle(simulation: Simulation): void {
   for (let step = 0; ; step += 1) {
     expect(step).toBeLessThan(20);
-    const { leader } = world;
-    if (leader === undefined || !world.hasMajority(world.voters)) return;
-    const plan = planVoters(world.view(leader));
+    const { leader } = simulation;
+    if (leader === undefined || !simulation.hasMajority(simulation.voters)) return;
+    const plan = planVoters(simulation.view(leader));
     if (plan === null) return;
-    judge(world, leader, plan);
-    [world.voters, world.learners] = [[...plan.voters], [...plan.learners]];
+    checkPlan(simulation, leader, plan);
+    [simulation.voters, simulation.learners] = [[...plan.voters], [...plan.learners]];
   }
 }
 
@@ -221,14 +227,14 @@ test("plans converge, keep a live quorum of an odd number of voters up to five, 
         maxLength: 30,
       }),
       (hosts, poolSize, moves) => {
-        const world = new World(hosts, poolSize);
-        settle(world);
+        const simulation = new Simulation(hosts, poolSize);
+        settle(simulation);
         for (const [move, quiet, pool] of moves) {
-          world.happen(move);
-          if (pool !== null) world.poolSize = pool;
-          if (quiet) settle(world);
+          simulation.applyEvent(move);
+          if (pool !== null) simulation.poolSize = pool;
+          if (quiet) settle(simulation);
         }
-        settle(world);
+        settle(simulation);
       },
     ),
     { numRuns: 2000 },
@@ -238,23 +244,24 @@ test("plans converge, keep a live quorum of an odd number of voters up to five, 
 test("the voter count never drops while a dead voter is replaced", () => {
   fc.assert(
     fc.property(fc.constantFrom(3, 5), fc.nat(), fc.nat({ max: 3 }), (count, which, standbys) => {
-      const world = new World(
+      const simulation = new Simulation(
         Array.from({ length: count + standbys }, () => ({ zone: null, joining: false })),
         10,
       );
-      settle(world);
-      const votes = world.voters.length;
-      const host = world.hosts.findIndex(
-        ({ peer }) => peer === world.voters.filter((one) => one !== world.leader?.peer)[which % (votes - 1)],
+      settle(simulation);
+      const votes = simulation.voters.length;
+      const host = simulation.hosts.findIndex(
+        ({ peer }) =>
+          peer === simulation.voters.filter((one) => one !== simulation.leader?.peer)[which % (votes - 1)],
       );
-      world.happen({ host, what: "die" });
-      world.happen({ host, what: "replace" });
-      settle(world);
-      expect(world.voters).toHaveLength(votes);
-      world.happen({ host: world.hosts.length - 1, what: "join" });
-      settle(world);
-      expect(world.voters).toHaveLength(votes);
-      expect(world.spare(world.voters, world.leader as Host)).toBe((votes - 1) / 2);
+      simulation.applyEvent({ host, what: "die" });
+      simulation.applyEvent({ host, what: "replace" });
+      settle(simulation);
+      expect(simulation.voters).toHaveLength(votes);
+      simulation.applyEvent({ host: simulation.hosts.length - 1, what: "join" });
+      settle(simulation);
+      expect(simulation.voters).toHaveLength(votes);
+      expect(simulation.faultTolerance(simulation.voters, simulation.leader as Host)).toBe((votes - 1) / 2);
     }),
   );
 });
@@ -266,41 +273,41 @@ test("a healthy cluster gets the largest allowed odd voter count, optimally spre
       fc.integer({ min: 1, max: 10 }),
       fc.array(arbitraryMove, { maxLength: 15 }),
       (zones, poolSize, moves) => {
-        const world = new World(
+        const simulation = new Simulation(
           zones.map((zone) => ({ zone, joining: false })),
           poolSize,
         );
         for (const move of moves) {
           if (move.what === "remove" || move.what === "replace") continue;
-          world.happen(move);
-          settle(world);
+          simulation.applyEvent(move);
+          settle(simulation);
         }
-        for (const host of world.hosts)
+        for (const host of simulation.hosts)
           Object.assign(host, { joining: false, failed: false, life: "alive", leaving: false });
-        const { leader } = world;
-        settle(world);
+        const { leader } = simulation;
+        settle(simulation);
         const most = Math.min(5, poolSize, zones.length);
-        expect(world.voters).toHaveLength(most % 2 === 1 ? most : most - 1);
-        const voting = world.hosts.filter(({ peer }) => world.voters.includes(peer));
-        expect(crowd(voting)).toBe(leastCrowd(world.hosts, voting.length, leader as Host));
+        expect(simulation.voters).toHaveLength(most % 2 === 1 ? most : most - 1);
+        const voting = simulation.hosts.filter(({ peer }) => simulation.voters.includes(peer));
+        expect(sameZonePairs(voting)).toBe(minSameZonePairs(simulation.hosts, voting.length, leader as Host));
       },
     ),
     { numRuns: 1000 },
   );
 });
 
-function crowd(hosts: readonly Host[]): number {
+function sameZonePairs(hosts: readonly Host[]): number {
   let pairs = 0;
   for (const a of hosts) for (const b of hosts) if (a.uid < b.uid && a.zone === b.zone) pairs += 1;
   return pairs;
 }
 
 /** Returns the fewest same-zone pairs among any `count` hosts that include the leader, by brute force. */
-function leastCrowd(hosts: readonly Host[], count: number, leader: Host): number {
+function minSameZonePairs(hosts: readonly Host[], count: number, leader: Host): number {
   let least = Number.POSITIVE_INFINITY;
   for (let mask = 0; mask < 1 << hosts.length; mask += 1) {
     const chosen = hosts.filter((_, i) => (mask >> i) % 2 === 1);
-    if (chosen.length === count && chosen.includes(leader)) least = Math.min(least, crowd(chosen));
+    if (chosen.length === count && chosen.includes(leader)) least = Math.min(least, sameZonePairs(chosen));
   }
   return least;
 }

@@ -16,7 +16,7 @@ interface Case {
   readonly dead?: string;
   readonly failed?: string;
   readonly leaving?: string;
-  readonly heirs?: string;
+  readonly replacements?: string;
   readonly zones?: string;
   readonly pool?: number;
   readonly behind?: Readonly<Record<string, number>>;
@@ -35,7 +35,7 @@ function view({
   dead = "",
   failed = "",
   leaving = "",
-  heirs = "",
+  replacements = "",
   zones = "",
   pool = 10,
   behind = {},
@@ -49,7 +49,7 @@ function view({
       status: name === name.toLowerCase() ? ("active" as const) : ("joining" as const),
       failedAt: failed.includes(name) ? epochMs(1) : null,
       rack_id: zones[i] ?? null,
-      ...(heirs.includes(name.toLowerCase()) ? { tookOverAt: epochMs(1) } : {}),
+      ...(replacements.includes(name.toLowerCase()) ? { tookOverAt: epochMs(1) } : {}),
     })),
     config: { voters: letters(voters), outgoing: letters(outgoing), learners: letters(learners) },
     alive: new Set(alive === undefined ? peers.filter((peer) => !dead.includes(peer)) : letters(alive)),
@@ -115,44 +115,48 @@ describe("planVoters", () => {
     ["of two that are left one votes", { members: "ab", voters: "abc" }, "a|"],
     [
       "while somebody joins in the place of a voter, three stay three",
-      { members: "abD", voters: "abc", heirs: "d", dead: "c" },
+      { members: "abD", voters: "abc", replacements: "d", dead: "c" },
       null,
     ],
     [
       "also when that join has broken off and waits for the next",
-      { members: "abD", voters: "abc", heirs: "d", failed: "D", dead: "cd" },
+      { members: "abD", voters: "abc", replacements: "d", failed: "D", dead: "cd" },
       null,
     ],
-    ["then it is caught up", { members: "abd", voters: "abc", heirs: "d" }, "abc|d"],
+    ["then it is caught up", { members: "abd", voters: "abc", replacements: "d" }, "abc|d"],
     [
       "until it is, the vacant vote stays",
-      { members: "abd", voters: "abc", learners: "d", heirs: "d", behind: { d: 101 } },
+      { members: "abd", voters: "abc", learners: "d", replacements: "d", behind: { d: 101 } },
       null,
     ],
-    ["and votes in its place", { members: "abd", voters: "abc", learners: "d", heirs: "d" }, "abd|"],
+    ["and votes in its place", { members: "abd", voters: "abc", learners: "d", replacements: "d" }, "abd|"],
     [
       "another one that can vote does not wait for it",
-      { members: "abDe", voters: "abc", heirs: "d" },
+      { members: "abDe", voters: "abc", replacements: "d" },
       "abc|e",
     ],
     [
       "a voter that has failed, but may come back, keeps its vote before a vacant one",
-      { members: "abcF", voters: "abce", failed: "c", heirs: "f" },
+      { members: "abcF", voters: "abce", failed: "c", replacements: "f" },
       "abc|",
     ],
     [
       "of five with two vacant votes three go on, for all of them are alive",
-      { members: "abcFG", voters: "abcde", heirs: "fg" },
+      { members: "abcFG", voters: "abcde", replacements: "fg" },
       "abc|",
     ],
-    ["of five with one vacant vote five go on", { members: "abcdF", voters: "abcde", heirs: "f" }, null],
+    [
+      "of five with one vacant vote five go on",
+      { members: "abcdF", voters: "abcde", replacements: "f" },
+      null,
+    ],
     [
       "a vote of one that was taken out is not held for an heir elsewhere once it leaves",
-      { members: "abD", voters: "abc", heirs: "d", leaving: "c" },
+      { members: "abD", voters: "abc", replacements: "d", leaving: "c" },
       "a|",
     ],
     ["nor for somebody who joins as a new member", { members: "abD", voters: "abc" }, "a|"],
-    ["nor for a voter that joins anew itself", { members: "abC", voters: "abce", heirs: "c" }, "a|"],
+    ["nor for a voter that joins anew itself", { members: "abC", voters: "abce", replacements: "c" }, "a|"],
     [
       "four of five are left: three vote, the dead one not",
       { members: "abcd", voters: "abcde", dead: "b" },

@@ -1,9 +1,9 @@
 import { beforeEach, describe, expect, test } from "vitest";
 
-import { LOGIN_TOKENS_MAX, TOKEN_KEPT_MS, TOKENS_MAX, USERS_MAX } from "#shared/registry/limits.ts";
+import { LOGIN_TOKENS_MAX, TOKEN_RETENTION_MS, TOKENS_MAX, USERS_MAX } from "#shared/registry/limits.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import type { Command } from "#shared/registry/commands.ts";
-import { madeBy } from "#shared/registry/queries/made-by.ts";
+import { objectsCreatedBy } from "#shared/registry/queries/made-by.ts";
 import { encodeState } from "#shared/registry/snapshot.ts";
 import type { JoinToken } from "#shared/registry/records/token.ts";
 import { kindOf, makeCluster, makeMember, RegistryLog, VERIFIER } from "#test/support/registry-log.ts";
@@ -130,7 +130,7 @@ describe("a write by a logged-in user", () => {
     return { log, asked: { by: VERA, login: { uid: 2, salt: VERIFIER.salt } } };
   }
 
-  const ENDS: readonly [string, Command, string][] = [
+  const REVOCATIONS: readonly [string, Command, string][] = [
     ["deleted", { type: "user.delete", name: VERA }, "unauthenticated"],
     ["demoted", { type: "user.update", name: VERA, role: "viewer" }, "forbidden"],
     [
@@ -140,26 +140,26 @@ describe("a write by a logged-in user", () => {
     ],
   ];
 
-  test.each(ENDS)("is refused once the user was %s, from level 2 on", (_what, end, kind) => {
-    const { log, asked } = withVera(2);
-    expect(log.apply(zone("before"), { ...asked, key: "k" }).result).toMatchObject({ ok: true });
+  test.each(REVOCATIONS)("is refused once the user was %s, from level 2 on", (_what, end, kind) => {
+    const { log, asked: caller } = withVera(2);
+    expect(log.apply(zone("before"), { ...caller, key: "k" }).result).toMatchObject({ ok: true });
     log.must(end);
-    expect(kindOf(log.apply(zone("after"), asked))).toBe(kind);
-    expect(kindOf(log.apply(zone("before"), { ...asked, key: "k" }))).toBe(kind);
+    expect(kindOf(log.apply(zone("after"), caller))).toBe(kind);
+    expect(kindOf(log.apply(zone("before"), { ...caller, key: "k" }))).toBe(kind);
     expect(log.state.zones.size).toBe(1);
   });
 
-  test.each(ENDS)("is accepted at level 1, as in 0.1.0, after the user was %s", (_what, end) => {
-    const { log, asked } = withVera(1);
+  test.each(REVOCATIONS)("is accepted at level 1, as in 0.1.0, after the user was %s", (_what, end) => {
+    const { log, asked: caller } = withVera(1);
     log.must(end);
-    expect(log.apply(zone("after"), asked).result).toMatchObject({ ok: true });
+    expect(log.apply(zone("after"), caller).result).toMatchObject({ ok: true });
   });
 
   test("is rejected if the user was recreated under the same name", () => {
-    const { log, asked } = withVera(2);
+    const { log, asked: caller } = withVera(2);
     log.must({ type: "user.delete", name: VERA });
     log.must({ type: "user.create", name: VERA, role: "admin", verifier: VERIFIER });
-    expect(kindOf(log.apply(zone("after"), asked))).toBe("unauthenticated");
+    expect(kindOf(log.apply(zone("after"), caller))).toBe("unauthenticated");
   });
 });
 
@@ -220,9 +220,9 @@ describe("join tokens", () => {
     log.apply(token("b-used", 60_000), { at: 10_000 });
     log.apply({ type: "member.add", member: makeMember(2), token: "b-used" }, { at: 11_000 });
     log.apply(token("later", 60_000), { at: 11_000 });
-    log.apply(token("x"), { at: 11_000 + TOKEN_KEPT_MS - 1 });
+    log.apply(token("x"), { at: 11_000 + TOKEN_RETENTION_MS - 1 });
     expect([...log.state.tokens.keys()].toSorted()).toEqual(["b-used", "later", "x", "z-expired"]);
-    const applied = log.apply(token("y"), { at: 11_000 + TOKEN_KEPT_MS });
+    const applied = log.apply(token("y"), { at: 11_000 + TOKEN_RETENTION_MS });
     expect(applied.changes.map(({ op, id }) => `${op} ${id}`)).toEqual([
       "delete b-used",
       "delete z-expired",
@@ -243,7 +243,7 @@ describe("join tokens", () => {
     expect(JSON.parse(encodeState(log.state))).toMatchObject({
       tokens: (JSON.parse(full) as { tokens: object[] }).tokens,
     });
-    expect(log.apply(token("new"), { at: 2000 + TOKEN_KEPT_MS }).result).toMatchObject({ ok: true });
+    expect(log.apply(token("new"), { at: 2000 + TOKEN_RETENTION_MS }).result).toMatchObject({ ok: true });
     expect([...log.state.tokens.keys()]).toEqual(["new"]);
   });
 });
@@ -320,7 +320,7 @@ describe("login tokens", () => {
     ttl_ms,
     ...(parent === undefined ? {} : { parent }),
   });
-  const levelled = (): RegistryLog => {
+  const clusterAtLevel3 = (): RegistryLog => {
     const log = cluster();
     log.must({ type: "member.update", peer: "peer-1", software_version: "0.3.0" });
     log.must({ type: "level.raise", to: 2 });
@@ -329,7 +329,7 @@ describe("login tokens", () => {
   };
 
   test("a derived token expires no later than its parent", () => {
-    const log = levelled();
+    const log = clusterAtLevel3();
     log.apply(made("a"), { at: 5000 });
     log.apply(made("b", "a", 60_000), { at: 5500 });
     expect(log.state.loginTokens.get("b")).toMatchObject({ parent: "a", expiresAt: 6000 });
@@ -338,7 +338,7 @@ describe("login tokens", () => {
   });
 
   test("derived tokens cannot evict their parent and are revoked with it", () => {
-    const log = levelled();
+    const log = clusterAtLevel3();
     log.must(made("first", undefined, 60_000));
     for (let n = 0; n < LOGIN_TOKENS_MAX + 5; n += 1) log.must(made(`t${n}`, "first"));
     expect([log.state.loginTokens.size, log.state.loginTokens.has("first")]).toEqual([
@@ -360,7 +360,7 @@ describe("changes made with a stolen password", () => {
     role,
     verifier: VERIFIER,
   });
-  const permit = (id: string, created_by: string): Command =>
+  const joinToken = (id: string, created_by: string): Command =>
     ({ ...token(id, 60_000), created_by }) as Command;
   const receiver = (n: number, by: string): Command => ({
     type: "receiver.create",
@@ -375,7 +375,7 @@ describe("changes made with a stolen password", () => {
     uid: null,
   });
   let log: RegistryLog;
-  const does = (by: string, at: number, command: Command): void => {
+  const applyAs = (by: string, at: number, command: Command): void => {
     expect(log.apply(command, { by, at }).result, JSON.stringify(command)).toMatchObject({ ok: true });
   };
 
@@ -384,25 +384,25 @@ describe("changes made with a stolen password", () => {
     log.must({ type: "member.update", peer: "peer-1", software_version: "0.3.0" });
     log.must({ type: "level.raise", to: 2 });
     log.must({ type: "level.raise", to: 3 });
-    does(ADMIN, 1000, user(ANN));
-    does(ADMIN, 1000, user("bob"));
-    does(ADMIN, 1000, user("vera", "viewer"));
-    does(ANN, 2000, user("honest"));
-    does(ANN, 2000, receiver(1, ANN));
+    applyAs(ADMIN, 1000, user(ANN));
+    applyAs(ADMIN, 1000, user("bob"));
+    applyAs(ADMIN, 1000, user("vera", "viewer"));
+    applyAs(ANN, 2000, user("honest"));
+    applyAs(ANN, 2000, receiver(1, ANN));
     // The following commands run after Ann's password was stolen.
-    does(ANN, 6000, user("x"));
-    does("x", 6100, user("y"));
-    does("x", 6200, { type: "user.update", name: "vera", role: "admin" });
-    does("vera", 6300, receiver(2, "vera"));
-    does("y", 6400, permit("t", "y"));
-    does("y", 6400, { type: "member.add", member: makeMember(2, { software_version: "0.3.0" }) });
-    does("honest", 6500, user("of the honest one"));
-    does("honest", 6500, receiver(3, "honest"));
+    applyAs(ANN, 6000, user("x"));
+    applyAs("x", 6100, user("y"));
+    applyAs("x", 6200, { type: "user.update", name: "vera", role: "admin" });
+    applyAs("vera", 6300, receiver(2, "vera"));
+    applyAs("y", 6400, joinToken("t", "y"));
+    applyAs("y", 6400, { type: "member.add", member: makeMember(2, { software_version: "0.3.0" }) });
+    applyAs("honest", 6500, user("of the honest one"));
+    applyAs("honest", 6500, receiver(3, "honest"));
   });
 
   test("are traced through the accounts that the attacker created or promoted", () => {
-    does("y", 6600, { type: "user.delete", name: "x" });
-    const made = madeBy(log.state, ANN, epochMs(since));
+    applyAs("y", 6600, { type: "user.delete", name: "x" });
+    const made = objectsCreatedBy(log.state, ANN, epochMs(since));
     const names = (all: readonly { readonly name: string }[]) => all.map(({ name }) => name);
     expect(names(made.users)).toEqual(["y"]);
     expect(names(made.changed)).toEqual(["vera"]);
@@ -413,9 +413,9 @@ describe("changes made with a stolen password", () => {
 
   test("are reverted by user.revoke, which also ends the user's logins", () => {
     const login = { uid: log.state.users.get(ANN)?.uid ?? 0, salt: VERIFIER.salt };
-    does(ANN, 6600, { type: "login_token.create", id: "l", keys: KEYS, user: ANN, login, ttl_ms: 60_000 });
+    applyAs(ANN, 6600, { type: "login_token.create", id: "l", keys: KEYS, user: ANN, login, ttl_ms: 60_000 });
     expect(kindOf(log.apply({ type: "user.revoke", name: ANN, since }))).toBe("bad_request");
-    does("local", 7000, { type: "user.revoke", name: ANN, since, verifier: fresh });
+    applyAs("local", 7000, { type: "user.revoke", name: ANN, since, verifier: fresh });
     const { users, receivers, tokens, loginTokens, members } = log.state;
     expect([...users.keys()]).toEqual([ADMIN, ANN, "bob", "vera", "honest", "of the honest one"]);
     expect(users.get("vera")).toMatchObject({ role: "viewer", verifier: { stored_key: "" } });
@@ -427,7 +427,7 @@ describe("changes made with a stolen password", () => {
 
   test("are not reverted if no administrator would remain", () => {
     for (const name of [ADMIN, "bob", "honest", "of the honest one", ANN])
-      does("x", 6700, { type: "user.delete", name });
+      applyAs("x", 6700, { type: "user.delete", name });
     const refused = log.apply({ type: "user.revoke", name: ANN, since }, { at: 7000 });
     expect(refused.result).toMatchObject({ refusal: { kind: "change_refused" } });
   });

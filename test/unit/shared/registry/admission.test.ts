@@ -4,8 +4,8 @@ import { REFUSAL_NAMES_MAX } from "#shared/registry/limits.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import type { Command, CommandOf } from "#shared/registry/commands.ts";
 import type { NewMember, Member } from "#shared/registry/records/member.ts";
-import { breaches } from "#shared/registry/invariants.ts";
-import { admission } from "#shared/registry/reducers/admission.ts";
+import { invariantViolations } from "#shared/registry/invariants.ts";
+import { checkAdmission } from "#shared/registry/reducers/admission.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
 import { kindOf, makeCluster, makeMember, RegistryLog } from "#test/support/registry-log.ts";
 
@@ -56,7 +56,7 @@ function memberOf(log: RegistryLog, peer: string): Member {
 }
 
 /** Asserts that the command is rejected without changing any record, and returns the refusal. */
-function refused(log: RegistryLog, command: Command): object {
+function expectRefusal(log: RegistryLog, command: Command): object {
   const before = { ...log.state, members: [...log.state.members.values()], tokens: [...log.state.tokens] };
   const { result, changes } = log.apply(command);
   expect(changes).toEqual([]);
@@ -81,7 +81,7 @@ const uidRule = (rule: string): object => ({
 describe("while a member has failed", () => {
   test("a new host gets repair_required with the replaceable members", () => {
     const log = fail(cluster(), 5, 3);
-    expect(refused(log, add(9))).toEqual({
+    expect(expectRefusal(log, add(9))).toEqual({
       kind: "repair_required",
       facts: { failed_nodes: [{ uid: 3, rack_id: "rack-b" }, { uid: 5 }], replace_candidate: 3 },
     });
@@ -96,8 +96,8 @@ describe("while a member has failed", () => {
   ])("the replacement candidate is %s", (_what, facts, candidate) => {
     const log = fail(cluster(), 5, 4, 3, 2);
     const other = decodeState(encodeState(log.state));
-    expect(refused(log, add(9, facts))).toMatchObject({ facts: { replace_candidate: candidate } });
-    expect(admission(other, add(9, facts), epochMs(0))).toMatchObject({
+    expect(expectRefusal(log, add(9, facts))).toMatchObject({ facts: { replace_candidate: candidate } });
+    expect(checkAdmission(other, add(9, facts), epochMs(0))).toMatchObject({
       refusal: { facts: { replace_candidate: candidate } },
     });
   });
@@ -114,7 +114,7 @@ describe("while a member has failed", () => {
         failedAt: epochMs(1),
       });
     }
-    const { facts } = refused(log, add(9)) as { facts: { failed_nodes: object[] } };
+    const { facts } = expectRefusal(log, add(9)) as { facts: { failed_nodes: object[] } };
     expect(facts.failed_nodes).toHaveLength(REFUSAL_NAMES_MAX);
   });
 
@@ -170,9 +170,9 @@ describe("replacing a failed member", () => {
         ],
       ]),
     );
-    expect(refused(log, add(3))).toEqual({ kind: "member_removed", facts: { peer: "peer-3" } });
+    expect(expectRefusal(log, add(3))).toEqual({ kind: "member_removed", facts: { peer: "peer-3" } });
     expect(log.must(add(10)), "the cluster is whole again").toEqual({ uid: 6 });
-    expect(breaches(log.state)).toEqual([]);
+    expect(invariantViolations(log.state)).toEqual([]);
     expect(decodeState(encodeState(log.state))).toEqual(log.state);
   });
 
@@ -197,7 +197,7 @@ describe("replacing a failed member", () => {
     expect(memberOf(log, "peer-9").engines).toEqual(level < 3 ? undefined : engines);
     const { name } = memberOf(log, "peer-9");
     expect(log.state.nodes.get("db-3")?.hostname === name).toBe(level >= 3);
-    expect(breaches(log.state)).toEqual([]);
+    expect(invariantViolations(log.state)).toEqual([]);
   });
 
   test("does not overwrite the new host's existing registration", () => {
@@ -271,7 +271,7 @@ describe("replacing a failed member", () => {
     log.must(add(6));
     log.must(add(8));
     log.must({ type: "member.remove", peer: "peer-8" });
-    expect(refused(fail(log, 3), command)).toEqual(refusal);
+    expect(expectRefusal(fail(log, 3), command)).toEqual(refusal);
   });
 });
 
@@ -302,7 +302,7 @@ describe("a replacement's size", () => {
     const log = fail(cluster(facts), 3);
     const command: Command = { ...add(9, own), want_uid: 3 };
     if (refusal === null) expect(log.must(command)).toEqual({ uid: 3 });
-    else expect(refused(log, command)).toEqual(refusal);
+    else expect(expectRefusal(log, command)).toEqual(refusal);
   });
 
   test("is unrestricted if the failed host's size is unknown", () => {
@@ -363,7 +363,7 @@ describe("racks", () => {
     ],
   ])("are %s", (_what, command, expected) => {
     const log = fail(cluster(), 3);
-    if (typeof expected !== "string") return expect(refused(log, command)).toEqual(expected);
+    if (typeof expected !== "string") return expect(expectRefusal(log, command)).toEqual(expected);
     log.must(command);
     return expect(memberOf(log, command.member.peer).rack_id).toBe(expected);
   });
@@ -378,18 +378,18 @@ describe("racks", () => {
     const log = cluster();
     log.must({ type: "member.configure", peer: "peer-5", rack_id: "c" });
     log.must({ type: "cluster.configure", rack_aware: true });
-    expect(refused(log, add(9))).toEqual({
+    expect(expectRefusal(log, add(9))).toEqual({
       kind: "rack_id_required",
       facts: { current_rack_ids: ["Rack-a", "c", "rack-b"] },
     });
     log.must(add(9, { rack_id: "d" }));
     expect(fail(log, 3).must({ ...add(10), want_uid: 3 }), "the place has one").toEqual({ uid: 3 });
-    expect(breaches(log.state)).toEqual([]);
+    expect(invariantViolations(log.state)).toEqual([]);
   });
 
   test("cannot be reconfigured once set", () => {
     const log = cluster();
-    expect(refused(log, { type: "member.configure", peer: "peer-3", rack_id: "c" })).toEqual({
+    expect(expectRefusal(log, { type: "member.configure", peer: "peer-3", rack_id: "c" })).toEqual({
       kind: "member_has_rack",
       facts: { name: "tnt3.public.i", rack_id: "rack-b" },
     });
@@ -404,7 +404,7 @@ describe("settings shared by all members", () => {
     log.must(makeCluster(makeMember(1, { use_internal_ipv6: true })));
     log.must(add(2));
     expect(memberOf(log, "peer-2").use_internal_ipv6).toBe(true);
-    expect(refused(log, add(3, { use_internal_ipv6: false }))).toEqual({
+    expect(expectRefusal(log, add(3, { use_internal_ipv6: false }))).toEqual({
       kind: "node_config_mismatch",
       facts: { setting: "use_internal_ipv6", expected: "true", actual: "false" },
     });
@@ -414,7 +414,7 @@ describe("settings shared by all members", () => {
   test("the socket directory must match that of the oldest member with one", () => {
     const log = cluster();
     log.must(add(6, { socket_directory: "/run/muster" }));
-    expect(refused(log, add(9, { socket_directory: "/tmp" }))).toEqual({
+    expect(expectRefusal(log, add(9, { socket_directory: "/tmp" }))).toEqual({
       kind: "socket_directory_mismatch",
       facts: { expected: "/run/muster", actual: "/tmp" },
     });
@@ -430,7 +430,7 @@ describe("join tokens", () => {
     const applied = log.apply({ ...add(9), token: "t" }, { at: 500 });
     expect(applied.changes.map(({ topic, id }) => `${topic} ${id}`)).toEqual(["members peer-9", "tokens t"]);
     expect(log.state.tokens.get("t")).toMatchObject({ usedBy: "peer-9", usedAt: 500 });
-    expect(refused(log, { ...add(10), token: "t" })).toEqual({ kind: "access_denied", facts: {} });
+    expect(expectRefusal(log, { ...add(10), token: "t" })).toEqual({ kind: "access_denied", facts: {} });
     const again = log.apply({ ...add(9), token: "t" }, { at: 90_000 });
     expect(again.result).toEqual({ ok: true, value: { uid: 6 } });
     expect(again.changes.map(({ topic, id }) => `${topic} ${id}`)).toEqual(["members peer-9"]);
@@ -442,7 +442,7 @@ describe("join tokens", () => {
     const created = log.apply(token("t", 1000), { at: 5000 });
     expect(created.result).toEqual({ ok: true, value: { expires_at: 6000 } });
     const at = epochMs(5999);
-    expect(admission(log.state, { ...add(9), token: "t" }, at)).toMatchObject({ ok: true });
+    expect(checkAdmission(log.state, { ...add(9), token: "t" }, at)).toMatchObject({ ok: true });
     expect(kindOf(log.apply({ ...add(9), token: "t" }, { at: 6000 }))).toBe("access_denied");
     expect(log.state.tokens.get("t")?.usedBy).toBeNull();
   });
@@ -457,7 +457,7 @@ describe("join tokens", () => {
   test("are not consumed by a rejected join", () => {
     const log = fail(cluster(), 3);
     log.must(token("t"));
-    expect(refused(log, { ...add(9), token: "t" })).toMatchObject({ kind: "repair_required" });
+    expect(expectRefusal(log, { ...add(9), token: "t" })).toMatchObject({ kind: "repair_required" });
     log.must({ ...add(9), want_uid: 3, token: "t" });
     expect(log.state.tokens.get("t")?.usedBy).toBe("peer-9");
   });
@@ -488,11 +488,13 @@ test("drops unknown and protected member fields sent by a host", () => {
 test("an admission dry run predicts the result without changing state", () => {
   const log = fail(cluster(), 3);
   const before = encodeState(log.state);
-  expect(admission(log.state, { ...add(9), want_uid: 3 }, epochMs(0))).toMatchObject({
+  expect(checkAdmission(log.state, { ...add(9), want_uid: 3 }, epochMs(0))).toMatchObject({
     ok: true,
     replaced: { uid: 3 },
-    settled: { rack_id: "rack-b" },
+    resolved: { rack_id: "rack-b" },
   });
-  expect(admission(log.state, add(9), epochMs(0))).toMatchObject({ refusal: { kind: "repair_required" } });
+  expect(checkAdmission(log.state, add(9), epochMs(0))).toMatchObject({
+    refusal: { kind: "repair_required" },
+  });
   expect(encodeState(log.state)).toBe(before);
 });

@@ -1,13 +1,13 @@
 import { describe, expect, test } from "vitest";
 
 import { Prng } from "#shared/lib/prng.ts";
-import { markAll, reviewOf, stateHash } from "#shared/registry/fingerprint.ts";
+import { rehashAll, scrubRecords, stateHash } from "#shared/registry/fingerprint.ts";
 import type { ClusterInfo } from "#shared/registry/records/cluster.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
 import { makeCluster, makeMember, RegistryLog } from "#test/support/registry-log.ts";
 import { randomCommand } from "#test/sim/registry-commands.ts";
 
-function made(): RegistryLog {
+function populatedLog(): RegistryLog {
   const log = new RegistryLog();
   log.must(makeCluster());
   for (const n of [2, 3]) log.must({ type: "member.add", member: makeMember(n) });
@@ -35,20 +35,20 @@ describe("the hash of a state", () => {
       const before = stateHash(log.state);
       const read = decodeState(encodeState(log.state));
       expect(stateHash(read), `seed ${seed}`).toBe(before);
-      markAll(log.state);
+      rehashAll(log.state);
       expect(stateHash(log.state), `seed ${seed}`).toBe(before);
     }
   });
 
   test("matches a fixed value, since agents of different versions compare it", () => {
-    const log = made();
+    const log = populatedLog();
     log.must({ type: "node.update", uuid: "uuid-1", cfg: { z: "ü 𝄞 \ud834", a: [1.5, { c: null, b: -0 }] } });
     log.must({ type: "node.update", uuid: "uuid-1", user: "u", repl_user: "r" });
     expect(stateHash(log.state)).toBe("5dbdcb14163fe0a5");
   });
 
   test("changes with every entry, including rejected ones", () => {
-    const log = made();
+    const log = populatedLog();
     const seen = new Set([stateHash(log.state)]);
     log.apply({ type: "zone.create", name: "one" });
     seen.add(stateHash(log.state));
@@ -58,7 +58,7 @@ describe("the hash of a state", () => {
   });
 
   test("differs if only one command result differs", () => {
-    const [a, b] = [made(), made()];
+    const [a, b] = [populatedLog(), populatedLog()];
     expect(stateHash(a.state)).toBe(stateHash(b.state));
     a.apply({ type: "zone.delete", id: 9 });
     b.apply({ type: "zone.delete", id: 8 });
@@ -80,18 +80,18 @@ describe("the hash of a state", () => {
     ["a counter of users", ({ state }) => (state.nextUserUid += 1)],
     ["a member that is not there", ({ state }) => state.members.delete("peer-2")],
   ])("detects a difference in %s", (_what, change) => {
-    const [a, b] = [made(), made()];
+    const [a, b] = [populatedLog(), populatedLog()];
     change(b);
-    markAll(b.state);
+    rehashAll(b.state);
     expect(stateHash(b.state)).not.toBe(stateHash(a.state));
   });
 });
 
 describe("scrubbing the records", () => {
   test("checks each record once despite concurrent changes", () => {
-    const log = made();
-    const { size } = log.state.fingerprint.marks;
-    const found = reviewOf(log.state).map((differs, step) => {
+    const log = populatedLog();
+    const { size } = log.state.fingerprint.recordHashes;
+    const found = scrubRecords(log.state).map((differs, step) => {
       log.must({ type: "zone.create", name: `meanwhile ${step}` });
       return differs;
     });
@@ -110,8 +110,8 @@ describe("scrubbing the records", () => {
     ],
     ["a record that went", "members/peer-2", ({ state }) => state.members.delete("peer-2")],
   ])("finds %s", (_what, key, damage) => {
-    const log = made();
+    const log = populatedLog();
     damage(log);
-    expect(reviewOf(log.state).find((differs) => differs !== null)).toBe(key);
+    expect(scrubRecords(log.state).find((differs) => differs !== null)).toBe(key);
   });
 });

@@ -2,18 +2,18 @@ import { expect, test } from "vitest";
 
 import { epochMs } from "#shared/lib/time.ts";
 import type { Command } from "#shared/registry/commands.ts";
-import { breaches } from "#shared/registry/invariants.ts";
-import { instanceCalled } from "#shared/registry/queries/instances.ts";
+import { invariantViolations } from "#shared/registry/invariants.ts";
+import { resolveInstance } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import { recovered } from "#shared/registry/recovery.ts";
+import { recoverState } from "#shared/registry/recovery.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
-import { wantInstance, withHosts } from "#test/support/instances.ts";
+import { makeInstanceSpec, withHosts } from "#test/support/instances.ts";
 import { kindOf, makeMember, type RegistryLog } from "#test/support/registry-log.ts";
 
 const UUID = "i-1";
 
 function create(more: Partial<Extract<Command, { type: "instance.create" }>> = {}): Command {
-  return { type: "instance.create", ...wantInstance(1), nics: [], host: "peer-1", ...more };
+  return { type: "instance.create", ...makeInstanceSpec(1), nics: [], host: "peer-1", ...more };
 }
 
 /** Creates three hosts with an instance on the first. */
@@ -29,31 +29,33 @@ function web(log: RegistryLog): Instance {
   return found;
 }
 
-const now = (log: RegistryLog) => ({ uuid: UUID, term: web(log).term });
+const currentTerm = (log: RegistryLog) => ({ uuid: UUID, term: web(log).term });
 
 test("an instance has no host during a move, until the former host releases it", () => {
   const log = running();
   log.must({ type: "instance.release", uuid: UUID, next: "peer-2" });
   expect(web(log)).toMatchObject({ host: null, former: "peer-1", next: "peer-2", released: false });
-  log.must({ type: "instance.released", ...now(log) });
+  log.must({ type: "instance.released", ...currentTerm(log) });
   expect(web(log)).toMatchObject({ host: "peer-2", former: "peer-1", next: null, source: null });
-  expect(breaches(log.state)).toEqual([]);
+  expect(invariantViolations(log.state)).toEqual([]);
 });
 
 test("rejects placing an instance that has not been released", () => {
   const log = running();
-  expect(kindOf(log.apply({ type: "instance.place", ...now(log), host: "peer-2" }))).toBe("change_refused");
+  expect(kindOf(log.apply({ type: "instance.place", ...currentTerm(log), host: "peer-2" }))).toBe(
+    "change_refused",
+  );
   expect(web(log).host).toBe("peer-1");
 });
 
 test("rejects commands from an earlier instance term", () => {
   const log = running();
-  const early = { type: "instance.released", ...now(log) } as const;
+  const early = { type: "instance.released", ...currentTerm(log) } as const;
   log.must({ type: "instance.release", uuid: UUID, next: "peer-2" });
-  const asked = { type: "instance.place", ...now(log), host: "peer-3" } as const;
+  const stalePlacement = { type: "instance.place", ...currentTerm(log), host: "peer-3" } as const;
   expect(kindOf(log.apply(early))).toBe("change_refused");
-  log.must({ type: "instance.released", ...now(log) });
-  expect(kindOf(log.apply(asked))).toBe("change_refused");
+  log.must({ type: "instance.released", ...currentTerm(log) });
+  expect(kindOf(log.apply(stalePlacement))).toBe("change_refused");
   expect(web(log).host).toBe("peer-2");
 });
 
@@ -62,7 +64,7 @@ test("an instance stays on its host if the target is drained during the move", (
   log.must({ type: "instance.release", uuid: UUID, next: "peer-2" });
   const seen = { promote: true, leads: false, candidate: true, answers: true };
   log.must({ type: "member.assign_role", peer: "peer-2", role: "drained", ...seen });
-  log.must({ type: "instance.released", ...now(log) });
+  log.must({ type: "instance.released", ...currentTerm(log) });
   expect(web(log).host).toBe("peer-1");
 });
 
@@ -72,10 +74,12 @@ test("a move with local disks records the source host until the disks arrive", (
   log.must({ type: "instance.made", uuid: UUID });
   log.must({ type: "instance.release", uuid: UUID, next: "peer-2" });
   // The leader cannot place the instance elsewhere while its disks are on the former host.
-  expect(kindOf(log.apply({ type: "instance.place", ...now(log), host: "peer-2" }))).toBe("change_refused");
-  log.must({ type: "instance.released", ...now(log) });
+  expect(kindOf(log.apply({ type: "instance.place", ...currentTerm(log), host: "peer-2" }))).toBe(
+    "change_refused",
+  );
+  log.must({ type: "instance.released", ...currentTerm(log) });
   expect(web(log)).toMatchObject({ host: "peer-2", source: "peer-1" });
-  log.must({ type: "instance.arrived", ...now(log) });
+  log.must({ type: "instance.arrived", ...currentTerm(log) });
   expect(web(log)).toMatchObject({ host: "peer-2", source: null });
 });
 
@@ -83,7 +87,7 @@ test("deletion waits for the host's confirmation, unless the host was removed", 
   const log = running();
   log.must({ type: "instance.delete", uuid: UUID });
   expect(web(log)).toMatchObject({ deleting: true, wanted: "down", host: "peer-1" });
-  log.must({ type: "instance.deleted", ...now(log) });
+  log.must({ type: "instance.deleted", ...currentTerm(log) });
   expect(log.state.instances.size).toBe(0);
   log.must(create({ host: "peer-3" }));
   log.must({ type: "member.remove", peer: "peer-3" });
@@ -95,9 +99,9 @@ test("names are unique, case-insensitive and resolvable by an unambiguous short 
   const log = running({ name: "Web1.example.com" });
   expect(kindOf(log.apply(create({ uuid: "i-2", name: "web1.EXAMPLE.com" })))).toBe("instance_exists");
   for (const text of ["WEB1.example.com", "web1", UUID])
-    expect(instanceCalled(log.state, text)?.uuid).toBe(UUID);
+    expect(resolveInstance(log.state, text)?.uuid).toBe(UUID);
   log.must(create({ uuid: "i-2", name: "web1.example.org" }));
-  expect(instanceCalled(log.state, "web1")).toBeUndefined();
+  expect(resolveInstance(log.state, "web1")).toBeUndefined();
 });
 
 test("concurrent placements cannot overcommit a host's memory", () => {
@@ -132,7 +136,7 @@ test("tags and metadata survive a snapshot round trip", () => {
 
 test("cluster recovery leaves instances unassigned and unreleased in a new term", () => {
   const log = running();
-  const state = recovered(log.state, {
+  const state = recoverState(log.state, {
     member: makeMember(2, { software_version: "0.2.0" }),
     uid: null,
     at: epochMs(1),
@@ -149,15 +153,15 @@ test.for([
   [2, "x".repeat(1025), false],
   [3, "x".repeat(16_384), true],
   [3, "x".repeat(16_385), false],
-] as const)("long parameters require level 3 (%#)", ([level, text, isTaken]) => {
+] as const)("long parameters require level 3 (%#)", ([level, text, isAccepted]) => {
   const log = withHosts(1, { level });
   const params = { user_data: text };
   log.must(create({ wanted: "down" }));
   const commands: readonly Command[] = [
-    create({ ...wantInstance(2), nics: [], params }),
+    create({ ...makeInstanceSpec(2), nics: [], params }),
     { type: "instance.change", uuid: UUID, params },
     { type: "instance.reinstall", uuid: UUID, params },
   ];
-  expect(commands.map((one) => log.apply(one).result?.ok)).toEqual([isTaken, isTaken, isTaken]);
+  expect(commands.map((one) => log.apply(one).result?.ok)).toEqual([isAccepted, isAccepted, isAccepted]);
   expect(decodeState(encodeState(log.state)).instances).toEqual(log.state.instances);
 });

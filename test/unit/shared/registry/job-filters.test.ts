@@ -1,6 +1,6 @@
 import { beforeEach, describe, expect, test } from "vitest";
 
-import { nextMove } from "#shared/registry/queries/jobs.ts";
+import { nextJobTransition } from "#shared/registry/queries/jobs.ts";
 import type { CommandOf } from "#shared/registry/commands.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
 import { kindOf, makeCluster, makeMember, RegistryLog } from "#test/support/registry-log.ts";
@@ -36,9 +36,9 @@ test("a paused job waits until the rule is deleted, without blocking other jobs"
   filter("f", { predicates: [{ of: "opcode", is: ["=", "OP_ID", "SLOW"] }] });
   const slow = submit("SLOW");
   expect([statusOf(slow), statusOf(submit("QUICK"))]).toEqual(["queued", "success"]);
-  expect(nextMove(log.state)).toBeNull();
+  expect(nextJobTransition(log.state)).toBeNull();
   log.must({ type: "job_filter.delete", uuid: "f" });
-  expect(nextMove(log.state)).not.toBeNull();
+  expect(nextJobTransition(log.state)).not.toBeNull();
   log.must({ type: "job.advance" });
   expect(statusOf(slow)).toBe("success");
 });

@@ -3,7 +3,7 @@ import { beforeEach, expect, test } from "vitest";
 import { epochMs } from "#shared/lib/time.ts";
 import { emptyState } from "#shared/registry/empty-state.ts";
 import { JOB_PART_REASON_CHARS_MAX, JOB_PARTS_MAX } from "#shared/registry/limits.ts";
-import { partsOf } from "#shared/registry/queries/job-parts.ts";
+import { nodeWaitsOf } from "#shared/registry/queries/job-parts.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -23,15 +23,15 @@ beforeEach(() => {
 
 function node(id: string, more: Partial<ElasticNode>, instance: Partial<Instance> = {}): void {
   const own = { id, name: `node-${id}`, cluster: "c", action: "now", instance: `i-${id}`, initAt: SINCE };
-  const well = { work: null, status: "active", reason: "", updatedAt: epochMs(2000) };
-  state.elasticNodes.set(id, { ...own, ...well, ...more } as ElasticNode);
+  const healthy = { work: null, status: "active", reason: "", updatedAt: epochMs(2000) };
+  state.elasticNodes.set(id, { ...own, ...healthy, ...more } as ElasticNode);
   const place = { host: "p1", former: null, next: null, createdAt: epochMs(SINCE) };
   state.instances.set(`i-${id}`, { ...place, ...instance } as Instance);
 }
 
 function parts(topic: string, id: string) {
   const step = { do: "until", conditions: [{ topic, id, is: { field: "working", in: [0] } }] };
-  return partsOf(state, step as unknown as JobStep, { since: SINCE, at: NOW });
+  return nodeWaitsOf(state, step as unknown as JobStep, { since: SINCE, at: NOW });
 }
 
 test("lists failed nodes first, then the slowest, omitting other actions and earlier steps", () => {
@@ -63,5 +63,5 @@ test("caps the node list, supports a single node and is empty for other steps", 
   );
   expect(parts("elasticNodes", "n7")).toMatchObject([{ on: "node-n7", overAt: 2007 }]);
   expect(parts("instances", "i-n7")).toEqual([]);
-  expect(partsOf(state, { do: "pause", ms: 1 }, { since: SINCE, at: NOW })).toEqual([]);
+  expect(nodeWaitsOf(state, { do: "pause", ms: 1 }, { since: SINCE, at: NOW })).toEqual([]);
 });

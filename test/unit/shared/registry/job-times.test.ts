@@ -1,6 +1,6 @@
 import { beforeEach, expect, test } from "vitest";
 
-import { jobCommand, type StepWish } from "#shared/jobs/wish.ts";
+import { jobCommand, type StepSpec } from "#shared/jobs/wish.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 import { JOB_STEPS_MAX, JOB_TIMES_MAX } from "#shared/registry/limits.ts";
 import type { Job, JobTime } from "#shared/registry/records/job.ts";
@@ -29,16 +29,16 @@ function apply(command: object) {
 }
 
 /** Advances the clock by `ms`, then applies the command. */
-function later(ms: number, command: object): void {
+function applyAfter(ms: number, command: object): void {
   now += ms;
   apply(command);
 }
 
-function submit(steps: readonly StepWish[], more: { locks?: { object: string }[]; depends?: number[] } = {}) {
+function submit(steps: readonly StepSpec[], more: { locks?: { object: string }[]; depends?: number[] } = {}) {
   const { locks = [], depends = [] } = more;
   const id = log.state.nextJobId;
-  const wish = { locks, depends: depends.map((job) => ({ job, statuses: [] })) };
-  apply(jobCommand({ ops: [{ name: "TEST", params: {}, steps }], ...wish }, { name: "admin" }));
+  const spec = { locks, depends: depends.map((job) => ({ job, statuses: [] })) };
+  apply(jobCommand({ ops: [{ name: "TEST", params: {}, steps }], ...spec }, { name: "admin" }));
   return id;
 }
 
@@ -48,19 +48,19 @@ function job(id: number): Job {
 
 const times = (id: number): readonly JobTime[] | undefined => job(id).times;
 
-function answer(id: number, more: object = {}, task = 0): object {
+function taskReport(id: number, more: object = {}, task = 0): object {
   const outcome = { ok: true, result: null };
   return { type: "job.report", id, turn: job(id).turn, task, outcome, ...more };
 }
 
-const on = (...peers: readonly number[]): StepWish => ({
+const on = (...peers: readonly number[]): StepSpec => ({
   do: "hosts",
   work: "make",
   timeout_ms: 1000,
   tasks: peers.map((n) => ({ peer: `peer-${n}`, params: {} })),
 });
-const zone = (name: string): StepWish => ({ do: "commands", commands: [{ type: "zone.create", name }] });
-const named: StepWish = {
+const zone = (name: string): StepSpec => ({ do: "commands", commands: [{ type: "zone.create", name }] });
+const named: StepSpec = {
   do: "until",
   timeout_ms: 1000,
   conditions: [{ topic: "zones", id: "1", is: { field: "name", in: ["a"] } }],
@@ -68,10 +68,10 @@ const named: StepWish = {
 
 test("records no timeline for jobs submitted before level 3", () => {
   const [first, other] = [submit([on(1), zone("a")]), submit([on(1)])];
-  later(1, answer(other, { ran: 5 }));
+  applyAfter(1, taskReport(other, { ran: 5 }));
   expect("times" in job(other)).toBe(false);
-  later(1, { type: "level.raise", to: 3 });
-  later(1, answer(first, { ran: 5 }));
+  applyAfter(1, { type: "level.raise", to: 3 });
+  applyAfter(1, taskReport(first, { ran: 5 }));
   expect(job(first).status).toBe("success");
   expect("times" in job(first)).toBe(false);
   expect(times(submit([]))).toEqual([]);
@@ -82,12 +82,12 @@ test("records a job's waits and each step's duration and host", () => {
   const locks = [{ object: "instances/x" }];
   const [first, second] = [submit([on(1)], { locks }), submit([on(2)], { locks })];
   const third = submit([zone("b"), on(1, 2), named, zone("c")], { locks, depends: [first] });
-  later(40, answer(first, { ran: 30 }));
-  later(100, answer(second));
-  later(200, answer(third, { ran: 190 }, 1));
-  later(50, answer(third, { ran: 240 }, 0));
-  later(7, { type: "zone.rename", id: 1, name: "a" });
-  later(3, { type: "job.advance" });
+  applyAfter(40, taskReport(first, { ran: 30 }));
+  applyAfter(100, taskReport(second));
+  applyAfter(200, taskReport(third, { ran: 190 }, 1));
+  applyAfter(50, taskReport(third, { ran: 240 }, 0));
+  applyAfter(7, { type: "zone.rename", id: 1, name: "a" });
+  applyAfter(3, { type: "job.advance" });
   expect(times(first)).toEqual([{ do: "hosts", on: "make", host: HOST, ms: 40, ran: 30, serial: 1 }]);
   expect(times(third)).toEqual([
     { do: "jobs", on: "1", ms: 40, serial: 1 },
@@ -104,16 +104,19 @@ test("records a job's waits and each step's duration and host", () => {
 test("a multi-host step names the host that failed", () => {
   apply({ type: "level.raise", to: 3 });
   const id = submit([on(1, 2)]);
-  later(5, answer(id, { outcome: { ok: false, error: { kind: "no_change", facts: {} } }, ran: 4 }, 1));
-  later(5, answer(id, { ran: 9 }));
+  applyAfter(
+    5,
+    taskReport(id, { outcome: { ok: false, error: { kind: "no_change", facts: {} } }, ran: 4 }, 1),
+  );
+  applyAfter(5, taskReport(id, { ran: 9 }));
   expect(times(id)).toEqual([{ do: "hosts", on: "make", hosts: 2, host: OTHER, ms: 10, ran: 4, serial: 1 }]);
 });
 
 test("records a host replaced mid-step and the error of a lenient step", () => {
   apply({ type: "level.raise", to: 3 });
-  const id = submit([{ ...on(1), lenient: true } as StepWish]);
-  later(30, { type: "job.move", id, turn: 1, from: ["peer-1"], to: "peer-2" });
-  later(9, { type: "job.expire", id, turn: 2 });
+  const id = submit([{ ...on(1), lenient: true } as StepSpec]);
+  applyAfter(30, { type: "job.move", id, turn: 1, from: ["peer-1"], to: "peer-2" });
+  applyAfter(9, { type: "job.expire", id, turn: 2 });
   expect(job(id).status).toBe("success");
   const facts = (peer: string | undefined) => ({ facts: { peer } });
   expect(times(id)).toMatchObject([
@@ -126,12 +129,12 @@ test("records the durations of plan and pause steps", () => {
   apply({ type: "level.raise", to: 3 });
   const id = submit([{ do: "plan", order: {}, timeout_ms: 1000 }]);
   expect(times(id)).toEqual([{ do: "plan", open: true }]);
-  later(20, {
+  applyAfter(20, {
     type: "job.plans",
     plans: [{ id, turn: job(id).turn, steps: [{ do: "pause", ms: 30 }, zone("a") as never] }],
     expect: [],
   });
-  later(30, { type: "job.expire", id, turn: 2 });
+  applyAfter(30, { type: "job.expire", id, turn: 2 });
   expect(times(id)).toEqual([
     { do: "plan", ms: 20, serial: 1 },
     { do: "pause", from: 20, ms: 30, serial: 2 },
@@ -146,7 +149,7 @@ test("keeps the longest steps when the timeline is full", () => {
   const ops = [zones, hosts, hosts].map((steps) => ({ name: "TEST", params: {}, steps }));
   const id = log.state.nextJobId;
   apply(jobCommand({ ops }, { name: "admin" }));
-  for (let n = 1; job(id).endedAt === null; n += 1) later(n, answer(id));
+  for (let n = 1; job(id).endedAt === null; n += 1) applyAfter(n, taskReport(id));
   const kept = times(id) ?? [];
   expect(kept.length).toBe(JOB_TIMES_MAX);
   expect(kept.some((one) => one.do === "commands")).toBe(false);

@@ -1,10 +1,10 @@
 import { beforeEach, describe, expect, test } from "vitest";
 
-import { jobCommand, type JobWish, type StepWish } from "#shared/jobs/wish.ts";
+import { jobCommand, type JobSpec, type StepSpec } from "#shared/jobs/wish.ts";
 import type { Command } from "#shared/registry/commands.ts";
-import { breaches } from "#shared/registry/invariants.ts";
+import { invariantViolations } from "#shared/registry/invariants.ts";
 import { JOB_CHARS_MAX, JOBS_CHARS_MAX, JOBS_LIVE_MAX, JOBS_MAX } from "#shared/registry/limits.ts";
-import { nextMove } from "#shared/registry/queries/jobs.ts";
+import { nextJobTransition } from "#shared/registry/queries/jobs.ts";
 import { hasEnded, type Job, type TaskOutcome } from "#shared/registry/records/job.ts";
 import { loginOf } from "#shared/registry/rights.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
@@ -21,24 +21,24 @@ beforeEach(() => {
   log.must({ type: "level.raise", to: 2 });
 });
 
-type Wish = Omit<JobWish, "ops"> & { readonly steps?: readonly StepWish[]; readonly ops?: JobWish["ops"] };
+type Spec = Omit<JobSpec, "ops"> & { readonly steps?: readonly StepSpec[]; readonly ops?: JobSpec["ops"] };
 
 const zone = (name: string): Command => ({ type: "zone.create", name });
-const commands = (...all: readonly Command[]): StepWish => ({ do: "commands", commands: all });
+const commands = (...all: readonly Command[]): StepSpec => ({ do: "commands", commands: all });
 /** A job step that runs until its host reports an outcome. */
-const long: StepWish = {
+const hostStep: StepSpec = {
   do: "hosts",
   work: "make",
   timeout_ms: 1000,
   tasks: [{ peer: "peer-1", params: {} }],
 };
 
-function commandOf({ steps = [], ...wish }: Wish): Command {
-  return jobCommand({ ops: [{ name: "TEST", params: {}, steps }], ...wish }, { name: ADMIN });
+function commandOf({ steps = [], ...spec }: Spec): Command {
+  return jobCommand({ ops: [{ name: "TEST", params: {}, steps }], ...spec }, { name: ADMIN });
 }
 
-function submit(wish: Wish): number {
-  return Number(log.must(commandOf(wish))["id"]);
+function submit(spec: Spec): number {
+  return Number(log.must(commandOf(spec))["id"]);
 }
 
 function job(id: number): Job {
@@ -77,7 +77,7 @@ describe("a job that only changes the registry", () => {
     expect(zones()).toEqual([]);
     expect(log.state).toMatchObject({ nextZoneId, weights: {} });
     expect([...log.state.versions.keys()].filter((key) => key.startsWith("zones/"))).toEqual([]);
-    expect(breaches(log.state)).toEqual([]);
+    expect(invariantViolations(log.state)).toEqual([]);
   });
 
   test("stops at the failing operation and keeps earlier operations' effects", () => {
@@ -95,12 +95,12 @@ describe("a job that only changes the registry", () => {
   });
 
   test("may not contain secret-bearing or internal commands", () => {
-    const apart: readonly Command[] = [
+    const forbidden: readonly Command[] = [
       { type: "user.create", name: "x", role: "admin", verifier: VERIFIER },
       { type: "level.raise", to: 3 },
       { type: "job.cancel", id: 1 },
     ];
-    for (const one of apart)
+    for (const one of forbidden)
       expect(kindOf(log.apply(commandOf({ steps: [commands(one)] }))), one.type).toBe("bad_request");
   });
 
@@ -111,7 +111,7 @@ describe("a job that only changes the registry", () => {
   });
 
   test("changes nothing in a dry run, but accounts for earlier commands", () => {
-    const steps = [commands(zone("a")), commands(zone("b")), long];
+    const steps = [commands(zone("a")), commands(zone("b")), hostStep];
     expect(job(submit({ steps, dry_run: true }))).toMatchObject({
       status: "success",
       ops: [{ result: null }],
@@ -124,11 +124,11 @@ describe("a job that only changes the registry", () => {
 
 describe("waiting jobs", () => {
   test("start only if their dependencies end with a required status", () => {
-    const first = submit({ steps: [long] });
-    const on = (...wanted: readonly ("success" | "error")[]) =>
+    const first = submit({ steps: [hostStep] });
+    const on = (...desired: readonly ("success" | "error")[]) =>
       submit({
-        steps: [commands(zone(`on ${wanted.join()}`))],
-        depends: [{ job: first, statuses: [...wanted] }],
+        steps: [commands(zone(`on ${desired.join()}`))],
+        depends: [{ job: first, statuses: [...desired] }],
       });
     const [good, bad, any] = [on("success"), on("error"), on()] as const;
     expect(statuses(good, bad, any)).toEqual(["waiting", "waiting", "waiting"]);
@@ -140,8 +140,8 @@ describe("waiting jobs", () => {
   });
 
   test("are canceled transitively when a dependency is canceled", () => {
-    const first = submit({ steps: [long], locks: [{ object: "a" }] });
-    const second = submit({ steps: [long], locks: [{ object: "a" }] });
+    const first = submit({ steps: [hostStep], locks: [{ object: "a" }] });
+    const second = submit({ steps: [hostStep], locks: [{ object: "a" }] });
     const third = submit({ depends: [{ job: second, statuses: ["success"] }] });
     const fourth = submit({ depends: [{ job: third, statuses: ["success"] }] });
     expect(log.must({ type: "job.cancel", id: second })).toEqual({ status: "canceled" });
@@ -158,11 +158,14 @@ describe("waiting jobs", () => {
   test("acquire locks in queue order, and shared locks concurrently", () => {
     const exclusive = [{ object: "x" }];
     const shared = [{ object: "x", shared: true }];
-    const readers = [submit({ steps: [long], locks: shared }), submit({ steps: [long], locks: shared })];
-    const writer = submit({ steps: [long], locks: exclusive });
-    const late = submit({ steps: [long], locks: shared });
-    const urgent = submit({ steps: [long], locks: exclusive, priority: -5 });
-    const other = submit({ steps: [long], locks: [{ object: "y" }] });
+    const readers = [
+      submit({ steps: [hostStep], locks: shared }),
+      submit({ steps: [hostStep], locks: shared }),
+    ];
+    const writer = submit({ steps: [hostStep], locks: exclusive });
+    const late = submit({ steps: [hostStep], locks: shared });
+    const urgent = submit({ steps: [hostStep], locks: exclusive, priority: -5 });
+    const other = submit({ steps: [hostStep], locks: [{ object: "y" }] });
     expect(statuses(...readers, writer, late, urgent, other)).toEqual([
       "running",
       "running",
@@ -180,7 +183,7 @@ describe("waiting jobs", () => {
   });
 
   test("resume on job.advance once a condition holds, and fail if it never can", () => {
-    const until = (name: string, never: string): StepWish => ({
+    const until = (name: string, never: string): StepSpec => ({
       do: "until",
       timeout_ms: 1000,
       conditions: [{ topic: "zones", id: "1", is: { field: "name", in: [name], never: [never] } }],
@@ -190,12 +193,12 @@ describe("waiting jobs", () => {
       submit({ steps: [until("b", "a")] }),
       submit({ steps: [until("c", "c")] }),
     ];
-    expect(nextMove(log.state)).toBeNull();
+    expect(nextJobTransition(log.state)).toBeNull();
     log.must(zone("a"));
-    expect(nextMove(log.state)?.job.id).toBe(good);
+    expect(nextJobTransition(log.state)?.job.id).toBe(good);
     log.must({ type: "job.advance" });
     expect(statuses(good, bad, slow)).toEqual(["success", "error", "running"]);
-    expect(nextMove(log.state)).toBeNull();
+    expect(nextJobTransition(log.state)).toBeNull();
     log.must({ type: "job.expire", id: slow, turn: 1 });
     expect(statuses(slow)).toEqual(["error"]);
   });
@@ -204,7 +207,7 @@ describe("waiting jobs", () => {
     log.must({ type: "user.create", name: "eve", role: "admin", verifier: VERIFIER });
     const eve = log.state.users.get("eve");
     if (eve === undefined) throw new Error("there is no eve");
-    const ops = [{ name: "TEST", params: {}, steps: [long, commands(zone("a"))] }];
+    const ops = [{ name: "TEST", params: {}, steps: [hostStep, commands(zone("a"))] }];
     const { id } = log.must(jobCommand({ ops }, { name: "eve", login: loginOf(eve) }));
     log.must({ type: "user.update", name: "eve", role: "viewer" });
     report(Number(id));
@@ -214,7 +217,7 @@ describe("waiting jobs", () => {
 });
 
 describe("a step for hosts", () => {
-  const both: StepWish = { ...long, tasks: [1, 2].map((n) => ({ peer: `peer-${n}`, params: {} })) };
+  const both: StepSpec = { ...hostStep, tasks: [1, 2].map((n) => ({ peer: `peer-${n}`, params: {} })) };
 
   test("runs on all hosts concurrently and returns each result", () => {
     const id = submit({ steps: [both] });
@@ -257,7 +260,7 @@ describe("a step for hosts", () => {
 
 describe("bounds", () => {
   test("rejects a job as overloaded when the queue is full", () => {
-    for (let n = 0; n < JOBS_LIVE_MAX; n += 1) submit({ steps: [long], locks: [{ object: "a" }] });
+    for (let n = 0; n < JOBS_LIVE_MAX; n += 1) submit({ steps: [hostStep], locks: [{ object: "a" }] });
     expect(kindOf(log.apply(commandOf({})))).toBe("overloaded");
     expect(kindOf(log.apply({ type: "job.cancel", id: 99_999 }))).toBe("not_found");
     report(1);
@@ -265,20 +268,20 @@ describe("bounds", () => {
   });
 
   test("work beyond one entry's budget continues in later entries", () => {
-    const first = submit({ steps: [long] });
+    const first = submit({ steps: [hostStep] });
     const depends = [{ job: first, statuses: [] }];
     const many = Array.from({ length: 400 }, (_, n) => submit({ steps: [commands(zone(`z${n}`))], depends }));
     report(first);
     const done = (): number => many.filter((id) => hasEnded(job(id))).length;
     expect(done()).toBeGreaterThan(0);
     expect(done()).toBeLessThan(400);
-    while (nextMove(log.state) !== null) log.must({ type: "job.advance" });
+    while (nextJobTransition(log.state) !== null) log.must({ type: "job.advance" });
     expect(done()).toBe(400);
     expect(zones().length).toBe(400);
   });
 
   test("evicts the oldest finished jobs but keeps unfinished ones", () => {
-    const first = submit({ steps: [long] });
+    const first = submit({ steps: [hostStep] });
     for (let n = 0; n < JOBS_MAX; n += 1) submit({});
     const { jobs } = log.state;
     expect([jobs.size, jobs.has(first), jobs.has(2), jobs.has(3)]).toEqual([JOBS_MAX, true, false, true]);
@@ -303,7 +306,7 @@ describe("bounds", () => {
     const steps = [commands(...cfg)];
     expect(JSON.stringify(steps).length).toBeGreaterThan(JOB_CHARS_MAX);
     expect(statuses(submit({ steps }))).toEqual(["success"]);
-    const busy = submit({ steps: [long] });
+    const busy = submit({ steps: [hostStep] });
     const late = commandOf({ steps, depends: [{ job: busy, statuses: [] }] });
     expect(kindOf(log.apply(late))).toBe("too_large");
   });

@@ -6,7 +6,7 @@ import { ruleOf, type Command } from "#shared/registry/commands.ts";
 import { decodeCommand } from "#shared/registry/decode.ts";
 import { valuesSince } from "#shared/registry/reducers/later-values.ts";
 import type { Rule } from "#shared/registry/reducers/rule.ts";
-import { notYet } from "#shared/registry/requirements.ts";
+import { checkRulesLevel } from "#shared/registry/requirements.ts";
 import { makeCluster, RegistryLog } from "#test/support/registry-log.ts";
 
 // Extends `zone.create` with a fake enum field, one value of which requires a future rules level.
@@ -28,8 +28,8 @@ afterAll(() => {
 test("a level-gated value is not proposed before its level, and the error names it", () => {
   const log = new RegistryLog();
   log.must(makeCluster());
-  expect(notYet(log.state, zone("a", "apple"), undefined, epochMs(1))).toBeNull();
-  expect(notYet(log.state, zone("b", "quince"), undefined, epochMs(1))).toMatchObject({
+  expect(checkRulesLevel(log.state, zone("a", "apple"), undefined, epochMs(1))).toBeNull();
+  expect(checkRulesLevel(log.state, zone("b", "quince"), undefined, epochMs(1))).toMatchObject({
     kind: "upgrade_required",
     facts: { needs: "zone.create with quince" },
   });

@@ -7,11 +7,11 @@ import { epochMs } from "#shared/lib/time.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 import type { CommandOf } from "#shared/registry/commands.ts";
 import { emptyState } from "#shared/registry/empty-state.ts";
-import { lengthenChain, stateHash } from "#shared/registry/fingerprint.ts";
-import { LEVEL_KNOWN, levelOfVersion, versionOfLevel } from "#shared/registry/level.ts";
-import { heldBackBy } from "#shared/registry/queries/level.ts";
+import { extendResultChain, stateHash } from "#shared/registry/fingerprint.ts";
+import { SUPPORTED_LEVEL, levelOfVersion, versionOfLevel } from "#shared/registry/level.ts";
+import { membersBlockingLevel } from "#shared/registry/queries/level.ts";
 import { applyEntry } from "#shared/registry/reduce.ts";
-import { notYet } from "#shared/registry/requirements.ts";
+import { checkRulesLevel } from "#shared/registry/requirements.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
 import { kindOf, makeCluster, makeMember, RegistryLog } from "#test/support/registry-log.ts";
 
@@ -78,7 +78,7 @@ test.each([
 
 describe("the rules level", () => {
   test("maps to and from software versions", () => {
-    expect(levelOfVersion(SOFTWARE_VERSION)).toBe(LEVEL_KNOWN);
+    expect(levelOfVersion(SOFTWARE_VERSION)).toBe(SUPPORTED_LEVEL);
     expect(["0.1.0", "0.1.9", "0.2.0", "0.2.9", "0.3.0", "1.0.0", "", "x"].map(levelOfVersion)).toEqual([
       1, 1, 2, 2, 3, 4, 1, 1,
     ]);
@@ -106,7 +106,7 @@ describe("the rules level", () => {
     const log = cluster("0.1.0");
     log.apply({ type: "member.set_failed", peer: "peer-2", failed: true }, { at: 1000 });
     const late = 1000 + LEVEL_WAIT_MS;
-    expect(heldBackBy(log.state, 2, epochMs(late - 1)).map(({ uid }) => uid)).toEqual([2]);
+    expect(membersBlockingLevel(log.state, 2, epochMs(late - 1)).map(({ uid }) => uid)).toEqual([2]);
     expect(kindOf(log.apply({ type: "level.raise", to: 2 }, { at: late - 1 }))).toBe("upgrade_required");
     expect(log.apply({ type: "level.raise", to: 2 }, { at: late }).result?.ok).toBe(true);
   });
@@ -130,12 +130,12 @@ describe("the rules level", () => {
 
   test("halts the agent without changing state if raised beyond what it supports", () => {
     const log = cluster("9.0.0");
-    for (let to = 2; to <= LEVEL_KNOWN; to += 1) log.must({ type: "level.raise", to });
+    for (let to = 2; to <= SUPPORTED_LEVEL; to += 1) log.must({ type: "level.raise", to });
     const { index } = log.state;
     const before = encodeState(log.state);
-    const { halted } = log.apply({ type: "level.raise", to: LEVEL_KNOWN + 1 });
+    const { halted } = log.apply({ type: "level.raise", to: SUPPORTED_LEVEL + 1 });
     expect(halted).toBe(
-      `entry ${index + 1} is the step to level ${LEVEL_KNOWN + 1}, which this version does not know; upgrade this agent`,
+      `entry ${index + 1} is the step to level ${SUPPORTED_LEVEL + 1}, which this version does not know; upgrade this agent`,
     );
     expect(encodeState(log.state)).toBe(before);
   });
@@ -154,20 +154,23 @@ describe("features of later rules levels", () => {
     const at = epochMs(1);
     const members = ["tnt2.public.i"];
     const refused = (needs: string) => ({ kind: "upgrade_required", facts: { needs, members } });
-    expect(notYet(log.state, GROUP, undefined, at)).toEqual(refused("group.create"));
+    expect(checkRulesLevel(log.state, GROUP, undefined, at)).toEqual(refused("group.create"));
     const move = { type: "member.configure", peer: "peer-1", group: "g" } as const;
-    expect(notYet(log.state, move, undefined, at)).toEqual(refused("member.configure with group"));
+    expect(checkRulesLevel(log.state, move, undefined, at)).toEqual(refused("member.configure with group"));
     const declares: CommandOf<"member.update"> = { type: "member.update", peer: "peer-1", engines: [] };
-    expect(notYet(log.state, declares, undefined, at)).toEqual(refused("member.update with engines"));
+    expect(checkRulesLevel(log.state, declares, undefined, at)).toEqual(
+      refused("member.update with engines"),
+    );
     const gives = { type: "master.released", replicaset: "s", term: 1, position: null } as const;
-    expect(notYet(log.state, gives, undefined, at)).toEqual(refused("master.released"));
+    expect(checkRulesLevel(log.state, gives, undefined, at)).toEqual(refused("master.released"));
     const zone = { type: "zone.create", name: "a" } as const;
-    expect(notYet(log.state, zone, undefined, at)).toBeNull();
+    expect(checkRulesLevel(log.state, zone, undefined, at)).toBeNull();
     const expectation = { topic: "groups", id: "g", version: 1 } as const;
-    expect(notYet(log.state, zone, expectation, at)).toEqual(refused("a version of groups"));
+    expect(checkRulesLevel(log.state, zone, expectation, at)).toEqual(refused("a version of groups"));
     log.must({ type: "member.update", peer: "peer-2", ...NEW });
     log.must({ type: "level.raise", to: 2 });
-    for (const command of [GROUP, move]) expect(notYet(log.state, command, expectation, at)).toBeNull();
+    for (const command of [GROUP, move])
+      expect(checkRulesLevel(log.state, command, expectation, at)).toBeNull();
   });
 
   test("have no effect if they reach the log early", () => {
@@ -188,11 +191,11 @@ describe("features of later rules levels", () => {
       [other, "cannot be right"],
     ] as const) {
       log.must({ type: "level.raise", to: 2 });
-      lengthenChain(log.state, bad(rule));
+      extendResultChain(log.state, bad(rule));
     }
     expect(stateHash(one.state)).toBe(stateHash(other.state));
-    lengthenChain(one.state, { ok: false, refusal: { kind: "not_in_cluster", facts: {} } });
-    lengthenChain(other.state, bad("is wrong"));
+    extendResultChain(one.state, { ok: false, refusal: { kind: "not_in_cluster", facts: {} } });
+    extendResultChain(other.state, bad("is wrong"));
     expect(stateHash(one.state), "what was refused still is").not.toBe(stateHash(other.state));
   });
 
@@ -203,8 +206,8 @@ describe("features of later rules levels", () => {
     const text = encodeState(log.state);
     expect(text.slice(0, 24)).toBe('{\n"format":4,\n"level":2,');
     expect(decodeState(text)).toEqual(log.state);
-    expect(() => decodeState(text.replace('"level":2', `"level":${LEVEL_KNOWN + 1}`))).toThrow(
-      `the cluster is at level ${LEVEL_KNOWN + 1}, this version knows ${LEVEL_KNOWN}; upgrade this agent`,
+    expect(() => decodeState(text.replace('"level":2', `"level":${SUPPORTED_LEVEL + 1}`))).toThrow(
+      `the cluster is at level ${SUPPORTED_LEVEL + 1}, this version knows ${SUPPORTED_LEVEL}; upgrade this agent`,
     );
     expect(() => decodeState(text.replace('"format":4', '"format":5'))).toThrow(
       "the snapshot has format 5, this version reads 4; upgrade this agent",

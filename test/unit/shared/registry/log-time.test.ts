@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 
 import { epochMs } from "#shared/lib/time.ts";
-import { stampOf, votersTime } from "#shared/registry/log-time.ts";
+import { entryTimestamp, medianVoterTime } from "#shared/registry/log-time.ts";
 
 const NOW = 1_800_000_000_000;
 const YEAR_MS = 365 * 24 * 3_600_000;
@@ -14,11 +14,11 @@ test.each([
   ["right, and the one other that is known is behind", NOW, [-YEAR_MS], NOW],
   ["right, and the one other that is known is ahead", NOW, [YEAR_MS], NOW],
 ])("estimates the voters' time at a leader that is %s", (_what, ownMs, offsets, expected) => {
-  expect(votersTime(ownMs, offsets, epochMs(NOW - 60_000))).toBe(expected);
+  expect(medianVoterTime(ownMs, offsets, epochMs(NOW - 60_000))).toBe(expected);
 });
 
 test("stamps entries with the local time unless it is over 5 s from the voters' time", () => {
-  expect(stampOf(epochMs(NOW + 5000), NOW)).toBe(NOW + 5000);
-  expect(stampOf(epochMs(NOW + 5001), NOW + 0.4)).toBe(NOW);
-  expect(stampOf(epochMs(NOW - 5001), NOW)).toBe(NOW);
+  expect(entryTimestamp(epochMs(NOW + 5000), NOW)).toBe(NOW + 5000);
+  expect(entryTimestamp(epochMs(NOW + 5001), NOW + 0.4)).toBe(NOW);
+  expect(entryTimestamp(epochMs(NOW - 5001), NOW)).toBe(NOW);
 });

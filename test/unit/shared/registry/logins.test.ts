@@ -7,7 +7,7 @@ import { kindOf, makeMember, type RegistryLog } from "#test/support/registry-log
 
 // The registry treats encrypted database logins as opaque strings.
 
-const sealed = (text: string) => ({ name: "shop", sealed: `1.key.${text}` });
+const encrypted = (text: string) => ({ name: "shop", sealed: `1.key.${text}` });
 let log: RegistryLog;
 
 beforeEach(() => {
@@ -22,9 +22,9 @@ const clearUntil = () => log.state.loginKeys.get("key")?.clearUntil;
 
 test("encrypting a plaintext login does not change the node's version", () => {
   const before = { ...log.state.topicVersions };
-  const nodes = [{ uuid: "a", as_of: asOf("a"), user: sealed("x") }];
+  const nodes = [{ uuid: "a", as_of: asOf("a"), user: encrypted("x") }];
   const { changes } = log.apply({ type: "logins.seal", nodes });
-  expect(log.state.nodes.get("a")).toMatchObject({ user: sealed("x"), replUser: "copier:clear" });
+  expect(log.state.nodes.get("a")).toMatchObject({ user: encrypted("x"), replUser: "copier:clear" });
   expect(changes.map(({ topic }) => topic)).toEqual(["loginKeys"]);
   expect(log.state.topicVersions).toEqual({ ...before, loginKeys: log.state.index });
   expect(nodes[0]?.as_of).toBe(asOf("a"));
@@ -35,19 +35,19 @@ test("encrypting a plaintext login does not change the node's version", () => {
 
 test("encryption skips logins that changed meanwhile or do not exist", () => {
   const before = asOf("a");
-  log.must({ type: "node.update", uuid: "a", sealed_user: sealed("newer") });
-  log.must({ type: "logins.seal", nodes: [{ uuid: "a", as_of: before, user: sealed("older") }] });
-  log.must({ type: "logins.seal", nodes: [{ uuid: "b", as_of: asOf("b"), user: sealed("x") }] });
-  log.must({ type: "logins.seal", nodes: [{ uuid: "unknown", as_of: 0, user: sealed("x") }] });
-  expect(log.state.nodes.get("a")?.user).toEqual(sealed("newer"));
+  log.must({ type: "node.update", uuid: "a", sealed_user: encrypted("newer") });
+  log.must({ type: "logins.seal", nodes: [{ uuid: "a", as_of: before, user: encrypted("older") }] });
+  log.must({ type: "logins.seal", nodes: [{ uuid: "b", as_of: asOf("b"), user: encrypted("x") }] });
+  log.must({ type: "logins.seal", nodes: [{ uuid: "unknown", as_of: 0, user: encrypted("x") }] });
+  expect(log.state.nodes.get("a")?.user).toEqual(encrypted("newer"));
   expect(log.state.nodes.get("b")).not.toHaveProperty("user");
 });
 
 test("encrypts logins in stored configuration versions in place", () => {
-  log.must({ type: "logins.seal", version: 2, nodes: [{ uuid: "a", user: sealed("x") }] });
-  log.must({ type: "logins.seal", version: 9, nodes: [{ uuid: "a", user: sealed("x") }] });
+  log.must({ type: "logins.seal", version: 2, nodes: [{ uuid: "a", user: encrypted("x") }] });
+  log.must({ type: "logins.seal", version: 9, nodes: [{ uuid: "a", user: encrypted("x") }] });
   const version = log.state.configVersions.get(2);
-  expect(version?.nodes.map(({ user }) => user)).toEqual([sealed("x"), undefined, undefined]);
+  expect(version?.nodes.map(({ user }) => user)).toEqual([encrypted("x"), undefined, undefined]);
   expect(clearUntil()).toBe(log.state.index - 1);
 });
 
@@ -66,10 +66,10 @@ test("a replaced host's logins carry over and record the node they were encrypte
     zone_id: 1,
     uri: "u:1",
     cfg: {},
-    sealed_user: sealed("x"),
+    sealed_user: encrypted("x"),
   });
   log.must({ type: "member.set_failed", peer: "peer-2", failed: true });
   const member = makeMember(7, { software_version: "0.2.0" });
   log.must({ type: "member.add", member, want_uid: 2 });
-  expect(log.state.nodes.get("uuid-7")?.user).toEqual({ ...sealed("x"), node: "uuid-2" });
+  expect(log.state.nodes.get("uuid-7")?.user).toEqual({ ...encrypted("x"), node: "uuid-2" });
 });

@@ -1,12 +1,12 @@
 import { describe, expect, test } from "vitest";
 
 import { AppError } from "#shared/errors/app-error.ts";
-import { LOG_LEAP_MS_MAX } from "#shared/registry/limits.ts";
+import { LOG_TIME_JUMP_MS_MAX } from "#shared/registry/limits.ts";
 import { RECOVERY_ID_GAP, RECOVERY_INDEX_GAP } from "#shared/lib/limits.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import { stateHash } from "#shared/registry/fingerprint.ts";
-import { breaches } from "#shared/registry/invariants.ts";
-import { recovered, type Recovery } from "#shared/registry/recovery.ts";
+import { invariantViolations } from "#shared/registry/invariants.ts";
+import { recoverState, type Recovery } from "#shared/registry/recovery.ts";
 import { emptyState } from "#shared/registry/empty-state.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -51,7 +51,7 @@ const recovery = (more: Partial<Recovery> = {}): Recovery => ({
 
 function refusalOf(copy: RegistryState, how: Recovery): object {
   try {
-    recovered(copy, how);
+    recoverState(copy, how);
   } catch (error) {
     if (error instanceof AppError) return error.toRefusal();
     throw error;
@@ -61,7 +61,7 @@ function refusalOf(copy: RegistryState, how: Recovery): object {
 
 test("advances index, term and id counters past any that lost members may have used", () => {
   const copy = cluster().state;
-  const state = recovered(copy, recovery());
+  const state = recoverState(copy, recovery());
   expect(state.index).toBe(copy.index + RECOVERY_INDEX_GAP);
   expect(state.term).toBe(copy.term + 1);
   expect(state.nextUid).toBe(copy.nextUid + RECOVERY_ID_GAP);
@@ -72,7 +72,7 @@ test("advances index, term and id counters past any that lost members may have u
 
 test("keeps the recovering host active, marks others failed and removes first-time joiners", () => {
   const copy = cluster().state;
-  const state = recovered(
+  const state = recoverState(
     copy,
     recovery({ member: makeMember(1, { addr: "10.9.9.9", software_version: "7" }) }),
   );
@@ -95,7 +95,7 @@ test("keeps the recovering host active, marks others failed and removes first-ti
 
 test("users, zones, registered nodes, the others' sessions and idempotency keys survive", () => {
   const copy = cluster().state;
-  const state = recovered(copy, recovery());
+  const state = recoverState(copy, recovery());
   const { users, zones, nodes, weights, keys } = copy;
   expect(state).toMatchObject({ users, zones, nodes, weights, keys });
   expect([...state.sessions]).toEqual([...copy.sessions].filter(([peer]) => peer !== "peer-1"));
@@ -105,14 +105,14 @@ test("users, zones, registered nodes, the others' sessions and idempotency keys 
 test("a host that kept its key but reset its session counter can write", () => {
   const before = cluster();
   before.apply({ type: "zone.create", name: "by a later session" }, { session: 9 });
-  const log = new RegistryLog(recovered(before.state, recovery()));
+  const log = new RegistryLog(recoverState(before.state, recovery()));
   const created = log.apply({ type: "zone.create", name: "new" }, { origin: "peer-1", session: 2 });
   expect(created.result).toMatchObject({ ok: true });
 });
 
 test("a new host takes over a member's uid and registration, and the old peer is banned", () => {
   const copy = cluster().state;
-  const state = recovered(copy, recovery({ member: makeMember(7), uid: 2 }));
+  const state = recoverState(copy, recovery({ member: makeMember(7), uid: 2 }));
   expect(state.members.get("peer-7")).toMatchObject({
     uid: 2,
     status: "active",
@@ -139,9 +139,9 @@ test.each<[string, Partial<Recovery>, number]>([
   ["nothing of it is known", { member: makeMember(8) }, 1],
   ["it says which", { member: makeMember(8), uid: 4 }, 4],
 ])("chooses the recovering host's uid when %s", (_when, how, uid) => {
-  const state = recovered(cluster().state, recovery(how));
+  const state = recoverState(cluster().state, recovery(how));
   expect(state.members.get(recovery(how).member.peer)?.uid).toBe(uid);
-  expect(breaches(state)).toEqual([]);
+  expect(invariantViolations(state)).toEqual([]);
 });
 
 describe("rejects recovery with", () => {
@@ -186,8 +186,8 @@ describe("rejects recovery with", () => {
       kind: "config_error",
       facts: { field: "node.identity.rack_id" },
     });
-    expect(recovered(copy, { ...moved, overrideRackId: true }).members.get("peer-8")?.rack_id).toBe("B");
-    const kept = recovered(copy, recovery({ member: makeMember(8, { rack_id: "A" }), uid: 1 }));
+    expect(recoverState(copy, { ...moved, overrideRackId: true }).members.get("peer-8")?.rack_id).toBe("B");
+    const kept = recoverState(copy, recovery({ member: makeMember(8, { rack_id: "A" }), uid: 1 }));
     expect(kept.members.get("peer-8")?.rack_id).toBe("a");
   });
 
@@ -199,15 +199,15 @@ describe("rejects recovery with", () => {
 test("neither recovery nor later writes mutate the source copy", () => {
   const copy = cluster().state;
   const before = encodeState(copy);
-  const log = new RegistryLog(recovered(copy, recovery({ member: makeMember(7), uid: 2 })));
+  const log = new RegistryLog(recoverState(copy, recovery({ member: makeMember(7), uid: 2 })));
   log.apply({ type: "zone.create", name: "three" }, { origin: "peer-2", seq: 8, ack: 8, key: "k2" });
   expect(encodeState(copy)).toBe(before);
   expect(decodeState(before)).toEqual(copy);
 });
 
 test.each([1, 2])("recovery as node %i yields consistent versions and state hash", (uid) => {
-  const state = recovered(cluster().state, recovery({ member: makeMember(7), uid }));
-  expect(breaches(state)).toEqual([]);
+  const state = recoverState(cluster().state, recovery({ member: makeMember(7), uid }));
+  expect(invariantViolations(state)).toEqual([]);
   const read = decodeState(encodeState(state));
   expect(read).toEqual(state);
   expect(stateHash(read)).toBe(stateHash(state));
@@ -233,23 +233,23 @@ test.each([1, 2])("recovery as node %i yields consistent versions and state hash
 
 test("log time never goes back, and a forward jump expires no idempotency key", () => {
   const copy = cluster().state;
-  expect(recovered(copy, recovery({ at: epochMs(1) })).at).toBe(copy.at);
-  const late = recovered(copy, recovery({ at: epochMs(copy.at + 10 * LOG_LEAP_MS_MAX) }));
+  expect(recoverState(copy, recovery({ at: epochMs(1) })).at).toBe(copy.at);
+  const late = recoverState(copy, recovery({ at: epochMs(copy.at + 10 * LOG_TIME_JUMP_MS_MAX) }));
   expect([late.at, late.elapsedMs]).toEqual([
-    copy.at + 10 * LOG_LEAP_MS_MAX,
-    copy.elapsedMs + LOG_LEAP_MS_MAX,
+    copy.at + 10 * LOG_TIME_JUMP_MS_MAX,
+    copy.elapsedMs + LOG_TIME_JUMP_MS_MAX,
   ]);
 });
 
 test("the same copy and host always give the same state", () => {
   const copy = cluster().state;
   const other = decodeState(encodeState({ ...copy, members: new Map([...copy.members].toReversed()) }));
-  expect(encodeState(recovered(other, recovery()))).toBe(encodeState(recovered(copy, recovery())));
+  expect(encodeState(recoverState(other, recovery()))).toBe(encodeState(recoverState(copy, recovery())));
 });
 
 test("after recovery, failed members can be replaced and lost ids are not reused", () => {
   const copy = cluster().state;
-  const log = new RegistryLog(recovered(copy, recovery()));
+  const log = new RegistryLog(recoverState(copy, recovery()));
   const origin = { origin: "peer-1", session: 2, at: 6000 };
   const replaced = log.apply({ type: "member.add", member: makeMember(12), want_uid: 2 }, origin);
   expect(replaced.result).toEqual({ ok: true, value: { uid: 2 } });
@@ -259,7 +259,7 @@ test("after recovery, failed members can be replaced and lost ids are not reused
 
 test("an idempotency key still deduplicates a retry after recovery", () => {
   const { state } = cluster();
-  const log = new RegistryLog(recovered(state, recovery()));
+  const log = new RegistryLog(recoverState(state, recovery()));
   const again = log.apply({ type: "zone.create", name: "two" }, { origin: "peer-1", session: 2, key: "k" });
   expect(again).toMatchObject({ repeated: true, result: { ok: true, value: { id: 2 } } });
 });

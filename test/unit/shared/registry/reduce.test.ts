@@ -3,7 +3,7 @@ import { describe, expect, test } from "vitest";
 import {
   IDEMPOTENCY_KEYS_MAX,
   IDEMPOTENCY_KEY_AGE_MS_MAX,
-  LOG_LEAP_MS_MAX,
+  LOG_TIME_JUMP_MS_MAX,
   SESSION_WINDOW_MAX,
 } from "#shared/registry/limits.ts";
 import { JSON_DEPTH_MAX } from "#shared/lib/limits.ts";
@@ -238,7 +238,7 @@ describe("a caller's Idempotency-Key", () => {
     log.apply(zone("a"), { key: "k", at: 1000 });
     let at = 1000;
     while (at < 1000 + IDEMPOTENCY_KEY_AGE_MS_MAX) {
-      at += LOG_LEAP_MS_MAX;
+      at += LOG_TIME_JUMP_MS_MAX;
       expect(log.apply(zone("a"), { key: "k", at }).repeated).toBe(true);
     }
     expect(kindOf(log.apply(zone("b"), { key: "k", at: at + 1 }))).toBeNull();
@@ -265,7 +265,7 @@ describe("a caller's Idempotency-Key", () => {
 describe("versions and preconditions", () => {
   const ZONE = { topic: "zones", id: "1" };
 
-  function made(): RegistryLog {
+  function logWithZones(): RegistryLog {
     const log = new RegistryLog();
     log.must({ type: "zone.create", name: "a" });
     log.must({ type: "zone.create", name: "b" });
@@ -274,7 +274,7 @@ describe("versions and preconditions", () => {
   }
 
   test("a record's version is the index of its last change; a topic's, of any in it", () => {
-    const log = made();
+    const log = logWithZones();
     expect(versionOf(log.state, "zones", "1")).toBe(3);
     expect(versionOf(log.state, "zones", "2")).toBe(2);
     expect(versionOf(log.state, "zones", "3")).toBe(0);
@@ -285,7 +285,7 @@ describe("versions and preconditions", () => {
   });
 
   test("a command with the right version takes effect, and only once", () => {
-    const log = made();
+    const log = logWithZones();
     const rename = { type: "zone.rename", id: 1, name: "d" };
     expect(kindOf(log.apply(rename, { v: 2, expect: { ...ZONE, version: 3 } }))).toBeNull();
     expect(kindOf(log.apply(rename, { v: 2, expect: { ...ZONE, version: 3 } }))).toBe("precondition_failed");
@@ -293,7 +293,7 @@ describe("versions and preconditions", () => {
   });
 
   test("version 0 means that there must be no such record", () => {
-    const log = made();
+    const log = logWithZones();
     const create = { type: "zone.create", name: "e" };
     expect(kindOf(log.apply(create, { v: 2, expect: { ...ZONE, version: 0 } }))).toBe("precondition_failed");
     const free = { topic: "zones", id: "3", version: 0 };
@@ -301,7 +301,7 @@ describe("versions and preconditions", () => {
   });
 
   test("a precondition can cover a whole topic", () => {
-    const log = made();
+    const log = logWithZones();
     const weigh = { type: "zones.set_weights", weights: {} };
     const zones = { topic: "zones", id: "" };
     expect(kindOf(log.apply(weigh, { v: 2, expect: { ...zones, version: 2 } }))).toBe("precondition_failed");
@@ -309,7 +309,7 @@ describe("versions and preconditions", () => {
   });
 
   test("rejects an idempotency key reused with a different precondition", () => {
-    const log = made();
+    const log = logWithZones();
     const rename = { type: "zone.rename", id: 1, name: "d" };
     const first = { v: 2, key: "k", expect: { ...ZONE, version: 3 } };
     expect(kindOf(log.apply(rename, first))).toBeNull();

@@ -9,7 +9,7 @@ import {
 } from "#shared/registry/limits.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import type { Command } from "#shared/registry/commands.ts";
-import { breaches } from "#shared/registry/invariants.ts";
+import { invariantViolations } from "#shared/registry/invariants.ts";
 import { encodeState } from "#shared/registry/snapshot.ts";
 import { POLICY_DEFAULT, SETTINGS_DEFAULT } from "#shared/registry/records/cluster.ts";
 import { kindOf, makeCluster, makeMember, RegistryLog, VERIFIER } from "#test/support/registry-log.ts";
@@ -219,15 +219,15 @@ const REFUSED: readonly Refused[] = [
 test.each(REFUSED)("$command.type is refused when $when", ({ before = [], command, refusal }) => {
   const log = prepared();
   for (const earlier of before) log.must(earlier);
-  const facts = factsOf(log);
+  const facts = comparableState(log);
   const { result, changes } = log.apply(command);
   expect(result).toEqual({ ok: false, refusal });
   expect(changes).toEqual([]);
-  expect(factsOf(log)).toBe(facts);
+  expect(comparableState(log)).toBe(facts);
 });
 
 /** Encodes the registry state without the fields that every log entry changes. */
-function factsOf({ state }: RegistryLog): string {
+function comparableState({ state }: RegistryLog): string {
   const fingerprint = { ...state.fingerprint, chain: "" };
   return encodeState({ ...state, index: 0, at: epochMs(0), elapsedMs: 0, sessions: new Map(), fingerprint });
 }
@@ -581,5 +581,5 @@ describe("nodes", () => {
 });
 
 test("the fixture state violates no invariant", () => {
-  expect(breaches(prepared().state)).toEqual([]);
+  expect(invariantViolations(prepared().state)).toEqual([]);
 });

@@ -10,17 +10,17 @@ import {
 import type { Configuration } from "#shared/registry/records/config-version.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
 import { kindOf, makeMember, RegistryLog } from "#test/support/registry-log.ts";
-import { established } from "#test/sim/registry-commands.ts";
+import { clusterSetupCommands } from "#test/sim/registry-commands.ts";
 import { SET, withReplicaSet } from "#test/support/replica-set.ts";
 
-const CALLED = "tnt5.public.i:tnt5";
+const NODE_NAME = "tnt5.public.i:tnt5";
 
 /** Creates a replica set of nodes 4 and 5, whose hosts left, plus a node on a new host with host 5's name. */
-function twoOfOneName(uuid: string): RegistryLog {
+function withDuplicateName(uuid: string): RegistryLog {
   const log = new RegistryLog();
   const newer = makeMember(6, { uuid, name: "tnt5.public.i", software_version: SOFTWARE_VERSION });
   const commands: readonly Command[] = [
-    ...established(),
+    ...clusterSetupCommands(),
     { type: "member.remove", peer: "peer-5" },
     { type: "member.add", member: newer },
     { type: "node.register", uuid, zone_id: 1, uri: "u:6", cfg: {} },
@@ -38,23 +38,23 @@ function twoOfOneName(uuid: string): RegistryLog {
 test.each(["uuid-0", "uuid-9"])(
   "an ambiguous node name resolves to the current member, not the removed one (%s)",
   (uuid) => {
-    const log = twoOfOneName(uuid);
-    log.apply({ type: "replicaset.set_master", uuid: "set", node: CALLED });
+    const log = withDuplicateName(uuid);
+    log.apply({ type: "replicaset.set_master", uuid: "set", node: NODE_NAME });
     expect(log.state.replicaSets.get("set")?.master).toBe(uuid);
   },
 );
 
 test("a name shared by two removed hosts resolves independently of Map order", () => {
-  const masters = [false, true].map((turned) => {
-    const log = twoOfOneName("uuid-9");
+  const primaries = [false, true].map((isReversed) => {
+    const log = withDuplicateName("uuid-9");
     log.apply({ type: "member.remove", peer: "peer-6" });
     const nodes = [...log.state.nodes];
     log.state.nodes.clear();
-    for (const [key, node] of turned ? nodes.toReversed() : nodes) log.state.nodes.set(key, node);
-    log.apply({ type: "replicaset.set_master", uuid: "set", node: CALLED });
+    for (const [key, node] of isReversed ? nodes.toReversed() : nodes) log.state.nodes.set(key, node);
+    log.apply({ type: "replicaset.set_master", uuid: "set", node: NODE_NAME });
     return log.state.replicaSets.get("set")?.master;
   });
-  expect(masters).toEqual(["uuid-5", "uuid-5"]);
+  expect(primaries).toEqual(["uuid-5", "uuid-5"]);
 });
 
 describe("engine validation in config.apply", () => {

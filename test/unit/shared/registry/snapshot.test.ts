@@ -34,7 +34,7 @@ const SINCE_FORMAT_3: readonly Command[] = [
 ];
 
 /** Creates a registry in which every part of the state is populated. */
-function full(more = SINCE_FORMAT_3): RegistryLog {
+function populatedLog(more = SINCE_FORMAT_3): RegistryLog {
   const log = new RegistryLog();
   log.must(makeCluster());
   for (const n of [2, 3, 4])
@@ -71,11 +71,12 @@ function full(more = SINCE_FORMAT_3): RegistryLog {
 }
 
 test("a state survives encoding and decoding", () => {
-  for (const state of [emptyState(), full().state]) expect(decodeState(encodeState(state))).toEqual(state);
+  for (const state of [emptyState(), populatedLog().state])
+    expect(decodeState(encodeState(state))).toEqual(state);
 });
 
 test("changed records are re-encoded instead of served from the cache", () => {
-  const log = full();
+  const log = populatedLog();
   const changes: readonly Command[] = [
     { type: "member.activate", peer: "peer-2" },
     { type: "member.update", peer: "peer-2", software_version: "9.9.9", api_urls: ["https://10.0.0.9:1"] },
@@ -98,7 +99,7 @@ test("changed records are re-encoded instead of served from the cache", () => {
 });
 
 test("equal states encode identically regardless of insertion order", () => {
-  const { state } = full();
+  const { state } = populatedLog();
   const reversed = {
     ...state,
     members: new Map([...state.members].toReversed()),
@@ -114,7 +115,7 @@ test("equal states encode identically regardless of insertion order", () => {
 });
 
 test("idempotency keys keep their eviction order", () => {
-  expect([...decodeState(encodeState(full().state)).keys.keys()]).toEqual([
+  expect([...decodeState(encodeState(populatedLog().state)).keys.keys()]).toEqual([
     '["alice","k2"]',
     '["alice","k1"]',
   ]);
@@ -141,7 +142,7 @@ test("the encoding matches the fixed format that later versions must read", () =
 });
 
 test("decodes a reformatted snapshot", () => {
-  const { state } = full();
+  const { state } = populatedLog();
   expect(decodeState(JSON.stringify(JSON.parse(encodeState(state)), null, 2))).toEqual(state);
   expect(decodeState(JSON.stringify(JSON.parse(encodeState(state))))).toEqual(state);
 });
@@ -177,7 +178,7 @@ test("a format 2 snapshot decodes to the same state as replaying its entries", (
 });
 
 test("a format 1 snapshot decodes with no failures, default settings and versions at its index", () => {
-  const { state } = full([]);
+  const { state } = populatedLog([]);
   const { versions, topicVersions, chain, hash, elapsedMs, ...now } = JSON.parse(
     encodeState(state),
   ) as Record<string, never>;
@@ -190,8 +191,8 @@ test("a format 1 snapshot decodes with no failures, default settings and version
   const keys = (now["keys"] as unknown as object[]).map((key) => ({ ...key, at: 7, elapsedMs: undefined }));
   const read = decodeState(JSON.stringify({ ...now, format: 1, cluster, members, keys }));
   expect([...read.keys.values()].map((key) => key.elapsedMs)).toEqual([0, 0]);
-  const answers = [...read.sessions.values()].flatMap(({ results }) => [...results.values()]);
-  expect(new Set(answers.map(({ index }) => index))).toEqual(new Set([state.index]));
+  const responses = [...read.sessions.values()].flatMap(({ results }) => [...results.values()]);
+  expect(new Set(responses.map(({ index }) => index))).toEqual(new Set([state.index]));
   const unknown = {
     versions: null,
     topicVersions: null,
@@ -209,7 +210,7 @@ test("a format 1 snapshot decodes with no failures, default settings and version
 });
 
 describe("rejects an invalid snapshot with a reason", () => {
-  const good = JSON.parse(encodeState(full().state)) as Record<string, never>;
+  const good = JSON.parse(encodeState(populatedLog().state)) as Record<string, never>;
   const [member] = good["members"] as unknown as [object];
   const [node] = good["nodes"] as unknown as [object];
   const [user] = good["users"] as unknown as [object];

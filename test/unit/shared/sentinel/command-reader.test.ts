@@ -1,7 +1,7 @@
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
 
-import { CommandReader, Unreadable } from "#shared/sentinel/command-reader.ts";
+import { CommandReader, RespProtocolError } from "#shared/sentinel/command-reader.ts";
 
 function read(...chunks: readonly string[]): (readonly string[])[] {
   const reader = new CommandReader();
@@ -14,7 +14,7 @@ function read(...chunks: readonly string[]): (readonly string[])[] {
 }
 
 const bytesOf = (text: string) => Buffer.from(text).toString("latin1");
-const written = (parts: readonly string[]) =>
+const encodeCommand = (parts: readonly string[]) =>
   `*${parts.length}\r\n${parts.map((part) => `$${bytesOf(part).length}\r\n${bytesOf(part)}\r\n`).join("")}`;
 
 test("parses the same commands for any chunking", () => {
@@ -23,7 +23,7 @@ test("parses the same commands for any chunking", () => {
   });
   fc.assert(
     fc.property(commands, fc.integer({ min: 1, max: 20 }), (all, length) => {
-      const sent = all.map(written).join("");
+      const sent = all.map(encodeCommand).join("");
       const chunks = Array.from({ length: Math.ceil(sent.length / length) }, (_, n) =>
         sent.slice(n * length, (n + 1) * length),
       );
@@ -50,4 +50,4 @@ test.each([
   ["a line without an end", "x".repeat(20_000)],
   ["too long a line", `${"x".repeat(20_000)}\r\n`],
   ["too many words", `${"x ".repeat(1000)}\r\n`],
-])("%s is refused", (_what, sent) => expect(() => read(sent)).toThrow(Unreadable));
+])("%s is refused", (_what, sent) => expect(() => read(sent)).toThrow(RespProtocolError));

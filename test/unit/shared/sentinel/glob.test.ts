@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import { fits } from "#shared/sentinel/glob.ts";
+import { matchesGlob } from "#shared/sentinel/glob.ts";
 
 test.each([
   ["*", "+slave", true],
@@ -21,8 +21,10 @@ test.each([
   ["\\*", "+slave", false],
   ["", "+slave", false],
   ["[", "+slave", false],
-])("pattern %s matches %s: %s", (pattern, channel, does) => expect(fits(pattern, channel)).toBe(does));
+])("pattern %s matches %s: %s", (pattern, channel, expected) =>
+  expect(matchesGlob(pattern, channel)).toBe(expected),
+);
 
 test("a pathological pattern finishes quickly", () => {
-  expect(fits("*+*s*".repeat(2000), "+switch-master")).toBe(false);
+  expect(matchesGlob("*+*s*".repeat(2000), "+switch-master")).toBe(false);
 });

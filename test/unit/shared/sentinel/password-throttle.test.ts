@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import { BLOCKED_MS, FREE_GUESSES, PasswordThrottle } from "#shared/sentinel/password-throttle.ts";
+import { BLOCKED_MS, FREE_ATTEMPTS, PasswordThrottle } from "#shared/sentinel/password-throttle.ts";
 
 function logins() {
   const throttle = new PasswordThrottle();
@@ -10,7 +10,7 @@ function logins() {
 
 test("limits an address to one failed attempt per period after repeated failures, without affecting others", () => {
   const logIn = logins();
-  for (let n = 0; n < FREE_GUESSES; n += 1) expect(logIn(`guess ${n}`)).toBe("wrong");
+  for (let n = 0; n < FREE_ATTEMPTS; n += 1) expect(logIn(`guess ${n}`)).toBe("wrong");
   expect([logIn("next"), logIn("secret"), logIn("secret", 0, "b")]).toEqual([
     "throttled",
     "throttled",

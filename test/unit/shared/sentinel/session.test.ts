@@ -1,17 +1,23 @@
 import { describe, expect, test } from "vitest";
 
 import { encode, type Reply } from "#shared/sentinel/reply.ts";
-import { answer, heard, newSession, type Scene, type Session } from "#shared/sentinel/session.ts";
-import type { WatchedNode, WatchedSet } from "#shared/sentinel/watched-sets.ts";
+import {
+  handleCommand,
+  messagesFor,
+  newSession,
+  type SentinelContext,
+  type Session,
+} from "#shared/sentinel/session.ts";
+import type { AdvertisedNode, AdvertisedSet } from "#shared/sentinel/watched-sets.ts";
 
-const node = (n: number, isUp = true): WatchedNode => ({
+const node = (n: number, isUp = true): AdvertisedNode => ({
   uuid: `r${n}`,
   host: `10.0.0.${n}`,
   port: "6379",
   isUp,
   priority: 10 * n,
 });
-const SHOP: WatchedSet = {
+const SHOP: AdvertisedSet = {
   uuid: "set-1",
   name: "shop",
   master: node(1),
@@ -19,7 +25,7 @@ const SHOP: WatchedSet = {
   replicas: [node(2), node(3, false)],
   epoch: 7,
 };
-const SCENE: Scene = {
+const CLUSTER_VIEW: SentinelContext = {
   sets: [SHOP],
   self: { id: "host-1", host: "10.0.0.1", port: "26379" },
   others: [{ id: "host-2", host: "10.0.0.2", port: "26379" }],
@@ -30,22 +36,23 @@ const SCENE: Scene = {
 };
 
 /** Runs commands on one Sentinel session and returns the encoded replies and the final session. */
-function talk(
+function runCommands(
   lines: readonly string[],
-  scene = SCENE,
+  clusterView = CLUSTER_VIEW,
   from = newSession(5),
-): { said: string[]; now: Session } {
+): { outputs: string[]; now: Session } {
   let now = from;
-  const said = lines.map((line) => {
-    const { session, replies, ends } = answer(now, line.split(" "), scene);
+  const outputs = lines.map((line) => {
+    const { session, replies, ends } = handleCommand(now, line.split(" "), clusterView);
     now = session;
     return replies.map((reply) => encode(reply, now.protocol)).join("") + (ends === true ? "end" : "");
   });
-  return { said, now };
+  return { outputs, now };
 }
-const first = (line: string, scene = SCENE) => talk([line], scene).said[0] ?? "";
+const replyTo = (line: string, clusterView = CLUSTER_VIEW) =>
+  runCommands([line], clusterView).outputs[0] ?? "";
 /** Flattens a RESP reply into its strings. */
-const listed = (text: string) => text.split("\r\n").filter((part) => !/^[*$%]\d+$|^$/.test(part));
+const respStrings = (text: string) => text.split("\r\n").filter((part) => !/^[*$%]\d+$|^$/.test(part));
 
 describe("a client in RESP 2", () => {
   test.each([
@@ -71,10 +78,10 @@ describe("a client in RESP 2", () => {
     ],
     ["toString", "-ERR unknown command 'toString'\r\n"],
     ["POST /", "end"],
-  ])("%s", (line, reply) => expect(first(line)).toBe(reply));
+  ])("%s", (line, reply) => expect(replyTo(line)).toBe(reply));
 
   test("instances are flat lists whose leading fields are in the order Predis expects", () => {
-    expect(listed(first("SENTINEL sentinels shop"))).toEqual([
+    expect(respStrings(replyTo("SENTINEL sentinels shop"))).toEqual([
       "name",
       "host-2",
       "ip",
@@ -86,7 +93,7 @@ describe("a client in RESP 2", () => {
       "flags",
       "sentinel",
     ]);
-    expect(listed(first("SENTINEL masters")).slice(0, 10)).toEqual([
+    expect(respStrings(replyTo("SENTINEL masters")).slice(0, 10)).toEqual([
       "name",
       "shop",
       "ip",
@@ -98,46 +105,51 @@ describe("a client in RESP 2", () => {
       "flags",
       "master",
     ]);
-    const replicas = listed(first("SENTINEL slaves shop")).join(" ");
+    const replicas = respStrings(replyTo("SENTINEL slaves shop")).join(" ");
     expect(replicas).toContain("flags slave role-reported slave master-link-status err");
     expect(replicas).toContain("slave-priority 20 slave-repl-offset 42");
-    const others = { ...SCENE, conditionOf: () => null };
-    expect(listed(first("SENTINEL replicas shop", others)).join(" ")).toContain("master-link-status ok");
+    const others = { ...CLUSTER_VIEW, conditionOf: () => null };
+    expect(respStrings(replyTo("SENTINEL replicas shop", others)).join(" ")).toContain(
+      "master-link-status ok",
+    );
     expect(replicas).toContain("flags s_down,slave,disconnected role-reported slave master-link-status err");
   });
 
   test("without a writable primary, reports the last primary as down", () => {
-    const scene = { ...SCENE, sets: [{ ...SHOP, takesWrites: false }] };
-    expect(first("SENTINEL get-master-addr-by-name shop", scene)).toContain("10.0.0.1");
-    expect(listed(first("SENTINEL master shop", scene))).toContain("s_down,o_down,master");
-    expect(first("INFO sentinel", scene)).toContain(
+    const clusterView = { ...CLUSTER_VIEW, sets: [{ ...SHOP, takesWrites: false }] };
+    expect(replyTo("SENTINEL get-master-addr-by-name shop", clusterView)).toContain("10.0.0.1");
+    expect(respStrings(replyTo("SENTINEL master shop", clusterView))).toContain("s_down,o_down,master");
+    expect(replyTo("INFO sentinel", clusterView)).toContain(
       "master0:name=shop,status=odown,address=10.0.0.1:6379,slaves=2,sentinels=2",
     );
   });
 
   test("INFO returns the requested sections, or all", () => {
-    expect(first("INFO server")).toContain("redis_mode:sentinel");
-    expect(first("INFO server")).not.toContain("# Sentinel");
-    expect(first("INFO ALL")).toMatch(/# Server[^]*# Sentinel[^]*master0:name=shop,status=ok/);
+    expect(replyTo("INFO server")).toContain("redis_mode:sentinel");
+    expect(replyTo("INFO server")).not.toContain("# Sentinel");
+    expect(replyTo("INFO ALL")).toMatch(/# Server[^]*# Sentinel[^]*master0:name=shop,status=ok/);
   });
 });
 
 test("HELLO 3 changes to RESP 3, in which instances are maps", () => {
-  const { said } = talk([
+  const { outputs } = runCommands([
     "HELLO 3 AUTH default x SETNAME app",
     "SENTINEL sentinels shop",
     "SENTINEL get-master-addr-by-name x",
   ]);
-  expect(said[0]).toMatch(/^%6\r\n[^]*\$5\r\nproto\r\n:3\r\n[^]*\$4\r\nmode\r\n\$8\r\nsentinel\r\n/);
-  expect(said[1]).toMatch(/^\*1\r\n%5\r\n/);
-  expect(said[2]).toBe("_\r\n");
-  expect(first("HELLO 4")).toMatch(/^-NOPROTO/);
-  expect(first("HELLO 3 NONSENSE")).toMatch(/^-ERR Syntax/);
+  expect(outputs[0]).toMatch(/^%6\r\n[^]*\$5\r\nproto\r\n:3\r\n[^]*\$4\r\nmode\r\n\$8\r\nsentinel\r\n/);
+  expect(outputs[1]).toMatch(/^\*1\r\n%5\r\n/);
+  expect(outputs[2]).toBe("_\r\n");
+  expect(replyTo("HELLO 4")).toMatch(/^-NOPROTO/);
+  expect(replyTo("HELLO 3 NONSENSE")).toMatch(/^-ERR Syntax/);
 });
 
 test("with a password set, commands require authentication", () => {
-  const scene: Scene = { ...SCENE, checkPassword: (text) => (text === "secret" ? "right" : "wrong") };
-  const { said } = talk(
+  const clusterView: SentinelContext = {
+    ...CLUSTER_VIEW,
+    checkPassword: (text) => (text === "secret" ? "right" : "wrong"),
+  };
+  const { outputs } = runCommands(
     [
       "SENTINEL masters",
       "HELLO 3",
@@ -148,9 +160,9 @@ test("with a password set, commands require authentication", () => {
       "AUTH secret",
       "PING",
     ],
-    scene,
+    clusterView,
   );
-  expect(said.map((text) => text.split(/[ \r]/)[0])).toEqual([
+  expect(outputs.map((text) => text.split(/[ \r]/)[0])).toEqual([
     "-NOAUTH",
     "-NOAUTH",
     "-NOAUTH",
@@ -160,16 +172,16 @@ test("with a password set, commands require authentication", () => {
     "+OK",
     "+PONG",
   ]);
-  expect(talk(["HELLO 3 AUTH default secret", "PING"], scene).said[1]).toBe("+PONG\r\n");
+  expect(runCommands(["HELLO 3 AUTH default secret", "PING"], clusterView).outputs[1]).toBe("+PONG\r\n");
 });
 
 describe("a subscriber", () => {
-  const news = { channel: "+switch-master", message: "shop a 1 b 2" };
-  const told = ({ now }: { now: Session }) =>
-    heard(now, news).map((reply: Reply) => encode(reply, now.protocol));
+  const event = { channel: "+switch-master", message: "shop a 1 b 2" };
+  const delivered = ({ now }: { now: Session }) =>
+    messagesFor(now, event).map((reply: Reply) => encode(reply, now.protocol));
 
   test("receives events by channel or pattern, and may PING", () => {
-    const both = talk([
+    const both = runCommands([
       "SUBSCRIBE +switch-master +slave",
       "PSUBSCRIBE * [-+]sdown",
       "PING",
@@ -177,34 +189,42 @@ describe("a subscriber", () => {
       "PUNSUBSCRIBE",
       "UNSUBSCRIBE +slave",
     ]);
-    expect(both.said[0]).toBe(
+    expect(both.outputs[0]).toBe(
       "*3\r\n$9\r\nsubscribe\r\n$14\r\n+switch-master\r\n:1\r\n*3\r\n$9\r\nsubscribe\r\n$6\r\n+slave\r\n:2\r\n",
     );
-    expect(both.said[2]).toBe("*2\r\n$4\r\npong\r\n$0\r\n\r\n");
-    expect(both.said[3]).toMatch(/^-ERR Can't execute/);
-    expect(told(both)).toEqual(["*3\r\n$7\r\nmessage\r\n$14\r\n+switch-master\r\n$12\r\nshop a 1 b 2\r\n"]);
-    expect(told(talk(["PSUBSCRIBE +*"]))[0]).toMatch(/^\*4\r\n\$8\r\npmessage\r\n\$2\r\n\+\*/);
+    expect(both.outputs[2]).toBe("*2\r\n$4\r\npong\r\n$0\r\n\r\n");
+    expect(both.outputs[3]).toMatch(/^-ERR Can't execute/);
+    expect(delivered(both)).toEqual([
+      "*3\r\n$7\r\nmessage\r\n$14\r\n+switch-master\r\n$12\r\nshop a 1 b 2\r\n",
+    ]);
+    expect(delivered(runCommands(["PSUBSCRIBE +*"]))[0]).toMatch(/^\*4\r\n\$8\r\npmessage\r\n\$2\r\n\+\*/);
   });
 
   test("may run commands in RESP 3, where pushes are distinct from replies", () => {
-    const { said, now } = talk(["HELLO 3", "SUBSCRIBE +switch-master", "PING", "UNSUBSCRIBE", "UNSUBSCRIBE"]);
-    expect(said.slice(1)).toEqual([
+    const { outputs, now } = runCommands([
+      "HELLO 3",
+      "SUBSCRIBE +switch-master",
+      "PING",
+      "UNSUBSCRIBE",
+      "UNSUBSCRIBE",
+    ]);
+    expect(outputs.slice(1)).toEqual([
       ">3\r\n$9\r\nsubscribe\r\n$14\r\n+switch-master\r\n:1\r\n",
       "+PONG\r\n",
       ">3\r\n$11\r\nunsubscribe\r\n$14\r\n+switch-master\r\n:0\r\n",
       ">3\r\n$11\r\nunsubscribe\r\n_\r\n:0\r\n",
     ]);
-    expect(told({ now })).toEqual([]);
+    expect(delivered({ now })).toEqual([]);
   });
 
   test("has a limited number of subscriptions", () => {
     const many = Array.from({ length: 65 }, (_, n) => `c${n}`).join(" ");
-    expect(first(`SUBSCRIBE ${many}`)).toBe("-ERR too many subscriptions\r\n");
+    expect(replyTo(`SUBSCRIBE ${many}`)).toBe("-ERR too many subscriptions\r\n");
   });
 });
 
 test("the total length of a connection's patterns is limited", () => {
-  const { said, now } = talk(["a", "b"].map((letter) => `PSUBSCRIBE ${letter.repeat(1500)}`));
-  expect(said[1]).toMatch(/^-ERR patterns may have 2048 characters/);
+  const { outputs, now } = runCommands(["a", "b"].map((letter) => `PSUBSCRIBE ${letter.repeat(1500)}`));
+  expect(outputs[1]).toMatch(/^-ERR patterns may have 2048 characters/);
   expect(now.patterns).toHaveLength(1);
 });

@@ -1,21 +1,21 @@
 import { expect, test } from "vitest";
 
-import { newsSince, type Told } from "#shared/sentinel/news.ts";
-import { watchedSets } from "#shared/sentinel/watched-sets.ts";
+import { eventsSince, type PublishedSets } from "#shared/sentinel/news.ts";
+import { advertisedSets } from "#shared/sentinel/watched-sets.ts";
 import { SET, withReplicaSet } from "#test/support/replica-set.ts";
 
 const NODES = ["a", "b", "c"];
 
 /** Creates a three-node Redis replica set, plus helpers to fail it over and collect Sentinel events. */
-function watched() {
+function makeFixture() {
   const log = withReplicaSet(NODES, { level: 3, engine: "redis" });
   const dead = new Set<string>();
-  let told: Told = new Map();
+  let published: PublishedSets = new Map();
   const look = () => {
-    const sets = watchedSets(log.state, (peer) => !dead.has(peer));
-    const next = newsSince(told, sets);
-    told = next.told;
-    return { set: sets[0], news: next.news.map(({ channel, message }) => `${channel} ${message}`) };
+    const sets = advertisedSets(log.state, (peer) => !dead.has(peer));
+    const next = eventsSince(published, sets);
+    published = next.published;
+    return { set: sets[0], news: next.events.map(({ channel, message }) => `${channel} ${message}`) };
   };
   const term = () => log.state.masters.get(SET)?.term ?? 0;
   const grant = (node: string) =>
@@ -29,7 +29,7 @@ function watched() {
 }
 
 test("announces a new primary once it accepts writes, and reports the former as down until then", () => {
-  const { look, grant, writes, release } = watched();
+  const { look, grant, writes, release } = makeFixture();
   expect(look()).toMatchObject({ set: { name: SET, master: { uuid: "a" }, takesWrites: false }, news: [] });
   grant("a");
   writes();
@@ -50,7 +50,7 @@ test("announces a new primary once it accepts writes, and reports the former as 
 });
 
 test("coalesces several failovers into one event, or none if the primary is unchanged", () => {
-  const { look, grant, writes, release } = watched();
+  const { look, grant, writes, release } = makeFixture();
   grant("a");
   writes();
   look();
@@ -69,7 +69,7 @@ test("coalesces several failovers into one event, or none if the primary is unch
 });
 
 test("emits no event for a primary that was lost before it was announced", () => {
-  const { look, grant, writes, release } = watched();
+  const { look, grant, writes, release } = makeFixture();
   grant("a");
   writes();
   look();
@@ -84,7 +84,7 @@ test("emits no event for a primary that was lost before it was announced", () =>
 });
 
 test("emits +sdown and -sdown when a replica's host fails and returns", () => {
-  const { look, grant, writes, dead } = watched();
+  const { look, grant, writes, dead } = makeFixture();
   grant("a");
   writes();
   look();
@@ -95,7 +95,7 @@ test("emits +sdown and -sdown when a replica's host fails and returns", () => {
 });
 
 test("reports a primary served by an older agent", () => {
-  const { look, grant, log } = watched();
+  const { look, grant, log } = makeFixture();
   grant("b");
   log.must({
     type: "master.serve",
@@ -107,8 +107,8 @@ test("reports a primary served by an older agent", () => {
 });
 
 test("omits Tarantool sets, and uses a set's name only once it is applied", () => {
-  expect(watchedSets(withReplicaSet(NODES, { level: 3 }).state, () => true)).toEqual([]);
-  const { log, look } = watched();
+  expect(advertisedSets(withReplicaSet(NODES, { level: 3 }).state, () => true)).toEqual([]);
+  const { log, look } = makeFixture();
   const nodes = NODES.map((uuid) => ({ uuid, master: uuid === "a" }));
   log.must({ type: "replicaset.update", uuid: SET, nodes, name: "shop" });
   expect(look().set?.name).toBe(SET);

@@ -10,14 +10,14 @@ import { makeCluster, makeMember, RegistryLog } from "#test/support/registry-log
 const NOW = epochMs(1_000_000);
 const WEB = { name: "web", binary: "nginx" };
 
-type Heard = ReturnType<ServiceFacts["view"]>;
+type HostView = ReturnType<ServiceFacts["view"]>;
 
 function service(more: Partial<ServiceReport> = {}): ServiceReport {
   const state = { state: "pass", since: 1, wellAt: 1, output: "", disabled: false } as const;
   return { name: "nginx", binary: "nginx", cluster: "web", ...state, ...more };
 }
 
-function host(services: readonly ServiceReport[], more: Partial<Heard> = {}): Heard {
+function host(services: readonly ServiceReport[], more: Partial<HostView> = {}): HostView {
   return { report: { services }, liveness: "alive", lastSeenMsAgo: 10, clockOffsetMs: 0, ...more };
 }
 
@@ -32,9 +32,14 @@ function withWeb(): RegistryLog {
   return log;
 }
 
-function web(log: RegistryLog, hosts: readonly Heard[]): ServiceClusterView {
-  const unheard = { report: null, liveness: "unknown", lastSeenMsAgo: null, clockOffsetMs: null } as const;
-  const facts = { view: (peer: string) => hosts[Number(peer.slice("peer-".length)) - 1] ?? unheard };
+function web(log: RegistryLog, hosts: readonly HostView[]): ServiceClusterView {
+  const unknownHost = {
+    report: null,
+    liveness: "unknown",
+    lastSeenMsAgo: null,
+    clockOffsetMs: null,
+  } as const;
+  const facts = { view: (peer: string) => hosts[Number(peer.slice("peer-".length)) - 1] ?? unknownHost };
   const [only, ...others] = serviceClusters(log.state, facts, NOW);
   expect(others).toEqual([]);
   if (only === undefined) throw new Error("there is no cluster of services");

@@ -4,50 +4,52 @@ import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 import type { Validation } from "#agent/ports/bootstrap.ts";
 import type { Wire } from "#agent/ports/transport.ts";
 import type { FakeHost } from "#test/unit/agent/bootstrap/fake-host.ts";
-import { JOIN, JoinBed, joinWith } from "#test/unit/agent/bootstrap/join-bed.ts";
+import { JOIN, JoinFixture, joinWith } from "#test/unit/agent/bootstrap/join-bed.ts";
 import type { BootstrapRequest } from "#shared/bootstrap/config.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
 const never = new AbortController().signal;
 
-let bed: JoinBed;
+let fixture: JoinFixture;
 let joiner: FakeHost;
 beforeEach(async () => {
-  bed = await JoinBed.make();
-  joiner = await bed.newcomer("12D3KooWJoiner");
+  fixture = await JoinFixture.create();
+  joiner = await fixture.createJoiner("12D3KooWJoiner");
 });
-afterEach(() => bed[Symbol.asyncDispose]());
+afterEach(() => fixture[Symbol.asyncDispose]());
 
-const rehearse = (body: BootstrapRequest = JOIN): Promise<Validation> =>
+const dryRun = (body: BootstrapRequest = JOIN): Promise<Validation> =>
   joiner.driver.validate("join_cluster", body, never);
 
 const wouldFail = (code: string, details: object = {}): object => ({ ok: false, failure: { code, details } });
 
 /** Runs `work` and asserts that neither the registry nor the joining host changed. */
-async function changesNothing<T>(work: () => Promise<T>): Promise<T> {
-  const before = JSON.stringify([bed.registry.state.index, joiner.disk.durable, joiner.runtime.steps]);
+async function expectNoChanges<T>(work: () => Promise<T>): Promise<T> {
+  const before = JSON.stringify([fixture.registry.state.index, joiner.disk.durable, joiner.runtime.steps]);
   const result = await work();
-  expect(JSON.stringify([bed.registry.state.index, joiner.disk.durable, joiner.runtime.steps])).toBe(before);
+  expect(JSON.stringify([fixture.registry.state.index, joiner.disk.durable, joiner.runtime.steps])).toBe(
+    before,
+  );
   expect(joiner.driver.state).toEqual({ name: "idle" });
   return result;
 }
 
 describe("a join dry run", () => {
   test("contacts the cluster and succeeds without changing anything", async () => {
-    const said: string[] = [];
-    bed.strangers.meddle = ({ body }) => {
-      said.push(...Object.keys(body as object));
+    const received: string[] = [];
+    fixture.joinNetwork.intercept = ({ body }) => {
+      received.push(...Object.keys(body as object));
       return body;
     };
-    expect(await changesNothing(() => rehearse())).toEqual({ ok: true });
-    expect(said).toContain("rehearsed");
-    expect(bed.registry.state.members.size).toBe(1);
+    expect(await expectNoChanges(() => dryRun())).toEqual({ ok: true });
+    expect(received).toContain("rehearsed");
+    expect(fixture.registry.state.members.size).toBe(1);
   });
 
   test("does not use up a token", async () => {
-    const { id, token } = await bed.token();
-    expect(await changesNothing(() => rehearse(joinWith({ token })))).toEqual({ ok: true });
-    expect(bed.registry.state.tokens.get(id)?.usedBy).toBeNull();
+    const { id, token } = await fixture.token();
+    expect(await expectNoChanges(() => dryRun(joinWith({ token })))).toEqual({ ok: true });
+    expect(fixture.registry.state.tokens.get(id)?.usedBy).toBeNull();
   });
 
   test.each<[string, Partial<BootstrapRequest>, string, object]>([
@@ -74,40 +76,45 @@ describe("a join dry run", () => {
     ],
   ])("reports the same failure as a real join for %s", async (_what, more, code, details) => {
     const body = { ...JOIN, ...more };
-    const told = await changesNothing(() => rehearse(body));
-    expect(told).toMatchObject(wouldFail(code, details));
+    const validation = await expectNoChanges(() => dryRun(body));
+    expect(validation).toMatchObject(wouldFail(code, details));
     await joiner.driver.start("join_cluster", body);
     const end = await joiner.settled();
-    expect(end).toMatchObject({ name: "error", failure: told.ok ? {} : told.failure });
+    expect(end).toMatchObject({ name: "error", failure: validation.ok ? {} : validation.failure });
   });
 
   test("reports clock skew", async () => {
     joiner.clock.jumpWall(6000);
     const details = { offset_ms: 6000, limit_ms: 5000 };
-    expect(await changesNothing(() => rehearse())).toMatchObject(wouldFail("time_not_sync", details));
+    expect(await expectNoChanges(() => dryRun())).toMatchObject(wouldFail("time_not_sync", details));
   });
 
   test("reports a failed member and the uid to replace", async () => {
-    const other = await bed.newcomer("12D3KooWOther");
+    const other = await fixture.createJoiner("12D3KooWOther");
     await other.driver.start("join_cluster", JOIN);
     await other.settled();
-    await bed.registry.submit({ type: "member.activate", peer: other.peer }, { by: "agent" });
-    await bed.registry.submit({ type: "member.set_failed", peer: other.peer, failed: true }, { by: "agent" });
+    await fixture.registry.submit({ type: "member.activate", peer: other.peer }, { by: "agent" });
+    await fixture.registry.submit(
+      { type: "member.set_failed", peer: other.peer, failed: true },
+      { by: "agent" },
+    );
     const details = { failed_nodes: [{ uid: 2 }], replace_candidate: 2 };
-    expect(await changesNothing(() => rehearse())).toMatchObject(wouldFail("repair_required", details));
+    expect(await expectNoChanges(() => dryRun())).toMatchObject(wouldFail("repair_required", details));
     const instead = { ...JOIN, identity: { externalAddrs: [], uid: 2 } };
-    expect(await changesNothing(() => rehearse(instead))).toEqual({ ok: true });
+    expect(await expectNoChanges(() => dryRun(instead))).toEqual({ ok: true });
   });
 
   test("reports lost quorum and names the missing members", async () => {
-    const other = await bed.newcomer("12D3KooWMissing");
+    const other = await fixture.createJoiner("12D3KooWMissing");
     await other.driver.start("join_cluster", JOIN);
     await other.settled();
-    bed.registry.quorum = false;
-    const told = await changesNothing(() => rehearse());
-    expect(told).toMatchObject(wouldFail("connect_error"));
-    expect(JSON.stringify(told)).toContain("no majority");
-    expect(JSON.stringify(told)).toContain(`missing: ${bed.registry.state.members.get(other.peer)?.name}`);
+    fixture.registry.quorum = false;
+    const validation = await expectNoChanges(() => dryRun());
+    expect(validation).toMatchObject(wouldFail("connect_error"));
+    expect(JSON.stringify(validation)).toContain("no majority");
+    expect(JSON.stringify(validation)).toContain(
+      `missing: ${fixture.registry.state.members.get(other.peer)?.name}`,
+    );
   });
 });
 
@@ -132,37 +139,40 @@ describe("join preconditions", () => {
 describe("replacing a failed member", () => {
   let dead: FakeHost;
   beforeEach(async () => {
-    dead = await bed.newcomer("12D3KooWDead");
+    dead = await fixture.createJoiner("12D3KooWDead");
     await dead.driver.start("join_cluster", JOIN);
     await dead.settled();
-    await bed.registry.submit({ type: "member.activate", peer: dead.peer }, { by: "agent" });
-    await bed.registry.submit({ type: "member.set_failed", peer: dead.peer, failed: true }, { by: "agent" });
+    await fixture.registry.submit({ type: "member.activate", peer: dead.peer }, { by: "agent" });
+    await fixture.registry.submit(
+      { type: "member.set_failed", peer: dead.peer, failed: true },
+      { by: "agent" },
+    );
   });
 
-  const place = { ...JOIN, identity: { externalAddrs: [], uid: 2 } };
+  const replaceRequest = { ...JOIN, identity: { externalAddrs: [], uid: 2 } };
 
   test("reuses its uid and tombstones its key", async () => {
-    await joiner.driver.start("join_cluster", place);
+    await joiner.driver.start("join_cluster", replaceRequest);
     expect(await joiner.settled()).toMatchObject({ name: "completed" });
     expect(joiner.driver.uid).toBe(2);
-    expect(bed.registry.state.tombstones.has(dead.peer)).toBe(true);
+    expect(fixture.registry.state.tombstones.has(dead.peer)).toBe(true);
   });
 
   test("is rejected while the member is alive again", async () => {
-    bed.founder.alive.add(dead.peer);
-    await joiner.driver.start("join_cluster", place);
+    fixture.sponsorHost.alive.add(dead.peer);
+    await joiner.driver.start("join_cluster", replaceRequest);
     expect(await joiner.settled()).toMatchObject({
       failure: { code: "config_error", details: { message: expect.stringMatching(/answers again/) } },
     });
-    expect(bed.registry.state.members.has(dead.peer)).toBe(true);
+    expect(fixture.registry.state.members.has(dead.peer)).toBe(true);
   });
 
   test("is allowed for the same host with a new key, even if recently seen alive", async () => {
-    bed.founder.alive.add(dead.peer);
-    const { members } = bed.registry.state;
+    fixture.sponsorHost.alive.add(dead.peer);
+    const { members } = fixture.registry.state;
     const known = members.get(dead.peer) as Member;
     members.set(dead.peer, { ...known, uuid: `uuid-of-${joiner.peer}` });
-    await joiner.driver.start("join_cluster", place);
+    await joiner.driver.start("join_cluster", replaceRequest);
     expect(await joiner.settled()).toMatchObject({ name: "completed" });
     expect(joiner.driver.uid).toBe(2);
   });
@@ -173,8 +183,8 @@ describe("replacing a failed member", () => {
   ])(
     "explains how to rejoin to a member %s and returns with its key but no store",
     async (_what, failed, way) => {
-      await bed.registry.submit({ type: "member.set_failed", peer: dead.peer, failed }, { by: "agent" });
-      const wiped = await bed.newcomer(dead.peer);
+      await fixture.registry.submit({ type: "member.set_failed", peer: dead.peer, failed }, { by: "agent" });
+      const wiped = await fixture.createJoiner(dead.peer);
       await wiped.driver.start("join_cluster", JOIN);
       expect(await wiped.settled()).toMatchObject({
         failure: {
@@ -187,8 +197,8 @@ describe("replacing a failed member", () => {
 });
 
 test("the sponsor rechecks after a read barrier before rejecting a join", async () => {
-  const { registry } = bed;
-  const other = await bed.newcomer("12D3KooWOther");
+  const { registry } = fixture;
+  const other = await fixture.createJoiner("12D3KooWOther");
   await other.driver.start("join_cluster", JOIN);
   await other.settled();
   const member = registry.state.members.get(other.peer);
@@ -204,38 +214,38 @@ test("the sponsor rechecks after a read barrier before rejecting a join", async 
 });
 
 test("a quarantined agent rejects the join, and the next address is tried", async () => {
-  const status = bed.registry.status.bind(bed.registry);
-  let asked = 0;
-  bed.registry.status = () => {
-    asked += 1;
-    return { ...status(), quarantined: asked === 1 };
+  const status = fixture.registry.status.bind(fixture.registry);
+  let statusCalls = 0;
+  fixture.registry.status = () => {
+    statusCalls += 1;
+    return { ...status(), quarantined: statusCalls === 1 };
   };
-  joiner.agents.set("10.0.0.9", bed.founder);
+  joiner.agents.set("10.0.0.9", fixture.sponsorHost);
   await joiner.driver.start("join_cluster", { ...JOIN, nodes: ["10.0.0.1", "10.0.0.9"] });
   expect(await joiner.settled()).toMatchObject({ name: "completed" });
-  expect(bed.founder.log.matching("refused")).toHaveLength(1);
+  expect(fixture.sponsorHost.log.matching("refused")).toHaveLength(1);
 });
 
 test("the joiner persists a recovered cluster's lineage", async () => {
-  const { cluster } = bed.founder.disk.durable;
+  const { cluster } = fixture.sponsorHost.disk.durable;
   if (cluster === null) throw new Error("it was created");
-  await bed.founder.deps.identity.saveCluster({ ...cluster, incarnation: 2, lineage: "l2" });
+  await fixture.sponsorHost.deps.identity.saveCluster({ ...cluster, incarnation: 2, lineage: "l2" });
   await joiner.driver.start("join_cluster", JOIN);
   expect(await joiner.settled()).toMatchObject({ name: "completed" });
   expect(joiner.disk.durable.cluster).toMatchObject({ incarnation: 2, lineage: "l2" });
 });
 
 describe("an unsupported opening message", () => {
-  async function answerTo(opening: Wire): Promise<Wire> {
-    const transport = bed.strangers.transportOf("12D3KooWOther", []);
-    const target = { peer: bed.founder.peer, meshAddrs: [] };
+  async function responseTo(opening: Wire): Promise<Wire> {
+    const transport = fixture.joinNetwork.transportOf("12D3KooWOther", []);
+    const target = { peer: fixture.sponsorHost.peer, meshAddrs: [] };
     await using channel = await transport.openJoin(target, AbortSignal.timeout(5000));
     await channel.send(opening);
     return await channel.receive({ timeoutMs: 5000 });
   }
 
   test.each([1, 3])("rejects version %i and reports both versions", async (v) => {
-    expect(await answerTo({ v, username: "admin", anything: [1] })).toMatchObject({
+    expect(await responseTo({ v, username: "admin", anything: [1] })).toMatchObject({
       refused: {
         code: "node_config_mismatch",
         details: { setting: "join protocol version", expected: "2", actual: String(v) },
@@ -244,7 +254,7 @@ describe("an unsupported opening message", () => {
   });
 
   test("rejects another version even if the message is otherwise valid", async () => {
-    bed.strangers.meddle = ({ count, body }) => (count === 0 ? { ...(body as object), v: 3 } : body);
+    fixture.joinNetwork.intercept = ({ count, body }) => (count === 0 ? { ...(body as object), v: 3 } : body);
     await joiner.driver.start("join_cluster", JOIN);
     expect(await joiner.settled()).toMatchObject({ failure: { code: "node_config_mismatch" } });
   });
@@ -255,8 +265,8 @@ describe("an unsupported opening message", () => {
     ["no version", { hello: true }],
     ["nothing", null],
   ])("rejects %s as a protocol violation", async (_what, opening) => {
-    const said = await answerTo(opening);
-    expect(said).toMatchObject({ refused: { code: "connect_error" } });
-    expect(JSON.stringify(said)).toContain("does not keep to the join protocol");
+    const received = await responseTo(opening);
+    expect(received).toMatchObject({ refused: { code: "connect_error" } });
+    expect(JSON.stringify(received)).toContain("does not keep to the join protocol");
   });
 });

@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { authenticate } from "#agent/bootstrap/joining/join-client.ts";
-import { proverOf } from "#agent/bootstrap/joining/prover.ts";
+import { createJoinProver } from "#agent/bootstrap/joining/prover.ts";
 import { memberRecordOf } from "#agent/bootstrap/preflight/member-record.ts";
 import { joinBinding } from "#agent/bootstrap/protocol/channel-binding.ts";
 import {
@@ -14,9 +14,14 @@ import {
   type JoinHello,
 } from "#agent/bootstrap/protocol/join-messages.ts";
 import type { Wire } from "#agent/ports/transport.ts";
-import { FakeHost, FOUNDER, passwords, request, scram } from "#test/unit/agent/bootstrap/fake-host.ts";
-import { addressesOf, CUT, FakeStrangers, type Said } from "#test/unit/agent/bootstrap/fake-strangers.ts";
-import { heldProof } from "#test/unit/agent/bootstrap/held-proof.ts";
+import { FakeHost, FIRST_PEER, passwords, request, scram } from "#test/unit/agent/bootstrap/fake-host.ts";
+import {
+  addressesOf,
+  DISCONNECT,
+  FakeJoinNetwork,
+  type InterceptedMessage,
+} from "#test/unit/agent/bootstrap/fake-strangers.ts";
+import { pausedScram } from "#test/unit/agent/bootstrap/held-proof.ts";
 import type { BootstrapRequest } from "#shared/bootstrap/config.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { User } from "#shared/registry/records/user.ts";
@@ -26,22 +31,22 @@ const JOIN = request({ nodes: ["10.0.0.1"] });
 const PASSWORD = "correct horse";
 const NEVER = new AbortController().signal;
 let dir: string;
-let strangers: FakeStrangers;
-let founder: FakeHost;
+let joinNetwork: FakeJoinNetwork;
+let sponsorHost: FakeHost;
 let joiner: FakeHost;
 
 beforeEach(async () => {
   dir = await mkdtemp(join(tmpdir(), "muster-join-"));
-  strangers = new FakeStrangers();
-  founder = await cluster();
-  joiner = newcomer("12D3KooWJoiner");
+  joinNetwork = new FakeJoinNetwork();
+  sponsorHost = await createCluster();
+  joiner = createJoiner("12D3KooWJoiner");
   await joiner.driver.resume();
 });
 afterEach(() => rm(dir, { recursive: true, force: true }));
 
 /** Creates a single-host cluster that accepts joins. */
-async function cluster(more: Partial<BootstrapRequest> = {}): Promise<FakeHost> {
-  const host = new FakeHost({ peer: FOUNDER, strangers, dir });
+async function createCluster(more: Partial<BootstrapRequest> = {}): Promise<FakeHost> {
+  const host = new FakeHost({ peer: FIRST_PEER, joinNetwork, dir });
   await host.driver.resume();
   host.sponsor();
   await host.driver.start("create_cluster", request({ clusterName: "my.cluster", ...more }));
@@ -50,15 +55,15 @@ async function cluster(more: Partial<BootstrapRequest> = {}): Promise<FakeHost> 
 }
 
 /** Creates a non-member host that reaches the sponsor at 10.0.0.1. */
-function newcomer(peer: string): FakeHost {
-  const host = new FakeHost({ peer, strangers, dir, address: "10.0.0.2" });
-  host.agents.set("10.0.0.1", founder);
-  host.runtime.follows = founder.runtime.registry;
+function createJoiner(peer: string): FakeHost {
+  const host = new FakeHost({ peer, joinNetwork, dir, address: "10.0.0.2" });
+  host.agents.set("10.0.0.1", sponsorHost);
+  host.runtime.follows = sponsorHost.runtime.registry;
   return host;
 }
 
 function registry(): LocalRegistry {
-  return founder.runtime.registry as LocalRegistry;
+  return sponsorHost.runtime.registry as LocalRegistry;
 }
 
 /** Starts a join and waits for it to finish. */
@@ -71,13 +76,13 @@ async function attempt(host: FakeHost, body: BootstrapRequest = JOIN) {
  * Runs a join until the sponsor awaits the password proof. The returned function sends the proof and resolves once it
  * is accepted.
  */
-async function begin(password: string): Promise<() => Promise<unknown>> {
+async function joinUntilProof(password: string): Promise<() => Promise<unknown>> {
   const { transport, deps, clock } = joiner;
-  const held = heldProof(scram);
-  const channel = await transport.openJoin(addressesOf(FOUNDER), NEVER);
-  const prover = proverOf({ ...deps, scram: held.scram }, { username: "admin", password });
+  const held = pausedScram(scram);
+  const channel = await transport.openJoin(addressesOf(FIRST_PEER), NEVER);
+  const prover = createJoinProver({ ...deps, scram: held.scram }, { username: "admin", password });
   const ended = authenticate({ prover, clock }, channel, { member: memberRecordOf(deps, JOIN) }, NEVER);
-  await Promise.race([held.asked, ended]);
+  await Promise.race([held.proofRequested, ended]);
   return () => {
     held.release();
     return ended;
@@ -97,10 +102,10 @@ describe("with the right password", () => {
       api_urls: ["https://12D3KooWJoiner:9443"],
     });
     expect(joiner.disk.durable.cluster).toMatchObject({
-      clusterId: founder.disk.durable.cluster?.clusterId,
+      clusterId: sponsorHost.disk.durable.cluster?.clusterId,
       incarnation: 1,
       uid: 2,
-      contacts: [{ peer: FOUNDER, meshAddrs: ["/ip4/10.0.0.1/tcp/9444"] }],
+      contacts: [{ peer: FIRST_PEER, meshAddrs: ["/ip4/10.0.0.1/tcp/9444"] }],
     });
   });
 
@@ -113,16 +118,16 @@ describe("with the right password", () => {
   });
 
   test("never sends the password or its derived keys", async () => {
-    const said: string[] = [];
-    strangers.meddle = ({ body }) => {
-      said.push(JSON.stringify(body));
+    const captured: string[] = [];
+    joinNetwork.intercept = ({ body }) => {
+      captured.push(JSON.stringify(body));
       return body;
     };
     await attempt(joiner);
     const { stored_key, server_key } = registry().state.users.get("admin")?.verifier ?? {};
-    for (const secret of [PASSWORD, stored_key, server_key]) expect(said.join()).not.toContain(secret);
-    expect(said).toHaveLength(5);
-    expect(JSON.stringify([joiner.disk.durable, joiner.log.lines, founder.log.lines])).not.toContain(
+    for (const secret of [PASSWORD, stored_key, server_key]) expect(captured.join()).not.toContain(secret);
+    expect(captured).toHaveLength(5);
+    expect(JSON.stringify([joiner.disk.durable, joiner.log.lines, sponsorHost.log.lines])).not.toContain(
       PASSWORD,
     );
   });
@@ -135,14 +140,14 @@ describe("with the right password", () => {
   });
 
   test("resolves the cluster name if no node is listed", async () => {
-    joiner.agents.set("my.cluster", founder);
+    joiner.agents.set("my.cluster", sponsorHost);
     expect(await attempt(joiner, { ...JOIN, nodes: [], clusterName: "my.cluster" })).toMatchObject({
       name: "completed",
     });
   });
 
   test("concurrent joiners get distinct uids", async () => {
-    const hosts = Array.from({ length: 10 }, (_, i) => newcomer(`12D3KooWMany${i}`));
+    const hosts = Array.from({ length: 10 }, (_, i) => createJoiner(`12D3KooWMany${i}`));
     for (const host of hosts) await host.driver.resume();
     const ends = await Promise.all(hosts.map((host) => attempt(host)));
     expect(ends.every(({ name }) => name === "completed")).toBe(true);
@@ -168,18 +173,18 @@ describe("permanent rejections", () => {
       ...JOIN,
       credentials: { ...JOIN.credentials, username: "nobody" },
     });
-    const told = (state: typeof wrong) => (state.name === "error" ? state.failure : null);
-    expect(told(unknown)).toEqual(told(wrong));
-    expect(told(unknown)?.code).toBe("access_denied");
+    const failureOfState = (state: typeof wrong) => (state.name === "error" ? state.failure : null);
+    expect(failureOfState(unknown)).toEqual(failureOfState(wrong));
+    expect(failureOfState(unknown)?.code).toBe("access_denied");
   });
 
   test("are not retried, even on other nodes", async () => {
     let hellos = 0;
-    strangers.meddle = ({ count, body }) => {
+    joinNetwork.intercept = ({ count, body }) => {
       if (count === 0) hellos += 1;
       return body;
     };
-    joiner.agents.set("10.0.0.9", founder);
+    joiner.agents.set("10.0.0.9", sponsorHost);
     await attempt(joiner, {
       ...JOIN,
       nodes: ["10.0.0.1", "10.0.0.9"],
@@ -206,7 +211,7 @@ describe("permanent rejections", () => {
   });
 
   test("applies the sponsor's configured clock skew limit", async () => {
-    founder.sponsor({ clockLimitMs: 500 });
+    sponsorHost.sponsor({ clockLimitMs: 500 });
     joiner.clock.jumpWall(600);
     expect(await attempt(joiner)).toMatchObject(failure("time_not_sync", { offset_ms: 600, limit_ms: 500 }));
   });
@@ -217,8 +222,8 @@ describe("permanent rejections", () => {
   });
 
   test("requires a rack id in a rack-aware cluster and lists the existing ones", async () => {
-    founder = await cluster({ rackAware: true, identity: { externalAddrs: [], rackId: "rack-1" } });
-    joiner = newcomer("12D3KooWRackless");
+    sponsorHost = await createCluster({ rackAware: true, identity: { externalAddrs: [], rackId: "rack-1" } });
+    joiner = createJoiner("12D3KooWRackless");
     await joiner.driver.resume();
     expect(await attempt(joiner)).toMatchObject(
       failure("rack_id_required", { current_rack_ids: ["rack-1"] }),
@@ -235,7 +240,7 @@ describe("permanent rejections", () => {
   });
 
   test("rejects another member's name", async () => {
-    const body = { ...JOIN, identity: { externalAddrs: [], name: `host-${FOUNDER.slice(-6)}` } };
+    const body = { ...JOIN, identity: { externalAddrs: [], name: `host-${FIRST_PEER.slice(-6)}` } };
     expect(await attempt(joiner, body)).toMatchObject(failure("config_error", { name: body.identity.name }));
   });
 
@@ -254,7 +259,7 @@ describe("permanent rejections", () => {
       const status = registry().status();
       registry().status = () => ({
         ...status,
-        config: { voters: [FOUNDER], outgoing: [], learners: [], [role]: [FOUNDER, joiner.peer] },
+        config: { voters: [FIRST_PEER], outgoing: [], learners: [], [role]: [FIRST_PEER, joiner.peer] },
       });
       expect(await attempt(joiner)).toMatchObject(failure("config_error", { field: "node.identity.uid" }));
       expect(registry().state.members.has(joiner.peer)).toBe(false);
@@ -263,10 +268,10 @@ describe("permanent rejections", () => {
 
   test("throttles a peer after repeated wrong passwords but accepts the right one", async () => {
     for (let i = 0; i < 10; i += 1) {
-      expect(founder.guesses.slows({ name: `peer ${joiner.peer}`, free: 10 })).toBe(false);
+      expect(sponsorHost.guesses.isThrottled({ name: `peer ${joiner.peer}`, free: 10 })).toBe(false);
       await attempt(joiner, { ...JOIN, credentials: { ...JOIN.credentials, password: `guess ${i}` } });
     }
-    expect(founder.guesses.slows({ name: `peer ${joiner.peer}`, free: 10 })).toBe(true);
+    expect(sponsorHost.guesses.isThrottled({ name: `peer ${joiner.peer}`, free: 10 })).toBe(true);
     expect(await attempt(joiner)).toMatchObject({ name: "completed" });
   });
 
@@ -275,7 +280,7 @@ describe("permanent rejections", () => {
     ["is no administrator", (admin) => ({ ...admin, role: "viewer" })],
     ["is deleted", () => null],
   ])("rejects a user who %s by the time of the proof", async (_what, change) => {
-    const proof = await begin(PASSWORD);
+    const proof = await joinUntilProof(PASSWORD);
     const { users } = registry().state;
     const changed = change(users.get("admin") as User, await passwords.derive("another one"));
     if (changed === null) users.delete("admin");
@@ -316,27 +321,27 @@ describe("transient failures", () => {
     const body = { ...JOIN, nodes: ["10.0.0.6"], maxRetries: 4, retryTimeS: 3 };
     await joiner.driver.start("join_cluster", body);
     for (const [i, waitMs] of [1000, 2000, 3000, 3000].entries()) {
-      const tries = (): number => joiner.log.matching("trying again").length;
+      const tries = (): number => joiner.log.matching("retrying").length;
       await until(() => tries() === i + 1);
       await joiner.clock.advance(waitMs - 1);
       expect(joiner.clock.timers).toBe(2); // The backoff and tick timers are still pending.
       await joiner.clock.advance(1);
     }
     expect(await joiner.settled()).toMatchObject({ failure: { code: "connect_error" } });
-    expect(joiner.log.matching("trying again")).toHaveLength(4);
+    expect(joiner.log.matching("retrying")).toHaveLength(4);
   });
 
   test("a retry succeeds if the cluster recovers in between", async () => {
     registry().quorum = false;
     await joiner.driver.start("join_cluster", { ...JOIN, maxRetries: 3, retryTimeS: 5 });
-    await until(() => joiner.log.matching("trying again").length === 1);
+    await until(() => joiner.log.matching("retrying").length === 1);
     registry().quorum = true;
     await joiner.clock.advance(1000);
     expect(await joiner.settled()).toMatchObject({ name: "completed" });
   });
 
   test("an agent rejects joins until its own bootstrap completes", async () => {
-    const half = new FakeHost({ peer: "12D3KooWHalf", strangers, dir });
+    const half = new FakeHost({ peer: "12D3KooWHalf", joinNetwork, dir });
     await half.driver.resume();
     half.sponsor();
     joiner.agents.set("10.0.0.3", half);
@@ -361,9 +366,9 @@ describe("transient failures", () => {
   test("fails if the host is removed while joining", async () => {
     const submit = registry().submit.bind(registry());
     registry().submit = async (...args) => {
-      const answer = await submit(...args);
+      const response = await submit(...args);
       await submit({ type: "member.remove", peer: joiner.peer }, { by: "admin" });
-      return answer;
+      return response;
     };
     expect(await attempt(joiner)).toMatchObject({ name: "error", failure: { code: "access_denied" } });
     expect(joiner.disk.durable.cluster).toBeNull();
@@ -386,12 +391,12 @@ describe("an interrupted handshake", () => {
   test.each([0, 1, 2, 3, 4])(
     "a disconnect at message %i ends in `error` and does not block later joins",
     async (broken) => {
-      strangers.meddle = ({ count, body }) => (count === broken ? CUT : body);
+      joinNetwork.intercept = ({ count, body }) => (count === broken ? DISCONNECT : body);
       expect(await attempt(joiner)).toMatchObject({ name: "error", failure: { code: "connect_error" } });
       expect(joiner.disk.durable.cluster).toBeNull();
-      strangers.meddle = ({ body }) => body;
+      joinNetwork.intercept = ({ body }) => body;
 
-      const other = newcomer("12D3KooWOther");
+      const other = createJoiner("12D3KooWOther");
       await other.driver.resume();
       expect(await attempt(other)).toMatchObject({ name: "completed" });
       expect(await attempt(joiner)).toMatchObject({ name: "completed" });
@@ -403,17 +408,17 @@ describe("an interrupted handshake", () => {
   test.each([0, 1, 2, 3, 4])(
     "a malformed message %i ends in `error` and the joiner writes nothing",
     async (broken) => {
-      strangers.meddle = ({ count, body }) => (count === broken ? { nonsense: [1, 2, 3] } : body);
+      joinNetwork.intercept = ({ count, body }) => (count === broken ? { nonsense: [1, 2, 3] } : body);
       expect(await attempt(joiner)).toMatchObject({ name: "error", failure: { code: "connect_error" } });
       expect(joiner.runtime.steps).not.toContain("follow");
-      strangers.meddle = ({ body }) => body;
+      joinNetwork.intercept = ({ body }) => body;
       expect(await attempt(joiner)).toMatchObject({ name: "completed" });
     },
   );
 
   test("after a crash at any write, the restarted agent joins with the same uid", async () => {
     for (let kill = 1; ; kill += 1) {
-      const victim = newcomer("12D3KooWVictim");
+      const victim = createJoiner("12D3KooWVictim");
       await victim.driver.resume();
       let writes = 0;
       let dead = false;
@@ -441,7 +446,7 @@ describe("an interrupted handshake", () => {
 
   test("stopping the agent leaves no cluster identity", async () => {
     const reached = Promise.withResolvers<void>();
-    strangers.meddle = ({ count, body }) => {
+    joinNetwork.intercept = ({ count, body }) => {
       if (count === 2) reached.resolve();
       return body;
     };
@@ -460,7 +465,7 @@ describe("an interrupted handshake", () => {
 describe("a man in the middle", () => {
   /** Tampers with one field of one message in transit. */
   const change = (at: number, path: readonly string[], value: Wire) => {
-    strangers.meddle = ({ count, body }: Said) =>
+    joinNetwork.intercept = ({ count, body }: InterceptedMessage) =>
       count === at ? (replaced(body, path, value) as Wire) : body;
   };
 
@@ -491,11 +496,11 @@ describe("a man in the middle", () => {
 
   test("who relays the handshake under its own peer id is rejected", async () => {
     const evil = "12D3KooWEvil";
-    const toFounder = strangers.transportOf(evil, []);
+    const toSponsor = joinNetwork.transportOf(evil, []);
     // The joiner's target address resolves to `evil`, which relays each message to the real sponsor.
-    strangers.handlers.set(evil, async (victim) => {
-      await using real = await toFounder.openJoin(
-        { peer: FOUNDER, meshAddrs: [] },
+    joinNetwork.handlers.set(evil, async (victim) => {
+      await using real = await toSponsor.openJoin(
+        { peer: FIRST_PEER, meshAddrs: [] },
         AbortSignal.timeout(10_000),
       );
       const waiting = { timeoutMs: 10_000 };
@@ -518,25 +523,25 @@ describe("a man in the middle", () => {
   test("who knows the password cannot register another peer", async () => {
     const evil = "12D3KooWEvil";
     const waiting = { timeoutMs: 10_000 };
-    const target = { peer: FOUNDER, meshAddrs: [] };
-    await using real = await strangers.transportOf(evil, []).openJoin(target, AbortSignal.timeout(10_000));
+    const target = { peer: FIRST_PEER, meshAddrs: [] };
+    await using real = await joinNetwork.transportOf(evil, []).openJoin(target, AbortSignal.timeout(10_000));
     const client = scram.client({ username: "admin", password: PASSWORD });
     const hello: JoinHello = {
       v: JOIN_PROTOCOL_VERSION,
       means: { by: "password", username: "admin" },
       client_nonce: client.first.nonce,
-      clock_ms: founder.clock.now(),
+      clock_ms: sponsorHost.clock.now(),
       member: memberRecordOf(joiner.deps, JOIN),
     };
     await real.send(hello);
-    const answer = await real.receive(waiting);
-    expect(answer).toMatchObject({ refused: { code: "access_denied" } });
+    const response = await real.receive(waiting);
+    expect(response).toMatchObject({ refused: { code: "access_denied" } });
     expect(registry().state.members.size).toBe(1);
   });
 
   test("who impersonates the cluster is rejected by the joiner", async () => {
     const evil = "12D3KooWEvil";
-    strangers.handlers.set(evil, async (victim) => {
+    joinNetwork.handlers.set(evil, async (victim) => {
       const waiting = { timeoutMs: 10_000 };
       await victim.receive(waiting);
       const salt = "AAAAAAAAAAAAAAAAAAAAAA==";
@@ -593,17 +598,20 @@ async function until(condition: () => boolean): Promise<void> {
 describe("a rejection explains the fix", () => {
   test("to a reinstalled host that rejoins under its old name", async () => {
     expect(await attempt(joiner)).toMatchObject({ name: "completed" });
-    const anew = new FakeHost({ peer: "12D3KooWAnew", strangers, dir, address: "10.0.0.2" });
-    anew.agents.set("10.0.0.1", founder);
-    await anew.driver.resume();
+    const reinstalled = new FakeHost({ peer: "12D3KooWAnew", joinNetwork, dir, address: "10.0.0.2" });
+    reinstalled.agents.set("10.0.0.1", sponsorHost);
+    await reinstalled.driver.resume();
     const { name } = joiner.deps.host;
-    const end = await attempt(anew, request({ nodes: ["10.0.0.1"], identity: { name, externalAddrs: [] } }));
+    const end = await attempt(
+      reinstalled,
+      request({ nodes: ["10.0.0.1"], identity: { name, externalAddrs: [] } }),
+    );
     expect(end).toMatchObject({ name: "error", failure: { code: "config_error" } });
-    const said = end.name === "error" ? end.failure.details.message : "";
-    expect(said).toContain("join with node.identity.uid 2 ");
-    expect(said).not.toContain("another name");
+    const captured = end.name === "error" ? end.failure.details.message : "";
+    expect(captured).toContain("join with node.identity.uid 2 ");
+    expect(captured).not.toContain("another name");
     const early = await attempt(
-      anew,
+      reinstalled,
       request({ nodes: ["10.0.0.1"], identity: { uid: 2, externalAddrs: [] } }),
     );
     expect(early).toMatchObject({
@@ -612,7 +620,7 @@ describe("a rejection explains the fix", () => {
   });
 
   test("to a host with a cluster of its own", async () => {
-    await expect(founder.driver.start("join_cluster", JOIN)).rejects.toThrow(
+    await expect(sponsorHost.driver.start("join_cluster", JOIN)).rejects.toThrow(
       /already part of a cluster, my.cluster, as its only member; .*muster leave --force/,
     );
   });

@@ -4,12 +4,17 @@ import { join } from "node:path";
 
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { COPY_PIECE_BYTES } from "#agent/bootstrap/protocol/copy-messages.ts";
+import { COPY_CHUNK_BYTES } from "#agent/bootstrap/protocol/copy-messages.ts";
 import { StoreDamaged } from "#agent/ports/store.ts";
 import type { Wire } from "#agent/ports/transport.ts";
 import { request } from "#test/unit/agent/bootstrap/fake-host.ts";
-import { CUT } from "#test/unit/agent/bootstrap/fake-strangers.ts";
-import { history, PASSWORD, LostCluster, type Host } from "#test/unit/agent/bootstrap/lost-cluster.ts";
+import { DISCONNECT } from "#test/unit/agent/bootstrap/fake-strangers.ts";
+import {
+  buildClusterLog,
+  PASSWORD,
+  LostCluster,
+  type Host,
+} from "#test/unit/agent/bootstrap/lost-cluster.ts";
 import type { BootstrapRequest } from "#shared/bootstrap/config.ts";
 import type { BootstrapState } from "#shared/bootstrap/machine.ts";
 import type { RecoveryPlan } from "#shared/bootstrap/recovery.ts";
@@ -42,7 +47,7 @@ const zone =
 
 /** Starts a member of the lost cluster whose log has `zones` in addition to the initial zone. */
 async function survivor(n: number, zones: string[] = [], options: { term?: number } = {}): Promise<Host> {
-  const entries = await history(zone(...zones), options);
+  const entries = await buildClusterLog(zone(...zones), options);
   // Isolate each member; connected members would sync committed entries and hold identical logs.
   const { peer } = makeMember(n);
   lost.mesh.cut(
@@ -53,11 +58,11 @@ async function survivor(n: number, zones: string[] = [], options: { term?: numbe
 }
 
 const zonesOf = (host: Host): string[] => [...host.state.zones.values()].map(({ name }) => name);
-const named = (state: BootstrapState) =>
+const recoveryFailure = (state: BootstrapState) =>
   state.name === "completed" ? (state.recovery?.failure ?? null) : "failure" in state ? state.failure : null;
 
 async function planOf(host: Host, body: BootstrapRequest): Promise<RecoveryPlan> {
-  const validation = await host.rehearse(body);
+  const validation = await host.dryRun(body);
   if (validation.ok && validation.recovery !== undefined) return validation.recovery;
   throw new Error(JSON.stringify(validation));
 }
@@ -66,7 +71,7 @@ describe("from this host's own store", () => {
   test("becomes the only voter and preserves users, zones and members", async () => {
     const host = await survivor(2, ["zone-2"]);
     expect(await host.recover(ANONYMOUS)).toMatchObject({ name: "completed", action: "recover_cluster" });
-    expect(named(host.bootstrap.state)).toBeNull();
+    expect(recoveryFailure(host.bootstrap.state)).toBeNull();
     expect(zonesOf(host)).toEqual(["zone-1", "zone-2"]);
     expect(host.state.users.has("admin")).toBe(true);
     expect(host.state.cluster).toMatchObject({ id: "c1", name: "my.cluster", incarnation: 2 });
@@ -95,7 +100,7 @@ describe("from this host's own store", () => {
   });
 
   test("preserves acknowledged entries beyond the local commit index", async () => {
-    const entries = await history(zone("acknowledged"));
+    const entries = await buildClusterLog(zone("acknowledged"));
     const host = await lost.host(2, { entries, commit: entries.length - 1 });
     expect(zonesOf(host)).not.toContain("acknowledged"); // The entry is not applied without a leader.
     await host.recover(ANONYMOUS);
@@ -121,7 +126,7 @@ describe("from this host's own store", () => {
   });
 
   test("preserves custom storage paths", async () => {
-    const entries = await history();
+    const entries = await buildClusterLog();
     const paths = { persistent: join(dir, "chosen"), ephemeral: join(dir, "tmp"), bigstore: null };
     const host = await lost.host(2, { entries, commit: entries.length, identity: { paths } });
     await host.recover(ANONYMOUS);
@@ -148,18 +153,22 @@ describe("credentials", () => {
     ["an unknown user", { username: "nobody", password: PASSWORD }],
   ])("rejects %s even though credentials are optional", async (_what, credentials) => {
     const host = await survivor(2);
-    expect(named(await host.recover(request({ credentials })))).toMatchObject({ code: "access_denied" });
+    expect(recoveryFailure(await host.recover(request({ credentials })))).toMatchObject({
+      code: "access_denied",
+    });
     expect(host.identity?.incarnation).toBe(1);
   });
 
   test("rejects a non-administrator", async () => {
-    const entries = await history((log) => {
+    const entries = await buildClusterLog((log) => {
       const { verifier } = log.state.users.get("admin") ?? {};
       log.must({ type: "user.create", name: "viewer", role: "viewer", verifier } as never);
     });
     const host = await lost.host(2, { entries, commit: entries.length });
     const credentials = { username: "viewer", password: PASSWORD };
-    expect(named(await host.recover(request({ credentials })))).toMatchObject({ code: "access_denied" });
+    expect(recoveryFailure(await host.recover(request({ credentials })))).toMatchObject({
+      code: "access_denied",
+    });
   });
 });
 
@@ -183,7 +192,7 @@ describe("from the best of several copies", () => {
 
   test("includes entries beyond the source's commit index", async () => {
     const host = await survivor(1);
-    const entries = await history(zone("acknowledged"));
+    const entries = await buildClusterLog(zone("acknowledged"));
     await lost.host(3, { entries, commit: entries.length - 1 });
     await host.recover(request());
     expect(zonesOf(host)).toEqual(["zone-1", "acknowledged"]);
@@ -208,65 +217,67 @@ describe("from the best of several copies", () => {
       Buffer.from(Array.from({ length: 60 }, () => prng.below(256))).toString("base64");
     const names = Array.from({ length: 2000 }, (_, i) => `${i} ${noise()}`);
     await survivor(2, names);
-    let pieces = 0;
+    let chunks = 0;
     let cuts = 0;
-    lost.strangers.meddle = ({ body }) => {
-      if (!isPiece(body)) return body;
-      pieces += 1;
-      if (pieces !== 2) return body;
+    lost.joinNetwork.intercept = ({ body }) => {
+      if (!isChunk(body)) return body;
+      chunks += 1;
+      if (chunks !== 2) return body;
       cuts += 1;
-      return CUT;
+      return DISCONNECT;
     };
     await host.recover(request());
     expect(zonesOf(host)).toHaveLength(names.length + 1);
     expect(cuts).toBe(1);
-    expect(pieces).toBeGreaterThan(2);
+    expect(chunks).toBeGreaterThan(2);
   });
 
   test("never sends the password or a verifier to an unauthenticated peer", async () => {
     const host = await survivor(1);
     await survivor(2, ["zone-2"]);
-    const said: string[] = [];
-    lost.strangers.meddle = ({ body }) => {
-      said.push(JSON.stringify(body));
+    const messages: string[] = [];
+    lost.joinNetwork.intercept = ({ body }) => {
+      messages.push(JSON.stringify(body));
       return body;
     };
     const credentials = { username: "admin", password: "wrong" };
-    await host.rehearse(request({ credentials }));
+    await host.dryRun(request({ credentials }));
     const { stored_key, server_key } = host.state.users.get("admin")?.verifier ?? {};
-    for (const secret of ["wrong", stored_key, server_key]) expect(said.join()).not.toContain(secret);
-    expect(said.some((text) => text.includes("sha256") || text.includes("server_signature"))).toBe(false);
+    for (const secret of ["wrong", stored_key, server_key]) expect(messages.join()).not.toContain(secret);
+    expect(messages.some((text) => text.includes("sha256") || text.includes("server_signature"))).toBe(false);
   });
 });
 
-const isPiece = (body: Wire): body is { data: string; sha256: string; packed_bytes: number } =>
+const isChunk = (body: Wire): body is { data: string; sha256: string; packed_bytes: number } =>
   typeof body === "object" && body !== null && "packed_bytes" in body;
 
 describe("a dishonest source", () => {
   /** Gives host 2 the newer registry and tampers with the chunks it sends. Returns host 1. */
-  async function liar(lie: (piece: { data: string; sha256: string; packed_bytes: number }) => Wire) {
+  async function withTamperedChunks(
+    tamper: (chunk: { data: string; sha256: string; packed_bytes: number }) => Wire,
+  ) {
     const host = await survivor(1);
     await survivor(2, ["zone-2"]);
-    lost.strangers.meddle = ({ body }) => (isPiece(body) ? lie(body) : body);
+    lost.joinNetwork.intercept = ({ body }) => (isChunk(body) ? tamper(body) : body);
     return host;
   }
 
-  test.each<[string, (piece: { data: string; sha256: string; packed_bytes: number }) => Wire]>([
-    ["a damaged copy", (piece) => ({ ...piece, data: piece.data.replace(/^..../, "AAAA") })],
-    ["another copy than its hash says", (piece) => ({ ...piece, sha256: "0".repeat(64) })],
-    ["a copy that is larger than it said", (piece) => ({ ...piece, bytes: 10 })],
-    ["a copy of absurd size", (piece) => ({ ...piece, packed_bytes: 2 ** 40 })],
-    ["pieces of a byte", (piece) => ({ ...piece, data: "AA==", packed_bytes: 2 * COPY_PIECE_BYTES })],
+  test.each<[string, (chunk: { data: string; sha256: string; packed_bytes: number }) => Wire]>([
+    ["a damaged copy", (chunk) => ({ ...chunk, data: chunk.data.replace(/^..../, "AAAA") })],
+    ["another copy than its hash says", (chunk) => ({ ...chunk, sha256: "0".repeat(64) })],
+    ["a copy that is larger than it said", (chunk) => ({ ...chunk, bytes: 10 })],
+    ["a copy of absurd size", (chunk) => ({ ...chunk, packed_bytes: 2 ** 40 })],
+    ["pieces of a byte", (chunk) => ({ ...chunk, data: "AA==", packed_bytes: 2 * COPY_CHUNK_BYTES })],
     ["nothing of the kind", () => "what?"],
-  ])("is skipped and reported for sending %s", async (_what, lie) => {
-    let pieces = 0;
-    const host = await liar((piece) => {
-      pieces += 1;
-      return lie(piece);
+  ])("is skipped and reported for sending %s", async (_what, tamper) => {
+    let chunks = 0;
+    const host = await withTamperedChunks((chunk) => {
+      chunks += 1;
+      return tamper(chunk);
     });
     const plan = await planOf(host, request());
     expect(plan.chosen.source).toBe("store");
-    expect(pieces).toBe(1); // No retry, so a bad source cannot stall recovery.
+    expect(chunks).toBe(1); // No retry, so a bad source cannot stall recovery.
     expect(plan.losses.join()).toContain("tnt2");
     await host.recover(request());
     expect(zonesOf(host)).toEqual(["zone-1"]);
@@ -277,7 +288,7 @@ describe("a dishonest source", () => {
     await survivor(2, ["zone-2"]);
     const isHead = (body: Wire): body is { index: number } =>
       typeof body === "object" && body !== null && "index" in body && "server_signature" in body;
-    lost.strangers.meddle = ({ body }) => (isHead(body) ? { ...body, index: body.index + 1000 } : body);
+    lost.joinNetwork.intercept = ({ body }) => (isHead(body) ? { ...body, index: body.index + 1000 } : body);
     const plan = await planOf(host, request());
     expect(plan.chosen.source).toBe("store");
   });
@@ -285,7 +296,7 @@ describe("a dishonest source", () => {
   test("is skipped if its server signature is invalid", async () => {
     const host = await survivor(1);
     await survivor(2, ["zone-2"]);
-    lost.strangers.meddle = ({ body }) =>
+    lost.joinNetwork.intercept = ({ body }) =>
       typeof body === "object" && body !== null && "server_signature" in body
         ? { ...body, server_signature: Buffer.alloc(32).toString("base64") }
         : body;
@@ -332,8 +343,8 @@ describe("on a fresh host, from listed agents", () => {
     await survivor(2);
     const fresh = await lost.host(9);
     const guess = request({ nodes, credentials: { username: "admin", password: "wrong" } });
-    for (let i = 0; i < 10; i += 1) await fresh.rehearse(guess);
-    expect(await fresh.rehearse(request({ nodes }))).toMatchObject({ ok: true });
+    for (let i = 0; i < 10; i += 1) await fresh.dryRun(guess);
+    expect(await fresh.dryRun(request({ nodes }))).toMatchObject({ ok: true });
   });
 
   test("refuses to replace a reachable node", async () => {
@@ -359,7 +370,7 @@ describe("from a backup", () => {
   async function backup(zones: string[], to: string): Promise<string> {
     const other = new LostCluster(dir);
     try {
-      const entries = await history(zone(...zones));
+      const entries = await buildClusterLog(zone(...zones));
       const host = await other.host(2, { entries, commit: entries.length });
       const copy = await host.group.cluster.copy();
       if (copy === null) throw new Error("host 2 holds a copy");
@@ -431,14 +442,14 @@ describe("from a backup", () => {
 
   test("detects a later incarnation on a member listed only in the local registry", async () => {
     const recoveryFilename = await backup([], join(dir, "copy.muster"));
-    const entries = await history((log) => {
+    const entries = await buildClusterLog((log) => {
       log.must({ type: "member.add", member: makeMember(8) });
       log.must({ type: "member.activate", peer: "peer-8" });
     });
     const commit = entries.length;
     const host = await lost.host(2, { entries, commit });
     await lost.host(8, { entries, commit, identity: { incarnation: 2, lineage: "x" } });
-    expect(named(await host.recover({ ...ANONYMOUS, recoveryFilename }))).toMatchObject({
+    expect(recoveryFailure(await host.recover({ ...ANONYMOUS, recoveryFilename }))).toMatchObject({
       code: "config_error",
       details: { field: "action" },
     });
@@ -462,7 +473,7 @@ describe("is rejected without changes", () => {
     const host = await survivor(1);
     const other = await survivor(2);
     await other.recover(ANONYMOUS); // Host 2 now leads a later incarnation.
-    const failure = named(await host.recover(request()));
+    const failure = recoveryFailure(await host.recover(request()));
     expect(failure).toMatchObject(action);
     expect(failure?.details.message).toContain(`${other.name} (${other.address}) knows a leader`);
     expect(host.identity?.incarnation).toBe(1);
@@ -474,8 +485,8 @@ describe("is rejected without changes", () => {
     lost.mesh.heal();
     const fresh = await lost.host(9);
     const [here, there] = await Promise.all([
-      host.rehearse(ANONYMOUS),
-      fresh.rehearse(request({ nodes: [host.address] })),
+      host.dryRun(ANONYMOUS),
+      fresh.dryRun(request({ nodes: [host.address] })),
     ]);
     expect(here).toMatchObject({ ok: false, failure: action });
     expect(there).toMatchObject({ ok: false, failure: action });
@@ -493,7 +504,7 @@ describe("is rejected without changes", () => {
       elected ||= ms === 200; // The remainder of the 5 s election wait.
       return sleep(ms, signal);
     };
-    expect(await host.rehearse(ANONYMOUS)).toMatchObject({ ok: false, failure: action });
+    expect(await host.dryRun(ANONYMOUS)).toMatchObject({ ok: false, failure: action });
   });
 
   test("on a fresh host, while a listed agent has a leader", async () => {
@@ -508,9 +519,9 @@ describe("is rejected without changes", () => {
 
   test("if a member is in a later incarnation, even without a leader", async () => {
     const host = await survivor(1);
-    const entries = await history();
+    const entries = await buildClusterLog();
     await lost.host(2, { entries, commit: entries.length, identity: { incarnation: 2, lineage: "x" } });
-    const failure = named(await host.recover(ANONYMOUS));
+    const failure = recoveryFailure(await host.recover(ANONYMOUS));
     expect(failure).toMatchObject(action);
     expect(failure?.details.message).toContain("incarnation 2");
     expect(host.identity?.incarnation).toBe(1);
@@ -519,19 +530,19 @@ describe("is rejected without changes", () => {
   test("on both hosts if two that can reach each other recover concurrently", async () => {
     const hosts = [await survivor(1), await survivor(2)] as const;
     const met = Promise.withResolvers<void>();
-    let asked = 0;
+    let copyCalls = 0;
     // Hold both recoveries at a barrier so that their surveys overlap.
     for (const { group } of hosts) {
       const copy = group.cluster.copy.bind(group.cluster);
       group.cluster.copy = async () => {
-        asked += 1;
-        if (asked === 2) met.resolve();
+        copyCalls += 1;
+        if (copyCalls === 2) met.resolve();
         await met.promise;
         return copy();
       };
     }
     const ends = await Promise.all(hosts.map((host) => host.recover(request())));
-    expect(ends.map((end) => named(end)?.details.message)).toEqual([
+    expect(ends.map((end) => recoveryFailure(end)?.details.message)).toEqual([
       expect.stringContaining("is recovering the cluster"),
       expect.stringContaining("is recovering the cluster"),
     ]);
@@ -553,7 +564,7 @@ describe("is rejected without changes", () => {
 
 describe("recovery is atomic", () => {
   /** Asserts that the host is still in the original incarnation, also after a restart. */
-  async function expectFormer(host: Host): Promise<void> {
+  async function expectOriginalCluster(host: Host): Promise<void> {
     expect(host.bootstrap.state).toMatchObject({ name: "completed", action: "join_cluster" });
     expect(host.identity).toMatchObject({ clusterId: "c1", incarnation: 1 });
     await host.kill();
@@ -567,8 +578,8 @@ describe("recovery is atomic", () => {
   test("aborts if the backup cannot be written", async () => {
     const host = await survivor(1);
     await writeFile(join(host.persistent, "backups"), "a file where a folder should be");
-    expect(named(await host.recover(ANONYMOUS))).toMatchObject({ code: "path_error" });
-    await expectFormer(host);
+    expect(recoveryFailure(await host.recover(ANONYMOUS))).toMatchObject({ code: "path_error" });
+    await expectOriginalCluster(host);
   });
 
   test.each(["survey", "backup"])("aborts if the agent is stopped during %s", async (step) => {
@@ -588,15 +599,15 @@ describe("recovery is atomic", () => {
     const stopped = host.bootstrap[Symbol.asyncDispose]();
     on.resolve();
     await stopped;
-    expect(named(await ends)?.details.message).toContain("stopped");
-    await expectFormer(host);
+    expect(recoveryFailure(await ends)?.details.message).toContain("stopped");
+    await expectOriginalCluster(host);
   });
 
   test("aborts if the disk write fails", async () => {
     const host = await survivor(1);
-    refuseWrites(host);
-    expect(named(await host.recover(ANONYMOUS))).toMatchObject({ code: "internal_error" });
-    await expectFormer(host);
+    failWriteStep(host);
+    expect(recoveryFailure(await host.recover(ANONYMOUS))).toMatchObject({ code: "internal_error" });
+    await expectOriginalCluster(host);
   });
 
   test("aborts if the cluster regains a leader before the write", async () => {
@@ -607,9 +618,9 @@ describe("recovery is atomic", () => {
       host.group.replica.status = () => ({ ...status(), leader: "peer-3" });
       return save(...args);
     };
-    expect(named(await host.recover(ANONYMOUS))).toMatchObject({ details: { field: "action" } });
+    expect(recoveryFailure(await host.recover(ANONYMOUS))).toMatchObject({ details: { field: "action" } });
     host.group.replica.status = status;
-    await expectFormer(host);
+    await expectOriginalCluster(host);
   });
 
   test("aborts if a short-lived leader appended entries in the meantime", async () => {
@@ -626,12 +637,12 @@ describe("recovery is atomic", () => {
       });
       return save(...args);
     };
-    expect(named(await host.recover(ANONYMOUS))).toMatchObject({ details: { field: "action" } });
-    await expectFormer(host);
+    expect(recoveryFailure(await host.recover(ANONYMOUS))).toMatchObject({ details: { field: "action" } });
+    await expectOriginalCluster(host);
   });
 
   test("proceeds if the local log only caught up with the chosen copy", async () => {
-    const entries = await history(zone("zone-2"));
+    const entries = await buildClusterLog(zone("zone-2"));
     lost.mesh.cut(["peer-1"], ["peer-2"]); // Stops host 1 from catching up at startup.
     const behind = await lost.host(1, { entries: entries.slice(0, -1), commit: entries.length - 1 });
     const ahead = await lost.host(2, { entries, commit: entries.length });
@@ -672,9 +683,9 @@ describe("recovery is atomic", () => {
     const from = await survivor(2, ["zone-2"]);
     const host = await survivor(1);
     host.group.cluster.copy = () => Promise.reject(new StoreDamaged("entry 4 is damaged", "do something"));
-    refuseWrites(host);
+    failWriteStep(host);
     const body = request({ nodes: [from.address] });
-    expect(named(await host.recover(body))).toMatchObject({ code: "internal_error" });
+    expect(recoveryFailure(await host.recover(body))).toMatchObject({ code: "internal_error" });
     expect(host.identity).toMatchObject({ clusterId: "c1", incarnation: 1 });
     host.disk.beforeWrite = () => Promise.resolve();
     await expect.poll(() => host.group.replica.status().halted).toBeNull();
@@ -703,7 +714,7 @@ describe("recovery is atomic", () => {
   test("a failure on a fresh host leaves no identity", async () => {
     await survivor(2);
     const fresh = await lost.host(9);
-    refuseWrites(fresh);
+    failWriteStep(fresh);
     expect(await fresh.recover(request({ nodes: ["10.0.0.2"] }))).toMatchObject({ name: "error" });
     await fresh.kill();
     await fresh.boot();
@@ -713,7 +724,7 @@ describe("recovery is atomic", () => {
 });
 
 /** Makes disk writes fail only during the recovery's `write` step. */
-function refuseWrites({ disk, bootstrap }: Host): void {
+function failWriteStep({ disk, bootstrap }: Host): void {
   disk.beforeWrite = async () => {
     const { name, state } = bootstrap.steps.at(-1) ?? {};
     if (name === "write" && state === "running") throw new Error("EIO");

@@ -4,10 +4,10 @@ import { join } from "node:path";
 
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { rehearse } from "#agent/bootstrap/actions/rehearse.ts";
+import { dryRunBootstrap } from "#agent/bootstrap/actions/rehearse.ts";
 import type { ResolvePeer } from "#agent/bootstrap/discovery/resolve-peer.ts";
-import { FakeHost, FOUNDER, request } from "#test/unit/agent/bootstrap/fake-host.ts";
-import { FakeStrangers } from "#test/unit/agent/bootstrap/fake-strangers.ts";
+import { FakeHost, FIRST_PEER, request } from "#test/unit/agent/bootstrap/fake-host.ts";
+import { FakeJoinNetwork } from "#test/unit/agent/bootstrap/fake-strangers.ts";
 import type { LocalRegistry } from "#test/support/local-registry.ts";
 
 const CREATE = request({ clusterName: "my.cluster" });
@@ -19,7 +19,7 @@ let host: FakeHost;
 
 beforeEach(async () => {
   dir = await mkdtemp(join(tmpdir(), "muster-rehearse-"));
-  host = new FakeHost({ peer: FOUNDER, strangers: new FakeStrangers(), dir });
+  host = new FakeHost({ peer: FIRST_PEER, joinNetwork: new FakeJoinNetwork(), dir });
   await host.driver.resume();
 });
 afterEach(() => rm(dir, { recursive: true, force: true }));
@@ -64,7 +64,7 @@ describe("a join dry run", () => {
   });
 
   test("times out after a minute, and aborts immediately if the client disconnects", async () => {
-    const silent: ResolvePeer = (_address, _port, signal) =>
+    const neverResolves: ResolvePeer = (_address, _port, signal) =>
       new Promise((_resolve, reject) => {
         if (signal.aborted) reject(signal.reason as Error);
         signal.addEventListener("abort", () => reject(signal.reason as Error), { once: true });
@@ -72,19 +72,19 @@ describe("a join dry run", () => {
     // Stub the directory check: the fake clock would outrun real file I/O.
     const deps = {
       ...host.deps,
-      resolvePeer: silent,
-      checkFolder: () => Promise.resolve({ totalBytes: null }),
+      resolvePeer: neverResolves,
+      checkDirectory: () => Promise.resolve({ totalBytes: null }),
     };
     let over = false;
-    const asked = rehearse(deps, "join_cluster", JOIN, never).finally(() => {
+    const validation = dryRunBootstrap(deps, "join_cluster", JOIN, never).finally(() => {
       over = true;
     });
     await host.clock.until(() => over, 61_000, 250);
-    expect(await asked).toMatchObject({ ok: false, failure: { code: "connect_error" } });
+    expect(await validation).toMatchObject({ ok: false, failure: { code: "connect_error" } });
     expect(host.clock.timers).toBe(0);
 
     const caller = new AbortController();
-    const again = rehearse(deps, "join_cluster", JOIN, caller.signal);
+    const again = dryRunBootstrap(deps, "join_cluster", JOIN, caller.signal);
     caller.abort(new Error("hung up"));
     await expect(again).rejects.toThrow("hung up");
     expect(host.clock.timers).toBe(0);
@@ -108,11 +108,18 @@ test("a recovery dry run returns the plan without applying it", async () => {
 
 test("logs an unexpected error with the incident id from the response", async () => {
   const resolvePeer: ResolvePeer = () => Promise.reject(new Error("unused"));
-  const checkFolder = (): Promise<never> => Promise.reject(new TypeError("a defect"));
-  const answer = await rehearse({ ...host.deps, resolvePeer, checkFolder }, "create_cluster", CREATE, never);
-  if (answer.ok) throw new Error("it should have failed");
-  const { code, details } = answer.failure;
+  const checkDirectory = (): Promise<never> => Promise.reject(new TypeError("a defect"));
+  const response = await dryRunBootstrap(
+    { ...host.deps, resolvePeer, checkDirectory },
+    "create_cluster",
+    CREATE,
+    never,
+  );
+  if (response.ok) throw new Error("it should have failed");
+  const { code, details } = response.failure;
   expect(code).toBe("internal_error");
   expect(details.message).toContain(String(details["incident"]));
-  expect(host.log.matching("nobody expected")).toMatchObject([{ fields: { incident: details["incident"] } }]);
+  expect(host.log.matching("failed unexpectedly")).toMatchObject([
+    { fields: { incident: details["incident"] } },
+  ]);
 });

@@ -6,9 +6,9 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 
-const PASSES = new AppError("connect_error", { tried: [] });
-const passing = (times: number): Error[] => Array.from({ length: times }, () => PASSES);
-const STAYS = new AppError("access_denied", {});
+const TRANSIENT = new AppError("connect_error", { tried: [] });
+const transientErrors = (times: number): Error[] => Array.from({ length: times }, () => TRANSIENT);
+const PERMANENT = new AppError("access_denied", {});
 
 let clock: FakeClock;
 let log: RecordingLog;
@@ -38,15 +38,15 @@ function attempt(options: { maxRetries: number; retryTimeS: number }, errors: re
 }
 
 test("backs off exponentially up to `retryTimeS`", async () => {
-  const { done, settle } = attempt({ maxRetries: 9, retryTimeS: 5 }, passing(6));
+  const { done, settle } = attempt({ maxRetries: 9, retryTimeS: 5 }, transientErrors(6));
   await settle();
   expect(await done).toBe("done");
   expect(tries).toEqual([0, 1, 3, 7, 12, 17, 22]);
-  expect(log.matching("trying again")).toHaveLength(6);
+  expect(log.matching("retrying")).toHaveLength(6);
 });
 
 test("retries immediately if `retryTimeS` is 0", async () => {
-  const { done, settle } = attempt({ maxRetries: 2, retryTimeS: 0 }, [PASSES, PASSES]);
+  const { done, settle } = attempt({ maxRetries: 2, retryTimeS: 0 }, [TRANSIENT, TRANSIENT]);
   await settle();
   expect(await done).toBe("done");
   expect(tries).toEqual([0, 0, 0]);
@@ -54,7 +54,7 @@ test("retries immediately if `retryTimeS` is 0", async () => {
 
 test("throws the last error after `maxRetries` retries", async () => {
   const last = new AppError("connect_error", { tried: [{ address: "10.0.0.1", cause: "refused" }] });
-  const { done, settle } = attempt({ maxRetries: 1, retryTimeS: 1 }, [PASSES, last, PASSES]);
+  const { done, settle } = attempt({ maxRetries: 1, retryTimeS: 1 }, [TRANSIENT, last, TRANSIENT]);
   await settle();
   await expect(done).rejects.toThrow("10.0.0.1: refused");
   await expect(done).rejects.toBeInstanceOf(AttemptFailed);
@@ -62,17 +62,17 @@ test("throws the last error after `maxRetries` retries", async () => {
 });
 
 test.each([
-  ["what does not pass", STAYS],
+  ["what does not pass", PERMANENT],
   ["a defect", new Error("odd")],
 ])("does not retry after %s", async (_what, error) => {
-  const { done, settle } = attempt({ maxRetries: 9, retryTimeS: 5 }, [PASSES, error]);
+  const { done, settle } = attempt({ maxRetries: 9, retryTimeS: 5 }, [TRANSIENT, error]);
   await settle();
   await expect(done).rejects.toBeInstanceOf(AttemptFailed);
   expect(tries).toHaveLength(2);
 });
 
 test("an abort cancels the backoff and leaves no timer", async () => {
-  const { done } = attempt({ maxRetries: 9, retryTimeS: 3600 }, passing(9));
+  const { done } = attempt({ maxRetries: 9, retryTimeS: 3600 }, transientErrors(9));
   await clock.until(() => tries.length === 2);
   await clock.advance(1);
   stop.abort(new Error("the agent stops"));

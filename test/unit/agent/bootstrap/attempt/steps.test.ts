@@ -1,6 +1,6 @@
 import { beforeEach, expect, test } from "vitest";
 
-import { StepRecorder, unrecorded } from "#agent/bootstrap/attempt/steps.ts";
+import { StepRecorder, runUnrecorded } from "#agent/bootstrap/attempt/steps.ts";
 import { BOOTSTRAP_STEPS_MAX } from "#shared/lib/limits.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 
@@ -15,7 +15,7 @@ beforeEach(() => {
 });
 
 /** Starts a step that runs until the test resolves or rejects it. */
-function part(name: string) {
+function startStep(name: string) {
   const { promise, resolve, reject } = Promise.withResolvers<string>();
   const done = recorder.step(name, () => promise);
   done.catch(() => undefined);
@@ -23,9 +23,9 @@ function part(name: string) {
 }
 
 test("lists overlapping steps in start order with their times and outcomes", async () => {
-  const preflight = part("preflight");
+  const preflight = startStep("preflight");
   clock.advanceSync(10);
-  const hash = part("hash");
+  const hash = startStep("hash");
   expect(recorder.steps).toEqual([
     { name: "preflight", state: "running", start: 1000, end: null },
     { name: "hash", state: "running", start: 1010, end: null },
@@ -44,10 +44,10 @@ test("lists overlapping steps in start order with their times and outcomes", asy
 });
 
 test("does not mutate a previously returned step list", () => {
-  part("a");
-  const shown = recorder.steps;
-  part("b");
-  expect(shown).toHaveLength(1);
+  startStep("a");
+  const snapshot = recorder.steps;
+  startStep("b");
+  expect(snapshot).toHaveLength(1);
 });
 
 test("records a retried step separately", async () => {
@@ -57,7 +57,7 @@ test("records a retried step separately", async () => {
 });
 
 test("drops the oldest steps and ignores their completion", async () => {
-  const first = part("first");
+  const first = startStep("first");
   for (let i = 0; i < BOOTSTRAP_STEPS_MAX; i += 1) await recorder.step(`${i}`, () => Promise.resolve());
   expect(recorder.steps).toHaveLength(BOOTSTRAP_STEPS_MAX);
   expect(recorder.steps[0]?.name).toBe("0");
@@ -67,7 +67,7 @@ test("drops the oldest steps and ignores their completion", async () => {
 });
 
 test("`close` marks running steps as failed, without an end time", () => {
-  part("survey");
+  startStep("survey");
   expect(recorder.close()).toEqual([{ name: "survey", state: "failed", start: 1000, end: null }]);
 });
 
@@ -80,5 +80,5 @@ test("records a synchronous throw as a failed step", async () => {
 });
 
 test("an unrecorded dry-run step returns its result", async () => {
-  expect(await unrecorded("survey", () => Promise.resolve(7))).toBe(7);
+  expect(await runUnrecorded("survey", () => Promise.resolve(7))).toBe(7);
 });

@@ -8,57 +8,57 @@ import { FakeClock } from "#test/support/fake-clock.ts";
 const never = new AbortController().signal;
 
 /** Creates a peer resolver whose requests stay pending until the test resolves them. */
-function slowly() {
-  const asked = new Map<string, { answer: PromiseWithResolvers<void>; signal: AbortSignal }>();
+function manualResolver() {
+  const pending = new Map<string, { response: PromiseWithResolvers<void>; signal: AbortSignal }>();
   const resolvePeer: ResolvePeer = async (address, _port, signal) => {
-    const answer = Promise.withResolvers<void>();
-    asked.set(address, { answer, signal });
-    await answer.promise;
+    const response = Promise.withResolvers<void>();
+    pending.set(address, { response, signal });
+    await response.promise;
     return { peer: `peer of ${address}`, meshAddrs: [] };
   };
-  return { asked, resolvePeer };
+  return { asked: pending, resolvePeer };
 }
 
 test("yields peers in response order without waiting for a dead address", async () => {
-  const { asked, resolvePeer } = slowly();
-  const answers = discoverPeers({ resolvePeer, clock: new FakeClock() }, ["dead", "a", "b"], 9443, never);
-  const first = answers.next();
-  asked.get("b")?.answer.resolve();
+  const { asked, resolvePeer } = manualResolver();
+  const responses = discoverPeers({ resolvePeer, clock: new FakeClock() }, ["dead", "a", "b"], 9443, never);
+  const first = responses.next();
+  asked.get("b")?.response.resolve();
   expect((await first).value).toMatchObject({ address: "b", found: { peer: "peer of b" } });
-  const second = answers.next();
-  asked.get("a")?.answer.resolve();
+  const second = responses.next();
+  asked.get("a")?.response.resolve();
   expect((await second).value).toMatchObject({ address: "a" });
-  await answers.return();
+  await responses.return();
   expect(asked.get("dead")?.signal.aborted).toBe(true);
 });
 
 test("yields failures too, and ends after all addresses", async () => {
   const resolvePeer: ResolvePeer = (address) => Promise.reject(new Error(`${address} is away`));
-  const told: string[] = [];
+  const outcomes: string[] = [];
   for await (const { address, found } of discoverPeers(
     { resolvePeer, clock: new FakeClock() },
     ["a", "b"],
     9443,
     never,
   )) {
-    told.push(`${address}: ${found instanceof Error ? found.message : "?"}`);
+    outcomes.push(`${address}: ${found instanceof Error ? found.message : "?"}`);
   }
-  expect(told).toEqual(["a: a is away", "b: b is away"]);
+  expect(outcomes).toEqual(["a: a is away", "b: b is away"]);
 });
 
 test("queries deduplicated addresses in order with bounded concurrency", async () => {
-  const { asked, resolvePeer } = slowly();
+  const { asked, resolvePeer } = manualResolver();
   const addresses = Array.from({ length: 20 }, (_, i) => `n${i}`);
-  const answers = discoverPeers({ resolvePeer, clock: new FakeClock() }, ["n0", ...addresses], 9443, never);
-  const first = answers.next();
+  const responses = discoverPeers({ resolvePeer, clock: new FakeClock() }, ["n0", ...addresses], 9443, never);
+  const first = responses.next();
   expect([...asked.keys()]).toEqual(addresses.slice(0, 8));
-  asked.get("n3")?.answer.resolve();
+  asked.get("n3")?.response.resolve();
   await first;
-  const second = answers.next();
+  const second = responses.next();
   expect([...asked.keys()]).toEqual(addresses.slice(0, 9));
-  asked.get("n0")?.answer.resolve();
+  asked.get("n0")?.response.resolve();
   await second;
-  await answers.return();
+  await responses.return();
 });
 
 test("queries every IP of a hostname without waiting for one that has no cluster yet", async () => {
@@ -79,13 +79,13 @@ test("queries every IP of a hostname without waiting for one that has no cluster
     return { peer: `${address} ${asked}`, meshAddrs: [] };
   };
   const clock = new FakeClock();
-  const told: string[] = [];
+  const outcomes: string[] = [];
   const nodes = ["all.lan", "one.lan", "gone.lan", "10.0.0.9"];
   for await (const { address, found } of discoverPeers({ resolvePeer, lookUp, clock }, nodes, 9443, never)) {
-    told.push(`${address}: ${found instanceof Error ? found.message : found.peer}`);
-    if (told.length === 5) break;
+    outcomes.push(`${address}: ${found instanceof Error ? found.message : found.peer}`);
+    if (outcomes.length === 5) break;
   }
-  expect(told.toSorted()).toEqual([
+  expect(outcomes.toSorted()).toEqual([
     "10.0.0.9: 10.0.0.9 10.0.0.9",
     "all.lan (10.0.0.1): all.lan 10.0.0.1",
     "all.lan (10.0.0.2): all.lan 10.0.0.2",
@@ -100,26 +100,26 @@ test("throws when the attempt is aborted", async () => {
     over.abort(new Error("over"));
     throw new Error("away");
   };
-  const answers = discoverPeers({ resolvePeer, clock: new FakeClock() }, ["a"], 9443, over.signal);
-  await expect(answers.next()).rejects.toThrow("over");
+  const responses = discoverPeers({ resolvePeer, clock: new FakeClock() }, ["a"], 9443, over.signal);
+  await expect(responses.next()).rejects.toThrow("over");
 });
 
 test("retries an agent that has no cluster yet for a few seconds", async () => {
   const clock = new FakeClock();
   let asked = 0;
-  const soon: ResolvePeer = async (address) => {
+  const readySoon: ResolvePeer = async (address) => {
     asked += 1;
     if (asked < 4) throw new NoClusterYet("not yet", "a");
     return { peer: address, meshAddrs: [] };
   };
-  const found = discoverPeers({ resolvePeer: soon, clock }, ["a"], 9443, never).next();
+  const found = discoverPeers({ resolvePeer: readySoon, clock }, ["a"], 9443, never).next();
   for (let i = 0; i < 4; i += 1) await clock.advance(250);
   expect((await found).value).toEqual({ address: "a", found: { peer: "a", meshAddrs: [] } });
 
-  const nobody: ResolvePeer = async () => {
+  const neverReady: ResolvePeer = async () => {
     throw new NoClusterYet("not yet", "a");
   };
-  const given = discoverPeers({ resolvePeer: nobody, clock }, ["a"], 9443, never).next();
+  const given = discoverPeers({ resolvePeer: neverReady, clock }, ["a"], 9443, never).next();
   for (let i = 0; i < 30; i += 1) await clock.advance(250);
   expect((await given).value).toMatchObject({ address: "a", found: { message: "not yet" } });
 });

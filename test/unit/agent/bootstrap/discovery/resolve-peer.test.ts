@@ -5,7 +5,11 @@ import type { AddressInfo } from "node:net";
 import { afterEach, describe, expect, test, vi } from "vitest";
 
 import { resolvePeer } from "#agent/bootstrap/discovery/resolve-peer.ts";
-import { issue, type CertificateWish, type Issued } from "#test/support/certificates.ts";
+import {
+  issueTestCertificate,
+  type CertificateSpec,
+  type IssuedCertificate,
+} from "#test/support/certificates.ts";
 
 /** Test-only certificate generated with openssl, valid for 100 years. The key protects nothing. */
 const tls = {
@@ -37,26 +41,26 @@ afterEach(() => {
 });
 
 /** Serves `body` at `GET /muster/v1/mesh` over TLS, self-signed by default. Returns `host:port`. */
-async function agentThatSays(
+async function startFakeAgent(
   body: string,
   status = 200,
-  shows: { readonly key: string; readonly cert: string } = tls,
+  keyPair: { readonly key: string; readonly cert: string } = tls,
 ): Promise<string> {
-  server = createServer(shows, (asked, response) => {
+  server = createServer(keyPair, (asked, response) => {
     response.statusCode = asked.method === "GET" && asked.url === "/muster/v1/mesh" ? status : 404;
     response.end(body);
   });
-  return listening(server);
+  return listenOnLoopback(server);
 }
 
-async function listening(on: Server | PlainServer): Promise<string> {
+async function listenOnLoopback(on: Server | PlainServer): Promise<string> {
   await new Promise<void>((resolve) => {
     on.listen(0, "127.0.0.1", resolve);
   });
   return `127.0.0.1:${(on.address() as AddressInfo).port}`;
 }
 
-const ANSWER = {
+const RESPONSE = {
   peer_id: "12D3KooWPeer",
   mesh_addrs: ["/ip4/127.0.0.1/tcp/9444"],
   cluster_id: "c",
@@ -64,24 +68,24 @@ const ANSWER = {
 };
 
 test("returns the peer id and mesh addresses without verifying the certificate", async () => {
-  const address = await agentThatSays(JSON.stringify({ ...ANSWER, more: true }));
+  const address = await startFakeAgent(JSON.stringify({ ...RESPONSE, more: true }));
   expect(await resolvePeer(address, 1, never)).toEqual({
-    peer: ANSWER.peer_id,
-    meshAddrs: ANSWER.mesh_addrs,
+    peer: RESPONSE.peer_id,
+    meshAddrs: RESPONSE.mesh_addrs,
   });
 });
 
 test("uses the default port if the address has none", async () => {
-  const address = await agentThatSays(JSON.stringify(ANSWER));
+  const address = await startFakeAgent(JSON.stringify(RESPONSE));
   const port = Number(address.split(":")[1]);
-  expect(await resolvePeer("127.0.0.1", port, never)).toMatchObject({ peer: ANSWER.peer_id });
+  expect(await resolvePeer("127.0.0.1", port, never)).toMatchObject({ peer: RESPONSE.peer_id });
 });
 
 describe("reports a specific error for", () => {
   test.each<[string, string, number, RegExp]>([
     [
       "an agent without a cluster",
-      JSON.stringify({ ...ANSWER, cluster_id: null }),
+      JSON.stringify({ ...RESPONSE, cluster_id: null }),
       200,
       /^the agent there is not in a cluster$/,
     ],
@@ -91,24 +95,24 @@ describe("reports a specific error for", () => {
     ["other JSON", "{}", 200, /^what answers there is no muster agent$/],
     [
       "wrong types",
-      JSON.stringify({ ...ANSWER, mesh_addrs: "x" }),
+      JSON.stringify({ ...RESPONSE, mesh_addrs: "x" }),
       200,
       /^what answers there is no muster agent$/,
     ],
     ["far too much", " ".repeat(100_000), 200, /its answer has no end/],
   ])("%s", async (_what, body, status, cause) => {
-    await expect(resolvePeer(await agentThatSays(body, status), 1, never)).rejects.toThrow(cause);
+    await expect(resolvePeer(await startFakeAgent(body, status), 1, never)).rejects.toThrow(cause);
   });
 
   test("a refused connection", async () => {
-    const address = await agentThatSays("");
+    const address = await startFakeAgent("");
     await new Promise((resolve) => server?.close(resolve));
     await expect(resolvePeer(address, 1, never)).rejects.toThrow("the connection was refused");
   });
 
   test("a server without TLS", async () => {
     server = createPlainServer((_asked, response) => response.end("{}"));
-    await expect(resolvePeer(await listening(server), 1, never)).rejects.toThrow(
+    await expect(resolvePeer(await listenOnLoopback(server), 1, never)).rejects.toThrow(
       "what answers there does not speak TLS",
     );
   });
@@ -121,51 +125,58 @@ describe("reports a specific error for", () => {
 
   test("an aborted attempt", async () => {
     const over = AbortSignal.abort(new Error("the attempt is over"));
-    await expect(resolvePeer(await agentThatSays("{}"), 1, over)).rejects.toThrow("the attempt is over");
+    await expect(resolvePeer(await startFakeAgent("{}"), 1, over)).rejects.toThrow("the attempt is over");
   });
 });
 
 describe("with a trusted CA", async () => {
-  const root = await issue({ name: "root", ca: true });
-  const other = await issue({ name: "other", ca: true });
-  const ask = async (wish: Partial<CertificateWish>, trusted: Issued = root) => {
-    const { certificate: cert, key } = await issue({
+  const root = await issueTestCertificate({ name: "root", ca: true });
+  const other = await issueTestCertificate({ name: "other", ca: true });
+  const resolveWithCertificate = async (
+    spec: Partial<CertificateSpec>,
+    trusted: IssuedCertificate = root,
+  ) => {
+    const { certificate: cert, key } = await issueTestCertificate({
       name: "agent",
       issuer: root,
       hosts: ["127.0.0.1"],
-      ...wish,
+      ...spec,
     });
-    const address = await agentThatSays(JSON.stringify(ANSWER), 200, { cert, key });
+    const address = await startFakeAgent(JSON.stringify(RESPONSE), 200, { cert, key });
     return resolvePeer(address, 1, never, { trustedCa: trusted.certificate });
   };
 
   test("accepts a certificate that the CA issued for the address", async () => {
-    expect(await ask({ uses: ["serverAuth"] })).toMatchObject({ peer: ANSWER.peer_id });
-    expect(await ask({})).toMatchObject({ peer: ANSWER.peer_id });
+    expect(await resolveWithCertificate({ uses: ["serverAuth"] })).toMatchObject({ peer: RESPONSE.peer_id });
+    expect(await resolveWithCertificate({})).toMatchObject({ peer: RESPONSE.peer_id });
   });
 
-  test.each<[string, Partial<CertificateWish>, RegExp]>([
+  test.each<[string, Partial<CertificateSpec>, RegExp]>([
     ["of another one", { issuer: other }, /does not come from credentials.trusted_ca/],
     ["that has ended", { from: -2, to: -1 }, /has expired/],
     ["that is not valid yet", { from: 1, to: 2 }, /not valid yet/],
     ["for clients", { uses: ["clientAuth"] }, /./],
     ["of another server", { hosts: ["127.0.0.9", "other.example"] }, /is for other names and addresses/],
     ["that names its host in its subject alone", { name: "127.0.0.1", hosts: [] }, /is for other names/],
-  ])("rejects a certificate %s", async (_what, wish, message) => {
-    await expect(ask(wish)).rejects.toThrow(message);
+  ])("rejects a certificate %s", async (_what, spec, message) => {
+    await expect(resolveWithCertificate(spec)).rejects.toThrow(message);
   });
 
   test("verifies the hostname when connecting to one of its IPs", async () => {
-    const { certificate: cert, key } = await issue({ name: "agent", issuer: root, hosts: ["all.example"] });
-    const address = await agentThatSays(JSON.stringify(ANSWER), 200, { cert, key });
+    const { certificate: cert, key } = await issueTestCertificate({
+      name: "agent",
+      issuer: root,
+      hosts: ["all.example"],
+    });
+    const address = await startFakeAgent(JSON.stringify(RESPONSE), 200, { cert, key });
     const at = (host: string): string => address.replace("127.0.0.1", host);
     const how = { trustedCa: root.certificate, ip: "127.0.0.1" };
-    expect(await resolvePeer(at("all.example"), 1, never, how)).toMatchObject({ peer: ANSWER.peer_id });
+    expect(await resolvePeer(at("all.example"), 1, never, how)).toMatchObject({ peer: RESPONSE.peer_id });
     await expect(resolvePeer(at("other.example"), 1, never, how)).rejects.toThrow(/is for other names/);
   });
 
   test("rejects a self-signed certificate", async () => {
-    const address = await agentThatSays(JSON.stringify(ANSWER));
+    const address = await startFakeAgent(JSON.stringify(RESPONSE));
     await expect(resolvePeer(address, 1, never, { trustedCa: root.certificate })).rejects.toThrow(
       /does not come from credentials.trusted_ca/,
     );
@@ -176,14 +187,14 @@ test("waits up to 15 s for a response once connected", async () => {
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
   const asked = Promise.withResolvers<() => void>();
   server = createServer(tls, (_asked, response) => {
-    asked.resolve(() => response.end(JSON.stringify({ ...ANSWER, cluster_id: "c" })));
+    asked.resolve(() => response.end(JSON.stringify({ ...RESPONSE, cluster_id: "c" })));
   });
-  const address = await listening(server);
+  const address = await listenOnLoopback(server);
   const slow = resolvePeer(address, 9443, never);
   const answer = await asked.promise;
   vi.advanceTimersByTime(14_000);
   answer();
-  await expect(slow).resolves.toMatchObject({ peer: ANSWER.peer_id });
+  await expect(slow).resolves.toMatchObject({ peer: RESPONSE.peer_id });
 
   server.removeAllListeners("request");
   const silent = Promise.withResolvers<void>();

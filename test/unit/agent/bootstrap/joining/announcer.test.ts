@@ -1,7 +1,7 @@
 import { beforeEach, expect, test } from "vitest";
 
-import { Announcer } from "#agent/bootstrap/joining/announcer.ts";
-import { FOUNDER, passwords } from "#test/unit/agent/bootstrap/fake-host.ts";
+import { MemberRecordUpdater } from "#agent/bootstrap/joining/announcer.ts";
+import { FIRST_PEER, passwords } from "#test/unit/agent/bootstrap/fake-host.ts";
 import type { DeclaredEngine, NewMember } from "#shared/registry/records/member.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 import { LocalRegistry } from "#test/support/local-registry.ts";
@@ -11,7 +11,7 @@ const PEER = "12D3KooWSelf";
 let registry: LocalRegistry;
 let clock: FakeClock;
 let apiUrls: string[];
-let announcer: Announcer;
+let announcer: MemberRecordUpdater;
 let submitted: string[];
 let completed: boolean;
 let name: string;
@@ -33,16 +33,16 @@ beforeEach(async () => {
     return submit(command, options);
   };
   const admin = { name: "admin", verifier: await passwords.derive("x") };
-  const founder = member(FOUNDER);
+  const firstMember = member(FIRST_PEER);
   await submit(
-    { type: "cluster.create", cluster_id: "c", name: "c", member: founder, admin, rack_aware: false },
+    { type: "cluster.create", cluster_id: "c", name: "c", member: firstMember, admin, rack_aware: false },
     { by: "admin" },
   );
   const own = () =>
     completed
       ? { peer: PEER, name, meshAddrs: [`/dns4/${PEER}/tcp/1`], apiUrls, softwareVersion: "1.0.0", engines }
       : null;
-  announcer = new Announcer({ registry, clock, log, own });
+  announcer = new MemberRecordUpdater({ registry, clock, log, own });
 });
 
 function member(peer: string): NewMember {
@@ -83,7 +83,7 @@ test("waits for its member record before activating", async () => {
 
 test("a host whose record comes with a snapshot is activated", async () => {
   announcer.start();
-  registry.leap({ type: "member.add", member: member(PEER) });
+  registry.applyAsSnapshot({ type: "member.add", member: member(PEER) });
   await clock.until(() => status() === "active");
   await announcer[Symbol.asyncDispose]();
 });
@@ -102,7 +102,7 @@ test("announces engines once the rules level supports them", async () => {
 });
 
 test("renames the member and its nodes after a hostname change, unless the name is taken", async () => {
-  const called = (): unknown => registry.state.members.get(PEER)?.name;
+  const memberName = (): unknown => registry.state.members.get(PEER)?.name;
   await add();
   await registry.submit({ type: "zone.create", name: "zone" }, { by: "admin" });
   const node = { uuid: `uuid-of-${PEER}`, zone_id: 1, uri: "u:1", cfg: {} };
@@ -111,18 +111,18 @@ test("renames the member and its nodes after a hostname change, unless the name 
   announcer.start();
   await clock.until(() => status() === "active");
   await clock.advance(60_000);
-  expect(called()).toBe(`name-of-${PEER}`); // Rules level 1 does not support renames.
+  expect(memberName()).toBe(`name-of-${PEER}`); // Rules level 1 does not support renames.
   await registry.submit({ type: "level.raise", to: 2 }, { by: "agent" });
-  await clock.until(() => called() === name);
+  await clock.until(() => memberName() === name);
   expect(registry.state.nodes.get(node.uuid)).toMatchObject({ hostname: name, name: "db1" });
 
-  for (const other of [`NAME-of-${FOUNDER}.`, "localhost", "localhost.localdomain"]) {
+  for (const other of [`NAME-of-${FIRST_PEER}.`, "localhost", "localhost.localdomain"]) {
     name = other;
     for (const _ of [1, 2]) {
       announcer.check();
       await clock.advance(60_000);
     }
-    expect(called()).toBe("db1.example.com");
+    expect(memberName()).toBe("db1.example.com");
   }
   expect(log.matching("called like another member")).toHaveLength(1);
   await announcer[Symbol.asyncDispose]();

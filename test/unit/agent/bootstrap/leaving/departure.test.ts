@@ -5,7 +5,7 @@ import { AppError, isKind } from "#shared/errors/app-error.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import { FakeBootstrap } from "#test/support/fake-bootstrap.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
-import { wantInstance } from "#test/support/instances.ts";
+import { makeInstanceSpec } from "#test/support/instances.ts";
 import { LocalRegistry } from "#test/support/local-registry.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
@@ -63,7 +63,7 @@ beforeEach(async () => {
         steps.push(`lead ${to}`);
         return OTHER;
       },
-      voteOut: async (peer) => {
+      revokeVote: async (peer) => {
         if (refuseVote !== null) throw refuseVote;
         steps.push(`vote out ${peer}`);
       },
@@ -96,12 +96,12 @@ async function wait<T>(promise: Promise<T>): Promise<T> {
   return seen;
 }
 
-function votersAre(...voters: string[]): void {
+function setVoters(...voters: string[]): void {
   const status = registry.status.bind(registry);
   registry.status = () => ({ ...status(), config: { voters, outgoing: [], learners: [] } });
 }
 
-const refusal = async (promise: Promise<unknown>): Promise<string> => {
+const rejectionReason = async (promise: Promise<unknown>): Promise<string> => {
   const error: unknown = await wait(promise).catch((caught: unknown) => caught);
   if (!isKind(error, "change_refused")) throw new Error(`no change_refused: ${String(error)}`);
   return error.facts.reason;
@@ -109,7 +109,7 @@ const refusal = async (promise: Promise<unknown>): Promise<string> => {
 
 describe("leaving", () => {
   test("gives up leadership and its vote and announces the leave before removal", async () => {
-    votersAre(SELF, OTHER, "peer-3");
+    setVoters(SELF, OTHER, "peer-3");
     await wait(departure.leave(BY));
     expect(steps).toEqual(["lead null", `vote out ${SELF}`, "goodbye", `removed ${SELF}`]);
     expect(reason).toContain("left its cluster");
@@ -123,7 +123,7 @@ describe("leaving", () => {
 
   test("is rejected without side effects if it would lose quorum", async () => {
     refuseVote = new AppError("change_refused", { what: "x", reason: "too few answer" });
-    expect(await refusal(departure.leave(BY))).toBe("too few answer");
+    expect(await rejectionReason(departure.leave(BY))).toBe("too few answer");
     expect(steps).toEqual([]);
     refuseVote = null;
     await wait(departure.leave(BY));
@@ -142,14 +142,18 @@ describe("leaving", () => {
       await registry.submit({ type: "member.update", peer, software_version: "0.2.0" }, BY);
     await registry.submit({ type: "level.raise", to: 2 }, BY);
     for (const [n, host] of [SELF, OTHER].entries()) {
-      const wish = wantInstance(n, { disk_template: "file" });
+      const spec = makeInstanceSpec(n, { disk_template: "file" });
       await registry.submit({ type: "member.activate", peer: host }, BY);
-      const { result } = await registry.submit({ type: "instance.create", ...wish, nics: [], host }, BY);
+      const { result } = await registry.submit({ type: "instance.create", ...spec, nics: [], host }, BY);
       expect(result.ok).toBe(true);
     }
     alive.delete(OTHER);
-    expect(await refusal(departure.leave(BY))).toContain("the disks of the instances web0.example.com; move");
-    expect(await refusal(departure.remove(OTHER, { ...BY, force: false }))).toContain("web1.example.com");
+    expect(await rejectionReason(departure.leave(BY))).toContain(
+      "the disks of the instances web0.example.com; move",
+    );
+    expect(await rejectionReason(departure.remove(OTHER, { ...BY, force: false }))).toContain(
+      "web1.example.com",
+    );
     expect(steps).toEqual([]);
     await wait(departure.leave({ ...BY, force: true }));
     expect(reason).toContain("left its cluster");
@@ -158,8 +162,10 @@ describe("leaving", () => {
   test("the last member cannot leave without `muster leave --force`", async () => {
     await registry.submit({ type: "member.remove", peer: OTHER }, BY);
     steps.length = 0;
-    expect(await refusal(departure.leave(BY))).toContain("muster leave --force");
-    expect(await refusal(departure.remove(SELF, { ...BY, force: true }))).toContain("muster leave --force");
+    expect(await rejectionReason(departure.leave(BY))).toContain("muster leave --force");
+    expect(await rejectionReason(departure.remove(SELF, { ...BY, force: true }))).toContain(
+      "muster leave --force",
+    );
     expect(steps).toEqual([]);
   });
 
@@ -175,11 +181,11 @@ describe("leaving", () => {
   test("the last member resumes if the backup or the state change fails", async () => {
     await registry.submit({ type: "member.remove", peer: OTHER }, BY);
     steps.length = 0;
-    const noRoom = new AppError("path_error", { path: "/x", cause: "no space" });
-    backups.broken = noRoom;
+    const diskFull = new AppError("path_error", { path: "/x", cause: "no space" });
+    backups.broken = diskFull;
     await expect(wait(departure.leave({ ...BY, force: true }))).rejects.toThrow("no space");
     backups.broken = null;
-    Object.assign(bootstrap, { removed: () => Promise.reject(noRoom) });
+    Object.assign(bootstrap, { removed: () => Promise.reject(diskFull) });
     await expect(wait(departure.leave({ ...BY, force: true }))).rejects.toThrow("no space");
     expect(steps).toEqual(["stops", "resumes", "stops", "resumes"]);
     expect(bootstrap.state.name).toBe("completed");
@@ -188,7 +194,7 @@ describe("leaving", () => {
 
 describe("removing another member", () => {
   test("a dead voter loses its vote first", async () => {
-    votersAre(SELF, OTHER, "peer-3");
+    setVoters(SELF, OTHER, "peer-3");
     alive.delete(OTHER);
     await wait(departure.remove(OTHER, { ...BY, force: false }));
     expect(steps).toEqual([`vote out ${OTHER}`, `removed ${OTHER}`]);
@@ -201,21 +207,21 @@ describe("removing another member", () => {
   });
 
   test("requires force for a live member", async () => {
-    expect(await refusal(departure.remove(OTHER, { ...BY, force: false }))).toContain("it is alive");
+    expect(await rejectionReason(departure.remove(OTHER, { ...BY, force: false }))).toContain("it is alive");
     expect(steps).toEqual([]);
     await wait(departure.remove(OTHER, { ...BY, force: true }));
     expect(steps).toEqual([`removed ${OTHER}`]);
   });
 
   test("force does not override the quorum check", async () => {
-    votersAre(SELF, OTHER, "peer-3");
+    setVoters(SELF, OTHER, "peer-3");
     refuseVote = new AppError("change_refused", { what: "x", reason: "too few answer" });
-    expect(await refusal(departure.remove(OTHER, { ...BY, force: true }))).toBe("too few answer");
+    expect(await rejectionReason(departure.remove(OTHER, { ...BY, force: true }))).toBe("too few answer");
     expect(registry.state.members.has(OTHER)).toBe(true);
   });
 
   test("treats self-removal as a leave and still requires force", async () => {
-    expect(await refusal(departure.remove(SELF, { ...BY, force: false }))).toContain("it is alive");
+    expect(await rejectionReason(departure.remove(SELF, { ...BY, force: false }))).toContain("it is alive");
     expect(steps).toEqual([]);
     await wait(departure.remove(SELF, { ...BY, force: true }));
     expect(steps).toContain("goodbye");
@@ -229,7 +235,7 @@ test("a host removed by another member becomes idle with a reason", async () => 
 });
 
 test("a host becomes idle when its removal arrives in a snapshot", async () => {
-  registry.leap({ type: "member.remove", peer: SELF });
+  registry.applyAsSnapshot({ type: "member.remove", peer: SELF });
   await clock.until(() => reason !== null);
 });
 

@@ -1,11 +1,11 @@
-import { GuessLine } from "#agent/credentials/guess-line.ts";
+import { QueuedLoginThrottle } from "#agent/credentials/guess-line.ts";
 import { beforeEach, describe, expect, test } from "vitest";
 
-import { MembershipCheck } from "#agent/bootstrap/leaving/membership-check.ts";
-import { StrangerServer } from "#agent/bootstrap/stranger-server.ts";
+import { RemovalDetector } from "#agent/bootstrap/leaving/membership-check.ts";
+import { NonMemberServer } from "#agent/bootstrap/stranger-server.ts";
 import type { ClusterIdentity } from "#agent/ports/store.ts";
 import { noSplit, proofs, scram } from "#test/unit/agent/bootstrap/fake-host.ts";
-import { FakeStrangers } from "#test/unit/agent/bootstrap/fake-strangers.ts";
+import { FakeJoinNetwork } from "#test/unit/agent/bootstrap/fake-strangers.ts";
 import type { Command } from "#shared/registry/commands.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 import { LocalRegistry } from "#test/support/local-registry.ts";
@@ -17,22 +17,22 @@ const ME = "me";
 const IDENTITY: ClusterIdentity = { clusterId: "c1", incarnation: 1, uid: 4, contacts: [] };
 const BY = { by: "agent" };
 
-let strangers: FakeStrangers;
+let joinNetwork: FakeJoinNetwork;
 let clock: FakeClock;
 let others: LocalRegistry;
 let own: LocalRegistry;
-let heard: number;
+let removalCount: number;
 /** Members connected to this host. */
 let linked: string[];
-let outlived: { peer: string; incarnation: number }[];
+let superseded: { peer: string; incarnation: number }[];
 
 /** Sets up four members. The other three have removed this host, but its own registry predates that. */
 beforeEach(async () => {
-  strangers = new FakeStrangers();
+  joinNetwork = new FakeJoinNetwork();
   clock = new FakeClock();
-  heard = 0;
+  removalCount = 0;
   linked = [];
-  outlived = [];
+  superseded = [];
   const commands: Command[] = [
     makeCluster(makeMember(1, { peer: "a" })),
     { type: "member.add", member: makeMember(2, { peer: "b" }) },
@@ -46,34 +46,34 @@ beforeEach(async () => {
 });
 
 /** Starts a member that serves membership queries from `registry`. */
-function answers(peer: string, registry = others, identity: ClusterIdentity | null = IDENTITY): void {
-  const server = new StrangerServer({
+function startResponder(peer: string, registry = others, identity: ClusterIdentity | null = IDENTITY): void {
+  const server = new NonMemberServer({
     self: peer,
     transport: {
-      ...strangers.transportOf(peer, []),
-      answers: () => Promise.resolve(false),
+      ...joinNetwork.transportOf(peer, []),
+      isResponsive: () => Promise.resolve(false),
       onPeer: () => ({ [Symbol.dispose]: () => undefined }),
     },
     registry,
     identity: { ...openMemoryStores(new MemoryDisk()).identity, cluster: () => Promise.resolve(identity) },
     scram,
     proofs,
-    guesses: new GuessLine({ clock }),
+    guesses: new QueuedLoginThrottle({ clock }),
     clock,
     log: new RecordingLog(),
     isMember: () => true,
     isAlive: () => true,
-    copies: { answer: () => Promise.reject(new Error("nobody asks for copies here")) },
+    copies: { handle: () => Promise.reject(new Error("nobody asks for copies here")) },
     split: noSplit(),
   });
   server.start();
 }
 
-function startCheck(isMember = true): MembershipCheck {
-  const check = new MembershipCheck({
+function startCheck(isMember = true): RemovalDetector {
+  const check = new RemovalDetector({
     self: ME,
     transport: {
-      ...strangers.transportOf(ME, []),
+      ...joinNetwork.transportOf(ME, []),
       refusing: () => [...own.state.members.keys()].filter((peer) => !linked.includes(peer)),
     },
     registry: own,
@@ -82,9 +82,9 @@ function startCheck(isMember = true): MembershipCheck {
     log: new RecordingLog(),
     isMember: () => isMember,
     onRemoved: async () => {
-      heard += 1;
+      removalCount += 1;
     },
-    onOutlived: (peer, incarnation) => void outlived.push({ peer, incarnation }),
+    onSuperseded: (peer, incarnation) => void superseded.push({ peer, incarnation }),
   });
   check.start();
   return check;
@@ -92,78 +92,78 @@ function startCheck(isMember = true): MembershipCheck {
 
 describe("a host that has lost contact with its cluster", () => {
   test("accepts its removal when two members report it", async () => {
-    answers("a");
-    answers("b");
+    startResponder("a");
+    startResponder("b");
     await using _inquiry = startCheck();
-    await clock.until(() => heard > 0, 30_000);
+    await clock.until(() => removalCount > 0, 30_000);
   });
 
   test.each<[string, () => void]>([
-    ["one member alone, where there are more", () => answers("a")],
+    ["one member alone, where there are more", () => startResponder("a")],
     [
       "one of two, when the other one knows it as a member",
       () => {
-        answers("a");
-        answers("b", own);
+        startResponder("a");
+        startResponder("b", own);
       },
     ],
     [
       "members of another cluster",
       () => {
-        for (const peer of ["a", "b", "c"]) answers(peer, others, { ...IDENTITY, clusterId: "c2" });
+        for (const peer of ["a", "b", "c"]) startResponder(peer, others, { ...IDENTITY, clusterId: "c2" });
       },
     ],
     [
       "a removal that members of another incarnation tell of",
       () => {
-        for (const peer of ["a", "b", "c"]) answers(peer, others, { ...IDENTITY, incarnation: 2 });
+        for (const peer of ["a", "b", "c"]) startResponder(peer, others, { ...IDENTITY, incarnation: 2 });
       },
     ],
     [
       "answers that are no answers",
       () => {
-        for (const peer of ["a", "b", "c"]) answers(peer);
-        strangers.meddle = ({ count, body }) => (count === 0 ? body : { removed_at: 99 });
+        for (const peer of ["a", "b", "c"]) startResponder(peer);
+        joinNetwork.intercept = ({ count, body }) => (count === 0 ? body : { removed_at: 99 });
       },
     ],
   ])("ignores %s", async (_what, prepare) => {
     prepare();
-    let said = 0;
-    const { meddle } = strangers;
-    strangers.meddle = (one) => {
-      said += 1;
-      return meddle(one);
+    let messageCount = 0;
+    const { intercept } = joinNetwork;
+    joinNetwork.intercept = (one) => {
+      messageCount += 1;
+      return intercept(one);
     };
     await using _inquiry = startCheck();
-    await clock.until(() => said >= 4, 60_000);
-    await Promise.all(strangers.busy);
+    await clock.until(() => messageCount >= 4, 60_000);
+    await Promise.all(joinNetwork.runningHandlers);
     await clock.advance(10_000);
-    expect(heard).toBe(0);
+    expect(removalCount).toBe(0);
   });
 
   test("learns from one member that the cluster was recovered without it", async () => {
-    answers("b", own, { ...IDENTITY, incarnation: 2 });
-    answers("c", own);
+    startResponder("b", own, { ...IDENTITY, incarnation: 2 });
+    startResponder("c", own);
     await using _inquiry = startCheck();
-    await clock.until(() => outlived.length > 0, 30_000);
-    expect(outlived[0]).toEqual({ peer: "b", incarnation: 2 });
-    expect(heard).toBe(0);
+    await clock.until(() => superseded.length > 0, 30_000);
+    expect(superseded[0]).toEqual({ peer: "b", incarnation: 2 });
+    expect(removalCount).toBe(0);
   });
 
   test.each<[string, ClusterIdentity]>([
     ["another cluster", { ...IDENTITY, clusterId: "c2", incarnation: 2 }],
     ["an earlier incarnation", { ...IDENTITY, incarnation: 0 }],
   ])("is not superseded by %s", async (_what, identity) => {
-    answers("b", own, identity);
-    let said = 0;
-    strangers.meddle = ({ body }) => {
-      said += 1;
+    startResponder("b", own, identity);
+    let messageCount = 0;
+    joinNetwork.intercept = ({ body }) => {
+      messageCount += 1;
       return body;
     };
     await using _inquiry = startCheck();
-    await clock.until(() => said >= 4, 60_000);
-    await Promise.all(strangers.busy);
-    expect(outlived).toEqual([]);
+    await clock.until(() => messageCount >= 4, 60_000);
+    await Promise.all(joinNetwork.runningHandlers);
+    expect(superseded).toEqual([]);
   });
 
   test("queries all disconnected members in small batches with backoff", async () => {
@@ -172,36 +172,36 @@ describe("a host that has lost contact with its cluster", () => {
     for (const [i, peer] of peers.entries()) {
       await own.submit({ type: "member.add", member: makeMember(10 + i, { peer }) }, BY);
     }
-    for (const peer of ["a", "b", "c", ...peers]) answers(peer, own);
+    for (const peer of ["a", "b", "c", ...peers]) startResponder(peer, own);
     own.quorum = false;
-    const asked: { readonly to: string; readonly atMs: number }[] = [];
-    strangers.meddle = ({ to, count, body }) => {
-      if (count === 0) asked.push({ to, atMs: clock.monotonicMs() });
+    const queries: { readonly to: string; readonly atMs: number }[] = [];
+    joinNetwork.intercept = ({ to, count, body }) => {
+      if (count === 0) queries.push({ to, atMs: clock.monotonicMs() });
       return body;
     };
     linked = ["b", ...peers.slice(10)];
     await using _check = startCheck();
     await clock.advance(90_000);
-    const rounds = [...new Set(asked.map(({ atMs }) => atMs))];
+    const rounds = [...new Set(queries.map(({ atMs }) => atMs))];
     expect(rounds.length).toBeGreaterThanOrEqual(6);
     expect(rounds.length).toBeLessThanOrEqual(10);
-    expect(asked).toHaveLength(4 * rounds.length);
-    expect(new Set(asked.map(({ to }) => to))).toEqual(new Set(["a", "c", ...peers.slice(0, 10)]));
+    expect(queries).toHaveLength(4 * rounds.length);
+    expect(new Set(queries.map(({ to }) => to))).toEqual(new Set(["a", "c", ...peers.slice(0, 10)]));
   });
 
   test("detects its removal even if other removed hosts still list it", async () => {
     linked = ["c"];
-    for (const peer of ["a", "b"]) answers(peer);
-    answers("c", own);
+    for (const peer of ["a", "b"]) startResponder(peer);
+    startResponder("c", own);
     await using _check = startCheck();
-    await clock.until(() => heard > 0, 30_000);
+    await clock.until(() => removalCount > 0, 30_000);
   });
 
   test("sends no queries if it has a leader, is not a member or is the only member", async () => {
-    for (const peer of ["a", "b", "c"]) answers(peer);
-    let said = 0;
-    strangers.meddle = ({ body }) => {
-      said += 1;
+    for (const peer of ["a", "b", "c"]) startResponder(peer);
+    let messageCount = 0;
+    joinNetwork.intercept = ({ body }) => {
+      messageCount += 1;
       return body;
     };
     own.quorum = true;
@@ -224,6 +224,6 @@ describe("a host that has lost contact with its cluster", () => {
     for (const peer of ["a", "b", "c"]) own.state.members.delete(peer);
     await using _inquiry = startCheck();
     await clock.advance(30_000);
-    expect(said).toBe(0);
+    expect(messageCount).toBe(0);
   });
 });

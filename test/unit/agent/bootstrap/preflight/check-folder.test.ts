@@ -7,7 +7,7 @@ import { promisify } from "node:util";
 
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { inspectFolder, probeFolder } from "#agent/bootstrap/preflight/check-folder.ts";
+import { inspectDirectory, probeDirectory } from "#agent/bootstrap/preflight/check-folder.ts";
 import { isKind } from "#shared/errors/app-error.ts";
 import type { ErrorFacts } from "#shared/errors/kinds.ts";
 import { df } from "#test/support/df.ts";
@@ -15,11 +15,11 @@ import { syncsDuring } from "#test/support/watched-syncs.ts";
 
 const run = promisify(execFile);
 const root = process.getuid?.() === 0;
-const NOBODY = 65_534;
-const noMounts = whyNoMounts();
+const UNPRIVILEGED_ID = 65_534;
+const noMounts = mountSkipReason();
 const hasLoops = existsSync("/dev/loop-control");
 /** Drop privileges only after the imports: a checkout owned by root may be unreadable to other users. */
-const GIVE_UP_RIGHTS = `process.setgroups([]); process.setgid(${NOBODY}); process.setuid(${NOBODY});`;
+const DROP_PRIVILEGES = `process.setgroups([]); process.setgid(${UNPRIVILEGED_ID}); process.setuid(${UNPRIVILEGED_ID});`;
 let dir: string;
 
 beforeEach(async () => {
@@ -28,15 +28,15 @@ beforeEach(async () => {
 afterEach(() => rm(dir, { recursive: true, force: true }));
 
 const CHECKS = [
-  ["probeFolder", probeFolder],
-  ["inspectFolder", inspectFolder],
+  ["probeDirectory", probeDirectory],
+  ["inspectDirectory", inspectDirectory],
 ] as const;
-const MAKING = { mayMake: true };
+const MAY_CREATE = { mayCreate: true };
 
-async function troubleWith(
-  check: typeof probeFolder,
+async function pathErrorOf(
+  check: typeof probeDirectory,
   path: string,
-  options = MAKING,
+  options = MAY_CREATE,
 ): Promise<ErrorFacts["path_error"]> {
   const error: unknown = await check(path, options).catch((thrown: unknown) => thrown);
   if (!isKind(error, "path_error")) throw new Error(`no path_error: ${String(error)}`);
@@ -46,15 +46,15 @@ async function troubleWith(
 
 describe.each(CHECKS)("%s", (_name, check) => {
   test("accepts an existing or creatable directory and returns the file system size", async () => {
-    const { totalBytes } = await check(dir, MAKING);
+    const { totalBytes } = await check(dir, MAY_CREATE);
     expect(totalBytes).toBe(df(dir).size);
-    expect(await check(join(dir, "a/b/c"), MAKING)).toEqual({ totalBytes });
+    expect(await check(join(dir, "a/b/c"), MAY_CREATE)).toEqual({ totalBytes });
   });
 
   test("rejects a missing directory if creation is not allowed", async () => {
     const path = join(dir, "disk");
-    const elsewhere = { mayMake: false };
-    expect(await troubleWith(check, path, elsewhere)).toMatchObject({ path, errno: "ENOENT" });
+    const elsewhere = { mayCreate: false };
+    expect(await pathErrorOf(check, path, elsewhere)).toMatchObject({ path, errno: "ENOENT" });
     expect(await readdir(dir)).toEqual([]);
     await mkdir(path);
     expect((await check(path, elsewhere)).totalBytes).toBe(df(dir).size);
@@ -62,34 +62,34 @@ describe.each(CHECKS)("%s", (_name, check) => {
 
   test("leaves no files in the directory", async () => {
     await writeFile(join(dir, "kept"), "data");
-    await check(dir, MAKING);
+    await check(dir, MAY_CREATE);
     expect(await readdir(dir)).toEqual(["kept"]);
   });
 
   test("rejects a file at the path or at a parent", async () => {
     const path = join(dir, "file");
     await writeFile(path, "");
-    expect(await troubleWith(check, path)).toMatchObject({
+    expect(await pathErrorOf(check, path)).toMatchObject({
       path,
-      errno: check === probeFolder ? "EEXIST" : "ENOTDIR",
+      errno: check === probeDirectory ? "EEXIST" : "ENOTDIR",
     });
     const below = join(path, "below");
-    expect(await troubleWith(check, below)).toMatchObject({ path: below, errno: "ENOTDIR" });
+    expect(await pathErrorOf(check, below)).toMatchObject({ path: below, errno: "ENOTDIR" });
   });
 
   test("rejects a dangling symlink", async () => {
     const path = join(dir, "link");
     await symlink(join(dir, "gone"), path);
-    expect(await troubleWith(check, path)).toMatchObject({ path, errno: "ENOENT" });
+    expect(await pathErrorOf(check, path)).toMatchObject({ path, errno: "ENOENT" });
   });
 
   test("rejects a name that is too long", async () => {
     const path = join(dir, "a".repeat(256));
-    expect(await troubleWith(check, path)).toMatchObject({ path, errno: "ENAMETOOLONG" });
+    expect(await pathErrorOf(check, path)).toMatchObject({ path, errno: "ENAMETOOLONG" });
   });
 
   test("rejects a path in /proc", async () => {
-    const { path, errno, cause } = await troubleWith(check, "/proc/muster");
+    const { path, errno, cause } = await pathErrorOf(check, "/proc/muster");
     expect(path).toBe("/proc/muster");
     expect(errno).toBe("ENOENT");
     expect(cause).not.toContain("mkdir");
@@ -105,13 +105,13 @@ describe.each(CHECKS)("%s", (_name, check) => {
 
     test("that is read-only", async () => {
       await run("mount", ["-t", "tmpfs", "-o", "ro,size=64m", "tmpfs", at]);
-      expect(await troubleWith(check, at)).toMatchObject({ path: at, errno: "EROFS" });
-      expect(await troubleWith(check, join(at, "a/b"))).toMatchObject({ errno: "EROFS" });
+      expect(await pathErrorOf(check, at)).toMatchObject({ path: at, errno: "EROFS" });
+      expect(await pathErrorOf(check, join(at, "a/b"))).toMatchObject({ errno: "EROFS" });
     });
 
     test("that has too little free space", async () => {
       await run("mount", ["-t", "tmpfs", "-o", "size=1m", "tmpfs", at]);
-      const { errno, cause } = await troubleWith(check, at);
+      const { errno, cause } = await pathErrorOf(check, at);
       expect(errno).toBe("ENOSPC");
       expect(cause).toContain("1048576 bytes are free on its file system, and at least 16777216 are needed");
     });
@@ -124,7 +124,7 @@ describe.each(CHECKS)("%s", (_name, check) => {
         await truncate(image, 32 * 1024 * 1024);
         await run("mkfs.ext4", ["-q", "-F", "-m", "50", image]);
         await run("mount", ["-o", "loop", image, at]);
-        const { errno, cause } = await troubleWith(check, at);
+        const { errno, cause } = await pathErrorOf(check, at);
         expect(errno).toBe("ENOSPC");
         expect(cause).toContain(`${df(at).available} bytes are free on its file system`);
       },
@@ -134,7 +134,7 @@ describe.each(CHECKS)("%s", (_name, check) => {
       await run("mount", ["-t", "tmpfs", "-o", "size=64m,nr_inodes=3", "tmpfs", at]);
       await writeFile(join(at, "1"), "");
       await writeFile(join(at, "2"), "");
-      expect(await troubleWith(check, at)).toMatchObject({ errno: "ENOSPC" });
+      expect(await pathErrorOf(check, at)).toMatchObject({ errno: "ENOSPC" });
     });
   });
 });
@@ -148,9 +148,9 @@ describe("a directory without write permission", () => {
     await chmod(dir, 0o755);
     const code = `
       const { ${name}: check } = await import("#agent/bootstrap/preflight/check-folder.ts");
-      ${root ? GIVE_UP_RIGHTS : ""}
+      ${root ? DROP_PRIVILEGES : ""}
       for (const path of process.argv.slice(1)) {
-        await check(path, { mayMake: true }).then(() => console.log("fine"), ({ facts }) => console.log(facts.errno));
+        await check(path, { mayCreate: true }).then(() => console.log("fine"), ({ facts }) => console.log(facts.errno));
       }`;
     const args = ["--input-type=module", "-e", code, path, join(path, "below"), dir];
     const { stdout } = await run(process.execPath, args, { cwd: process.cwd() });
@@ -161,25 +161,25 @@ describe("a directory without write permission", () => {
 });
 
 test("probing fsyncs a test file; inspecting does not", async () => {
-  const [probe, ...more] = await syncsDuring(() => probeFolder(dir, MAKING));
+  const [probe, ...more] = await syncsDuring(() => probeDirectory(dir, MAY_CREATE));
   expect(more).toEqual([]);
   expect(dirname(probe?.path ?? "")).toBe(dir);
   expect(probe?.holds).toBeGreaterThan(0);
-  expect(await syncsDuring(() => inspectFolder(dir, MAKING))).toEqual([]);
+  expect(await syncsDuring(() => inspectDirectory(dir, MAY_CREATE))).toEqual([]);
 });
 
 test("inspecting creates no directories", async () => {
-  await inspectFolder(join(dir, "a/b/c"), MAKING);
+  await inspectDirectory(join(dir, "a/b/c"), MAY_CREATE);
   expect(await readdir(dir)).toEqual([]);
 });
 
 test("creates directories with mode 0750", async () => {
-  await probeFolder(join(dir, "a/b"), MAKING);
+  await probeDirectory(join(dir, "a/b"), MAY_CREATE);
   expect((await stat(join(dir, "a/b"))).mode & 0o777).toBe(0o750);
 });
 
 /** Returns the reason this process cannot mount file systems, as a test title suffix, or null if it can. */
-function whyNoMounts(): string | null {
+function mountSkipReason(): string | null {
   if (!root) return " (needs root, to mount them)";
   const at = mkdtempSync(join(tmpdir(), "muster-mount-"));
   const { status } = spawnSync("mount", ["-t", "tmpfs", "tmpfs", at]);

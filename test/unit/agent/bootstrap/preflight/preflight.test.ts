@@ -8,7 +8,7 @@ import { memberRecordOf } from "#agent/bootstrap/preflight/member-record.ts";
 import { preflight } from "#agent/bootstrap/preflight/preflight.ts";
 import { storagePathsOf } from "#agent/bootstrap/preflight/storage-paths.ts";
 import { FakeHost, hostAddress, request } from "#test/unit/agent/bootstrap/fake-host.ts";
-import { FakeStrangers } from "#test/unit/agent/bootstrap/fake-strangers.ts";
+import { FakeJoinNetwork } from "#test/unit/agent/bootstrap/fake-strangers.ts";
 import { makeFacts } from "#test/support/builders.ts";
 import type { BootstrapRequest } from "#shared/bootstrap/config.ts";
 
@@ -19,7 +19,7 @@ let host: FakeHost;
 
 beforeEach(async () => {
   dir = await mkdtemp(join(tmpdir(), "muster-preflight-"));
-  host = new FakeHost({ peer: "12D3KooWHost", strangers: new FakeStrangers(), dir });
+  host = new FakeHost({ peer: "12D3KooWHost", joinNetwork: new FakeJoinNetwork(), dir });
 });
 afterEach(() => rm(dir, { recursive: true, force: true }));
 
@@ -117,7 +117,8 @@ describe("storage directories", () => {
 });
 
 describe("this host's member record", () => {
-  const of = (identity: BootstrapRequest["identity"]) => memberRecordOf(host.deps, { ...CREATE, identity });
+  const recordFor = (identity: BootstrapRequest["identity"]) =>
+    memberRecordOf(host.deps, { ...CREATE, identity });
 
   test("uses request values and defaults the rest", () => {
     host.addresses = [hostAddress("10.0.0.1"), hostAddress("2001:db8::1", { private: false })];
@@ -127,7 +128,7 @@ describe("this host's member record", () => {
       addr: "2001:0DB8:0::1",
       externalAddrs: ["3.4.5.6", "::ffff:3.4.5.6"],
     };
-    expect(of(asked)).toMatchObject({
+    expect(recordFor(asked)).toMatchObject({
       peer: "12D3KooWHost",
       uuid: "uuid-of-12D3KooWHost",
       name: "db-1",
@@ -135,7 +136,11 @@ describe("this host's member record", () => {
       addr: "2001:db8::1",
       external_addrs: ["3.4.5.6"],
     });
-    expect(of({ externalAddrs: [] })).toMatchObject({ name: "host-oWHost", rack_id: null, addr: "10.0.0.1" });
+    expect(recordFor({ externalAddrs: [] })).toMatchObject({
+      name: "host-oWHost",
+      rack_id: null,
+      addr: "10.0.0.1",
+    });
   });
 
   test("lists the mesh address of the chosen IP first", () => {
@@ -147,7 +152,7 @@ describe("this host's member record", () => {
       "/ip4/10.0.0.1/tcp/9444",
       "/ip6/fd00::1/tcp/9444",
     );
-    expect(of({ externalAddrs: [] }).mesh_addrs).toEqual([
+    expect(recordFor({ externalAddrs: [] }).mesh_addrs).toEqual([
       "/ip4/10.0.0.1/tcp/9444",
       "/ip4/172.17.0.1/tcp/9444",
       "/ip6/fd00::1/tcp/9444",
@@ -156,16 +161,18 @@ describe("this host's member record", () => {
 
   test("may be on a loopback address when its mesh listens there", () => {
     host.listening.splice(0, 1, "/ip4/127.0.0.2/tcp/9444");
-    expect(of({ externalAddrs: [], addr: "127.0.0.2" }).addr).toBe("127.0.0.2");
-    expect(of({ externalAddrs: [] }).addr).toBe("127.0.0.2");
-    expect(() => of({ externalAddrs: [], addr: "127.0.0.3" })).toThrow(/no address of this host/);
+    expect(recordFor({ externalAddrs: [], addr: "127.0.0.2" }).addr).toBe("127.0.0.2");
+    expect(recordFor({ externalAddrs: [] }).addr).toBe("127.0.0.2");
+    expect(() => recordFor({ externalAddrs: [], addr: "127.0.0.3" })).toThrow(/no address of this host/);
   });
 
   test.each(["1", "10.1", "0x7f.0.0.1", "eth0", "10.0.0.1/24", "::1::"])(
     "rejects %j as an IP address",
     (addr) => {
-      expect(() => of({ externalAddrs: [], addr })).toThrow(`node.identity.addr: ${addr} is no IP address`);
-      expect(() => of({ externalAddrs: [addr] })).toThrow(
+      expect(() => recordFor({ externalAddrs: [], addr })).toThrow(
+        `node.identity.addr: ${addr} is no IP address`,
+      );
+      expect(() => recordFor({ externalAddrs: [addr] })).toThrow(
         `node.identity.external_addr: ${addr} is no IP address`,
       );
     },
@@ -189,7 +196,7 @@ describe("this host's member record", () => {
       socket_directory: "/run/muster",
     });
     const needed = ["addr", "api_urls", "external_addrs", "memory_bytes", "mesh_addrs", "name", "peer"];
-    expect(Object.keys(of({ externalAddrs: [] })).toSorted()).toEqual(
+    expect(Object.keys(recordFor({ externalAddrs: [] })).toSorted()).toEqual(
       [...needed, "rack_id", "software_version", "uuid"].toSorted(),
     );
   });
@@ -198,15 +205,17 @@ describe("this host's member record", () => {
     host.inventory.facts = makeFacts({
       static: { addresses: [hostAddress("10.0.0.1")], memory_total: 1024.5 },
     });
-    expect(of({ externalAddrs: [] }).memory_bytes).toBe(1024);
+    expect(recordFor({ externalAddrs: [] }).memory_bytes).toBe(1024);
   });
 
   test("requires an IPv6 address with `use_internal_ipv6`", () => {
-    const wished = { externalAddrs: [], useInternalIpv6: true };
-    expect(() => of(wished)).toThrow("node.identity.use_internal_ipv6: this host has no IPv6 address");
+    const requested = { externalAddrs: [], useInternalIpv6: true };
+    expect(() => recordFor(requested)).toThrow(
+      "node.identity.use_internal_ipv6: this host has no IPv6 address",
+    );
     host.addresses = [hostAddress("10.0.0.1"), hostAddress("fd00::7")];
-    expect(of(wished).addr).toBe("fd00::7");
-    expect(() => of({ ...wished, addr: "10.0.0.1" })).toThrow(
+    expect(recordFor(requested).addr).toBe("fd00::7");
+    expect(() => recordFor({ ...requested, addr: "10.0.0.1" })).toThrow(
       "node.identity.addr: 10.0.0.1 is no IPv6 address of this host; it has fd00::7",
     );
   });

@@ -18,12 +18,12 @@ engineSuite("FakeEngine", async () => {
           return engine;
         },
         async write(key, value) {
-          if (!instance.knows(APPLICATION)) throw new Error("unknown user");
+          if (!instance.acceptsLogin(APPLICATION)) throw new Error("unknown user");
           instance.write(key, value);
         },
         read: async (key) => instance.data.get(key) ?? null,
         option: async (name) => String(instance.option(name)),
-        logsIn: async (login) => instance.knows(login),
+        canLogIn: async (login) => instance.acceptsLogin(login),
         reopen: async () => void (engine = new FakeEngine(instance)),
         kill: async () => instance.stop(),
         freeze: async () => instance.stop(),

@@ -1,17 +1,17 @@
 import { expect, test } from "vitest";
 
-import { Replicas } from "#test/unit/agent/registry/replicas.ts";
+import { RegistryCluster } from "#test/unit/agent/registry/replicas.ts";
 
 test("two learners that pull from each other both detect a dead leader", async () => {
-  const replicas = new Replicas();
-  const founder = await replicas.found();
-  await replicas.write(founder, { type: "cluster.configure", candidate_pool_size: 1 });
+  const replicas = new RegistryCluster();
+  const firstHost = await replicas.createCluster();
+  await replicas.write(firstHost, { type: "cluster.configure", candidate_pool_size: 1 });
   const learners = [await replicas.join(), await replicas.join()];
-  const ofLearners = (): (string | null)[] => learners.map(({ replica }) => replica.status().leader);
-  await replicas.clock.until(() => ofLearners().every((leader) => leader === founder.peer));
+  const knownLeaders = (): (string | null)[] => learners.map(({ replica }) => replica.status().leader);
+  await replicas.clock.until(() => knownLeaders().every((leader) => leader === firstHost.peer));
   expect(learners.map(({ replica }) => replica.status().role)).toEqual(["learner", "learner"]);
 
-  await replicas.kill(founder);
-  await replicas.clock.until(() => ofLearners().every((leader) => leader === null));
+  await replicas.kill(firstHost);
+  await replicas.clock.until(() => knownLeaders().every((leader) => leader === null));
   expect(learners.map(({ replica }) => replica.status().quorum)).toEqual([false, false]);
 });

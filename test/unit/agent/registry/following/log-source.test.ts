@@ -1,13 +1,13 @@
 import { expect, test } from "vitest";
 
-import { LogSource } from "#agent/registry/following/log-source.ts";
+import { LogSourceSelector } from "#agent/registry/following/log-source.ts";
 import type { VoterConfig } from "#shared/consensus/messages.ts";
 import type { CoreStatus } from "#shared/consensus/ready.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 
 const VOTERS: VoterConfig = { voters: ["a", "b", "c"], outgoing: [], learners: ["d"] };
 
-function bed(self: string, status: Partial<CoreStatus> = {}) {
+function createFixture(self: string, status: Partial<CoreStatus> = {}) {
   const clock = new FakeClock();
   const loop = {
     status: { role: "follower", leader: "b", config: VOTERS, ...status } as CoreStatus,
@@ -15,7 +15,7 @@ function bed(self: string, status: Partial<CoreStatus> = {}) {
   };
   const seen = { pulls: false };
   const puller = { start: () => void (seen.pulls = true), stop: () => void (seen.pulls = false) };
-  return { clock, loop, seen, source: new LogSource({ loop, clock, puller }, { self }) };
+  return { clock, loop, seen, source: new LogSourceSelector({ loop, clock, puller }, { self }) };
 }
 
 test.each([
@@ -25,13 +25,13 @@ test.each([
   ["a voter that is being voted out", "e", { config: { ...VOTERS, outgoing: ["b", "e"] } }, true],
   ["a leader that is being voted out", "e", { role: "leader", leader: "e" } as const, false],
 ])("selects the log source for %s", (_what, self, status, pulls) => {
-  const { source, seen } = bed(self, status);
+  const { source, seen } = createFixture(self, status);
   source.onTurn();
   expect(seen.pulls).toBe(pulls);
 });
 
 test("a voter pulls after 3 s without a leader, until it has one again", async () => {
-  const { clock, loop, seen, source } = bed("a", { leader: null });
+  const { clock, loop, seen, source } = createFixture("a", { leader: null });
   source.onTurn();
   await clock.advance(2900);
   source.onTurn();
@@ -45,7 +45,7 @@ test("a voter pulls after 3 s without a leader, until it has one again", async (
 });
 
 test("stops pulling once consensus has ended", () => {
-  const { loop, seen, source } = bed("e");
+  const { loop, seen, source } = createFixture("e");
   source.onTurn();
   loop.ended = true;
   source.onTurn();

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import { Rounds } from "#agent/registry/log/rounds.ts";
+import { HeartbeatSendTimes } from "#agent/registry/log/rounds.ts";
 import { StatusTracker } from "#agent/registry/following/status-tracker.ts";
 import { StateMachine } from "#agent/registry/state/apply.ts";
 import { ChangeListeners } from "#agent/registry/state/change-listeners.ts";
@@ -12,7 +12,7 @@ import { FakeClock } from "#test/support/fake-clock.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 
 /** Returns the Raft status of agent `a` as leader of the given voters. */
-function leading(voters: readonly string[]): CoreStatus {
+function leaderStatus(voters: readonly string[]): CoreStatus {
   return {
     id: "a",
     role: "leader",
@@ -35,14 +35,14 @@ function leading(voters: readonly string[]): CoreStatus {
 function track(status: CoreStatus, connected: readonly string[] = []) {
   const clock = new FakeClock();
   const log = new RecordingLog();
-  const rounds = new Rounds();
+  const rounds = new HeartbeatSendTimes();
   const loop = { status, ended: false, silent: false, rounds };
   const machine = new StateMachine(
     {
       log,
       listeners: new ChangeListeners({ log }),
       waiters: new IndexWaiters({ clock }),
-      onAnswer: () => undefined,
+      onResponse: () => undefined,
       onApplied: () => undefined,
     },
     { self: "a", session: new SessionNumber(1, 0) },
@@ -60,44 +60,48 @@ function track(status: CoreStatus, connected: readonly string[] = []) {
 }
 
 test("a leader has quorum while a majority of the current voters respond", async () => {
-  const { clock, rounds, loop, tracker } = track(leading(["a", "b", "c"]));
+  const { clock, rounds, loop, tracker } = track(leaderStatus(["a", "b", "c"]));
   const seen = (): unknown[] => [tracker.status().quorum, tracker.ageMs()];
 
   let round = 0;
   /** Simulates a peer's response, in `term`, to a heartbeat sent `delayMs` earlier. */
-  const answers = async (from: string, { delayMs = 0, term = 1 } = {}): Promise<void> => {
+  const ackHeartbeat = async (from: string, { delayMs = 0, term = 1 } = {}): Promise<void> => {
     round += 1;
-    rounds.sent({ term: 1, round }, clock.monotonicMs());
+    rounds.record({ term: 1, round }, clock.monotonicMs());
     await clock.advance(delayMs);
-    tracker.heardFrom(from, { type: "heartbeat_answer", from, to: "a", term, round }, clock.monotonicMs());
+    tracker.recordMessage(
+      from,
+      { type: "heartbeat_answer", from, to: "a", term, round },
+      clock.monotonicMs(),
+    );
   };
 
   expect(seen()).toEqual([false, null]);
-  await answers("b", { term: 2 });
+  await ackHeartbeat("b", { term: 2 });
   expect(seen()).toEqual([false, null]);
-  await answers("b");
+  await ackHeartbeat("b");
   expect(seen()).toEqual([true, 0]);
-  loop.status = leading(["a", "c", "d"]);
+  loop.status = leaderStatus(["a", "c", "d"]);
   expect(seen()).toEqual([false, null]);
-  await answers("d");
+  await ackHeartbeat("d");
   expect(seen()).toEqual([true, 0]);
-  await answers("d", { delayMs: 1300 }); // After a delayed response, another leader may already exist.
+  await ackHeartbeat("d", { delayMs: 1300 }); // After a delayed response, another leader may already exist.
   expect(seen()).toEqual([true, null]);
   await clock.advance(2000);
   expect(seen()).toEqual([false, null]);
-  loop.status = leading(["a"]);
+  loop.status = leaderStatus(["a"]);
   expect(seen()).toEqual([true, 0]);
 });
 
 test.each([
   { connected: ["b"], electing: [true, true] },
   { connected: [], electing: [true, false] },
-])("reports electing only while links to a quorum exist or are pending: $connected", async (the) => {
-  const status: CoreStatus = { ...leading(["a", "b", "c"]), role: "follower", leader: null };
-  const { clock, loop, tracker } = track(status, the.connected);
+])("reports electing only while links to a quorum exist or are pending: $connected", async (testCase) => {
+  const status: CoreStatus = { ...leaderStatus(["a", "b", "c"]), role: "follower", leader: null };
+  const { clock, loop, tracker } = track(status, testCase.connected);
   const first = tracker.status().electing;
   await clock.advance(3000);
-  expect([first, tracker.status().electing]).toEqual(the.electing);
+  expect([first, tracker.status().electing]).toEqual(testCase.electing);
   loop.status = { ...status, leader: "b" };
   expect(tracker.status()).toMatchObject({ quorum: true, electing: false });
 });

@@ -3,7 +3,7 @@ import { describe, expect, test } from "vitest";
 import { StoreDamaged, WriteFailed } from "#agent/ports/store.ts";
 import { DiskMonitor, type MonitoredConsensus } from "#agent/registry/health/disk-monitor.ts";
 import { DiskSpace } from "#agent/registry/health/disk-space.ts";
-import { loadBeginning } from "#agent/registry/start.ts";
+import { loadInitialState } from "#agent/registry/start.ts";
 import { isKind } from "#shared/errors/app-error.ts";
 import { emptyState } from "#shared/registry/empty-state.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
@@ -12,23 +12,23 @@ import { MemoryDisk, openMemoryStores } from "#test/support/memory-store.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 import { makeMember } from "#test/support/registry-log.ts";
 
-import { Replicas, type Host } from "#test/unit/agent/registry/replicas.ts";
+import { RegistryCluster, type Host } from "#test/unit/agent/registry/replicas.ts";
 
 const nameOf = ({ n }: Host): string => makeMember(n).name;
 
 const NO_SPACE = new Error("IO error: /memory/000007.log: No space left on device");
 const FULL = { freeBytes: 0, totalBytes: 1e9 };
-const ROOMY = { freeBytes: 5e8, totalBytes: 1e9 };
+const HALF_FREE = { freeBytes: 5e8, totalBytes: 1e9 };
 /** Disk space below the 5% reserve, but still writable. */
 const LOW = { freeBytes: 2e7, totalBytes: 1e9 };
 
-function leaderOf(replicas: Replicas): Host {
+function leaderOf(replicas: RegistryCluster): Host {
   const { leader } = replicas;
   if (leader === null) throw new Error("nobody leads");
   return leader;
 }
 
-const followersOf = (replicas: Replicas): Host[] =>
+const followersOf = (replicas: RegistryCluster): Host[] =>
   replicas.hosts.filter(({ peer }) => peer !== replicas.leader?.peer);
 
 /** Blocks all disk writes of the host until the returned function is called. */
@@ -48,19 +48,19 @@ function fill(host: Host): void {
 
 function free(host: Host): void {
   host.disk.broken = null;
-  host.disk.space = ROOMY;
+  host.disk.space = HALF_FREE;
 }
 
-async function untilAnotherLeads(replicas: Replicas, old: Host): Promise<void> {
+async function untilAnotherLeads(replicas: RegistryCluster, old: Host): Promise<void> {
   const others = replicas.hosts.filter((host) => host !== old);
   await replicas.clock.until(() => others.some(({ replica }) => replica.status().role === "leader"), 10_000);
 }
 
-const names = (host: Host): string[] => [...host.replica.state.zones.values()].map(({ name }) => name);
+const zoneNames = (host: Host): string[] => [...host.replica.state.zones.values()].map(({ name }) => name);
 
 describe("a disk that hangs", () => {
   test("an idle leader steps down within 10 s and later catches up as a follower", async () => {
-    const replicas = await Replicas.form(3);
+    const replicas = await RegistryCluster.form(3);
     await replicas.clock.advance(10_000);
     const old = leaderOf(replicas);
     const release = hang(old);
@@ -68,15 +68,15 @@ describe("a disk that hangs", () => {
     await untilAnotherLeads(replicas, old);
     // The old leader has not processed the election yet: incoming messages wait for its disk.
     await replicas.clock.until(() => old.replica.status().role !== "leader", 2000);
-    await replicas.zone(others[0] as Host, "without it");
+    await replicas.createZone(others[0] as Host, "without it");
     release();
     await replicas.settled();
-    expect(names(old)).toEqual(["without it"]);
+    expect(zoneNames(old)).toEqual(["without it"]);
     expect(old.log.matching("disk is hung; giving up leadership")).toHaveLength(1);
   });
 
   test("a leader that cannot transfer leadership stops sending, and the others elect", async () => {
-    const replicas = await Replicas.form(3);
+    const replicas = await RegistryCluster.form(3);
     await replicas.clock.advance(10_000);
     replicas.mesh.filter = ({ body }) => !JSON.stringify(body).includes('"timeout_now"');
     const old = leaderOf(replicas);
@@ -88,7 +88,7 @@ describe("a disk that hangs", () => {
   });
 
   test("a single node stops leading, and resumes when the disk responds", async () => {
-    const replicas = await Replicas.form(1);
+    const replicas = await RegistryCluster.form(1);
     const [host] = replicas.hosts as [Host];
     await replicas.clock.advance(10_000);
     const release = hang(host);
@@ -96,11 +96,11 @@ describe("a disk that hangs", () => {
     expect(host.replica.status()).toMatchObject({ leader: null, quorum: false, halted: null });
     release();
     await replicas.clock.until(() => host.replica.status().role === "leader", 5000);
-    await replicas.zone(host, "again");
+    await replicas.createZone(host, "again");
   });
 
   test("a write stuck on the old leader is applied once after the failover", async () => {
-    const replicas = await Replicas.form(3);
+    const replicas = await RegistryCluster.form(3);
     const old = leaderOf(replicas);
     const release = hang(old);
     const write = old.replica.submit(
@@ -113,11 +113,11 @@ describe("a disk that hangs", () => {
     release();
     expect((await replicas.wait(write)).result.ok).toBe(true);
     await replicas.settled();
-    expect(names(old)).toEqual(["hung"]);
+    expect(zoneNames(old)).toEqual(["hung"]);
   });
 
   test("does not block shutdown", async () => {
-    const replicas = await Replicas.form(1);
+    const replicas = await RegistryCluster.form(1);
     const [host] = replicas.hosts as [Host];
     await replicas.clock.advance(10_000);
     hang(host);
@@ -126,7 +126,7 @@ describe("a disk that hangs", () => {
   });
 
   test("only an idle leader probes the disk, every 2 s", async () => {
-    const replicas = await Replicas.form(3);
+    const replicas = await RegistryCluster.form(3);
     await replicas.clock.advance(5000);
     const writes = new Map<string, number>();
     for (const host of replicas.hosts) {
@@ -142,28 +142,28 @@ describe("a disk that hangs", () => {
 
 describe("a disk that is full", () => {
   test("a follower halts, serves its last state, and resumes when space is freed", async () => {
-    const replicas = await Replicas.form(3);
+    const replicas = await RegistryCluster.form(3);
     const [victim, other] = followersOf(replicas) as [Host, Host];
-    await replicas.zone(other, "before");
+    await replicas.createZone(other, "before");
     await replicas.settled();
     const resets: number[] = [];
     victim.replica.onReset((index) => void resets.push(index));
     fill(victim);
-    await replicas.zone(other, "during");
+    await replicas.createZone(other, "during");
     await replicas.clock.until(() => victim.replica.status().halted !== null);
     expect(victim.replica.status().halted).toContain("waits for its disk");
     expect(victim.replica.status().halted).toContain("No space left on device");
     const { applied } = victim.replica.status();
     await replicas.clock.advance(1000);
-    expect(names(victim)).toEqual(["before"]);
-    await expect(replicas.zone(victim, "refused")).rejects.toMatchObject({
+    expect(zoneNames(victim)).toEqual(["before"]);
+    await expect(replicas.createZone(victim, "refused")).rejects.toMatchObject({
       kind: "disk_full",
       facts: { host: nameOf(victim), path: "/memory", free_bytes: 0, needed_bytes: 5e7 },
     });
     await replicas.clock.advance(20_000);
     expect(victim.replica.status().ageMs).toBeGreaterThan(19_000);
-    await replicas.zone(other, "later");
-    expect(names(victim)).toEqual(["before"]);
+    await replicas.createZone(other, "later");
+    expect(zoneNames(victim)).toEqual(["before"]);
 
     free(victim);
     let oldest = Number.MAX_SAFE_INTEGER;
@@ -174,20 +174,20 @@ describe("a disk that is full", () => {
     await replicas.settled();
     expect(oldest).toBe(applied); // The applied index never went backwards.
     expect(resets).toEqual([]);
-    expect(names(victim)).toEqual(["before", "during", "later"]);
-    await replicas.zone(victim, "after");
+    expect(zoneNames(victim)).toEqual(["before", "during", "later"]);
+    await replicas.createZone(victim, "after");
     expect(victim.log.matching("resumed cluster membership")).toHaveLength(1);
   });
 
   test("the leader fails over without losing or duplicating acknowledged writes", async () => {
-    const replicas = await Replicas.form(3);
+    const replicas = await RegistryCluster.form(3);
     const old = leaderOf(replicas);
-    const told: string[] = [];
+    const acknowledged: string[] = [];
     const unknown: string[] = [];
     const write = async (host: Host, name: string): Promise<void> => {
       try {
         await host.replica.submit({ type: "zone.create", name }, { by: "admin", timeoutMs: 20_000 });
-        told.push(name);
+        acknowledged.push(name);
       } catch (error) {
         if (isKind(error, "outcome_unknown")) unknown.push(name);
         else expect(error).toMatchObject({ kind: "disk_full" });
@@ -203,23 +203,23 @@ describe("a disk that is full", () => {
     await replicas.wait(Promise.all(writes));
     await replicas.settled();
     expect(new Set(replicas.registries()).size).toBe(1);
-    const there = names(old);
-    expect(told.filter((name) => !there.includes(name))).toEqual([]);
-    expect(new Set(there).size).toBe(there.length);
-    expect(there.filter((name) => !told.includes(name) && !unknown.includes(name))).toEqual([]);
+    const present = zoneNames(old);
+    expect(acknowledged.filter((name) => !present.includes(name))).toEqual([]);
+    expect(new Set(present).size).toBe(present.length);
+    expect(present.filter((name) => !acknowledged.includes(name) && !unknown.includes(name))).toEqual([]);
     // The leader announces that it steps down, so writes resume without an election timeout.
-    expect(told.length).toBeGreaterThan(125);
+    expect(acknowledged.length).toBeGreaterThan(125);
   });
 
   test("other I/O errors also pause the node but are not reported as disk_full", async () => {
-    const replicas = await Replicas.form(3);
+    const replicas = await RegistryCluster.form(3);
     const [victim, other] = followersOf(replicas) as [Host, Host];
     victim.disk.broken = new Error("IO error: /memory/000007.log: Input/output error");
-    await replicas.zone(other, "during");
+    await replicas.createZone(other, "during");
     await replicas.clock.until(() => victim.replica.status().halted !== null);
     await replicas.clock.advance(10_000);
     expect(victim.replica.status().halted).toContain("Input/output error");
-    await expect(replicas.zone(victim, "refused")).rejects.toMatchObject({ kind: "quorum_lost" });
+    await expect(replicas.createZone(victim, "refused")).rejects.toMatchObject({ kind: "quorum_lost" });
     const { applied } = victim.replica.status();
     expect(await victim.replica.waitForIndex(applied, { timeoutMs: 1000 })).toBe(applied);
     const release = hang(victim); // Hang the disk while the stores are being reopened.
@@ -229,40 +229,42 @@ describe("a disk that is full", () => {
     victim.disk.broken = null;
     release();
     await replicas.settled();
-    expect(names(victim)).toEqual(["during"]);
+    expect(zoneNames(victim)).toEqual(["during"]);
   });
 
   test("on all nodes: reads continue, writes are rejected, and the cluster recovers", async () => {
-    const replicas = await Replicas.form(3);
-    await replicas.zone(replicas.host(1), "kept");
+    const replicas = await RegistryCluster.form(3);
+    await replicas.createZone(replicas.host(1), "kept");
     await replicas.settled();
     for (const host of replicas.hosts) fill(host);
     await replicas.clock.advance(20_000);
     for (const host of replicas.hosts) {
       const kinds = ["disk_full", "quorum_lost", "outcome_unknown"];
-      const error = await replicas.zone(host, `no ${host.n}`, { timeoutMs: 5000 }).catch((e: unknown) => e);
+      const error = await replicas
+        .createZone(host, `no ${host.n}`, { timeoutMs: 5000 })
+        .catch((e: unknown) => e);
       expect(kinds).toContain((error as { kind?: string }).kind);
-      expect(names(host)).toEqual(["kept"]);
+      expect(zoneNames(host)).toEqual(["kept"]);
     }
     for (const host of replicas.hosts) free(host);
     await replicas.settled();
-    for (const host of replicas.hosts) await replicas.zone(host, `yes ${host.n}`);
+    for (const host of replicas.hosts) await replicas.createZone(host, `yes ${host.n}`);
     await replicas.settled();
     for (const host of replicas.hosts)
-      expect(names(host).toSorted()).toEqual(["kept", "yes 1", "yes 2", "yes 3"]);
+      expect(zoneNames(host).toSorted()).toEqual(["kept", "yes 1", "yes 2", "yes 3"]);
   });
 
   test("treats a log that lost applied entries as damaged instead of rolling back", async () => {
     const stores = openMemoryStores(new MemoryDisk());
     const held = { ...emptyState(), index: 5 };
-    await expect(loadBeginning(stores, held)).rejects.toThrow(
+    await expect(loadInitialState(stores, held)).rejects.toThrow(
       "log entries 1 to 5 were committed and are missing",
     );
   });
 
   test("an agent without a cluster can write again when space is freed", async () => {
-    const replicas = new Replicas();
-    const host = await replicas.found();
+    const replicas = new RegistryCluster();
+    const host = await replicas.createCluster();
     await replicas.wait(host.replica.stop());
     fill(host);
     await expect(replicas.wait(host.replica.forget())).rejects.toBeInstanceOf(WriteFailed);
@@ -274,7 +276,7 @@ describe("a disk that is full", () => {
 
 describe("a disk that is almost full", () => {
   test("the leader transfers leadership to a voter with free space", async () => {
-    const replicas = await Replicas.form(3);
+    const replicas = await RegistryCluster.form(3);
     const old = leaderOf(replicas);
     const [tight, roomy] = followersOf(replicas) as [Host, Host];
     old.disk.space = LOW;
@@ -282,45 +284,45 @@ describe("a disk that is almost full", () => {
     await replicas.clock.until(() => replicas.leader?.peer === roomy.peer, 15_000);
     await replicas.clock.advance(30_000);
     expect(leaderOf(replicas).peer).toBe(roomy.peer);
-    await replicas.zone(old, "goes on");
+    await replicas.createZone(old, "goes on");
   });
 
   test("the leader rejects all commands while no voter has free space", async () => {
-    const replicas = await Replicas.form(3);
+    const replicas = await RegistryCluster.form(3);
     const leader = leaderOf(replicas);
     for (const host of replicas.hosts) host.disk.space = LOW;
     await replicas.clock.advance(5000);
     for (const host of replicas.hosts) {
-      await expect(replicas.zone(host, "refused")).rejects.toMatchObject({
+      await expect(replicas.createZone(host, "refused")).rejects.toMatchObject({
         kind: "disk_full",
         facts: { host: nameOf(leader), free_bytes: LOW.freeBytes, needed_bytes: 5e7 },
       });
     }
     expect(leader.log.matching("the disk is almost full")).toHaveLength(1);
-    for (const host of replicas.hosts) host.disk.space = ROOMY;
+    for (const host of replicas.hosts) host.disk.space = HALF_FREE;
     await replicas.clock.advance(2000);
-    await replicas.zone(leader, "taken");
-    expect(names(leader)).toEqual(["taken"]);
+    await replicas.createZone(leader, "taken");
+    expect(zoneNames(leader)).toEqual(["taken"]);
   });
 });
 
 describe("damage at rest", () => {
   test("halts the agent within a minute with repair advice, while the others continue", async () => {
-    const replicas = await Replicas.form(3);
+    const replicas = await RegistryCluster.form(3);
     const victim = leaderOf(replicas);
-    await replicas.zone(victim, "kept");
+    await replicas.createZone(victim, "kept");
     victim.disk.damage = new StoreDamaged("the log entry 3 fails its checksum", "move it away and join anew");
     await replicas.clock.until(() => victim.replica.status().halted !== null, 60_000);
     expect(victim.replica.status().halted).toContain("the log entry 3 fails its checksum; move it away");
-    expect(names(victim)).toEqual(["kept"]);
+    expect(zoneNames(victim)).toEqual(["kept"]);
     const other = replicas.hosts.find(({ peer }) => peer !== victim.peer) as Host;
     await untilAnotherLeads(replicas, victim);
-    await replicas.zone(other, "goes on");
-    await expect(replicas.zone(victim, "refused")).rejects.toMatchObject({ kind: "quorum_lost" });
+    await replicas.createZone(other, "goes on");
+    await expect(replicas.createZone(victim, "refused")).rejects.toMatchObject({ kind: "quorum_lost" });
   });
 
   test("a small store is scrubbed twice a minute", async () => {
-    const replicas = await Replicas.form(1);
+    const replicas = await RegistryCluster.form(1);
     const { disk } = leaderOf(replicas);
     const before = disk.scrubs;
     await replicas.clock.advance(600_000);
@@ -330,7 +332,7 @@ describe("damage at rest", () => {
 });
 
 describe("health reported to the watchdog", () => {
-  function bed(part: Partial<MonitoredConsensus>) {
+  function createFixture(part: Partial<MonitoredConsensus>) {
     const clock = new FakeClock();
     const log = new RecordingLog();
     const memory = new MemoryDisk();
@@ -347,7 +349,7 @@ describe("health reported to the watchdog", () => {
       status: () => ({ applied: 5, commit: 5, halted: null }),
       otherVoters: () => [],
       transfer: () => Promise.resolve(),
-      stepAside: () => undefined,
+      stepDown: () => undefined,
       fail: () => undefined,
       ...part,
     };
@@ -366,7 +368,9 @@ describe("health reported to the watchdog", () => {
 
   test("is healthy while behind but making progress", async () => {
     let applied = 5;
-    const { watch, clock } = bed({ status: () => ({ applied: (applied += 1), commit: 900, halted: null }) });
+    const { watch, clock } = createFixture({
+      status: () => ({ applied: (applied += 1), commit: 900, halted: null }),
+    });
     await clock.advance(300_000);
     expect(watch.healthy()).toBe(true);
   });
@@ -375,13 +379,13 @@ describe("health reported to the watchdog", () => {
     ["what is committed is not applied", { status: () => ({ applied: 5, commit: 6, halted: null }) }],
     ["a turn waits for the disk", { waitsMs: 60_000 }],
   ])("is unhealthy when %s for a minute", async (_what, part) => {
-    const { watch, clock } = bed(part);
+    const { watch, clock } = createFixture(part);
     await clock.advance(70_000);
     expect(watch.healthy()).toBe(false);
   });
 
   test("is unhealthy only after a disk probe hangs for a minute", async () => {
-    const { watch, clock, memory } = bed({ leads: true });
+    const { watch, clock, memory } = createFixture({ leads: true });
     memory.beforeWrite = () => new Promise(() => undefined);
     await clock.advance(50_000);
     expect(watch.healthy()).toBe(true);
@@ -390,7 +394,9 @@ describe("health reported to the watchdog", () => {
   });
 
   test("stays healthy when halted, so the agent is not restarted", async () => {
-    const { watch, clock } = bed({ status: () => ({ applied: 5, commit: 6, halted: "an unknown command" }) });
+    const { watch, clock } = createFixture({
+      status: () => ({ applied: 5, commit: 6, halted: "an unknown command" }),
+    });
     await clock.advance(300_000);
     expect(watch.healthy()).toBe(true);
   });

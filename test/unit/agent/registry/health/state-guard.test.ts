@@ -1,30 +1,30 @@
 import { describe, expect, test } from "vitest";
 
-import { markAll } from "#shared/registry/fingerprint.ts";
+import { rehashAll } from "#shared/registry/fingerprint.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-import { Replicas, type Host } from "#test/unit/agent/registry/replicas.ts";
+import { RegistryCluster, type Host } from "#test/unit/agent/registry/replicas.ts";
 
 const MINUTE = 60_000;
 /** Low thresholds, so that every host takes a snapshot early. */
-const EAGER = { snapshotEntries: 20, logTailEntries: 5 };
+const FREQUENT_SNAPSHOTS = { snapshotEntries: 20, logTailEntries: 5 };
 
-async function formed(options = {}): Promise<Replicas> {
-  const replicas = await Replicas.form(4, options);
-  for (let n = 1; n <= 30; n += 1) await replicas.zone(replicas.host(1), `z${n}`);
+async function createCluster(options = {}): Promise<RegistryCluster> {
+  const replicas = await RegistryCluster.form(4, options);
+  for (let n = 1; n <= 30; n += 1) await replicas.createZone(replicas.host(1), `z${n}`);
   await replicas.settled();
   return replicas;
 }
 
-function follower(replicas: Replicas): Host {
+function follower(replicas: RegistryCluster): Host {
   const host = replicas.up.find((other) => other !== replicas.leader);
   if (host === undefined) throw new Error("there is no follower");
   return host;
 }
 
 const quarantines = (host: Host): number => host.log.matching("is in quarantine").length;
-const same = (replicas: Replicas): boolean => new Set(replicas.registries()).size === 1;
+const statesMatch = (replicas: RegistryCluster): boolean => new Set(replicas.registries()).size === 1;
 
 /** Corrupts a record in memory without going through a reducer, as a bug or bit flip would. */
 function damage(host: Host): void {
@@ -33,31 +33,31 @@ function damage(host: Host): void {
 
 /** Replaces the host's snapshot with one that has a valid hash but differs from the replicated state. */
 function damageSnapshot(host: Host): void {
-  const { snapshot } = host.disk.seen;
+  const { snapshot } = host.disk.visible;
   if (snapshot === null) throw new Error("there is no snapshot yet");
   const state = decodeState(Buffer.from(snapshot.body).toString());
   state.zones.set(7, { id: 7, name: "damaged" });
-  markAll(state);
-  host.disk.seen.snapshot = { ...snapshot, body: Buffer.from(encodeState(state)) };
-  host.disk.durable.snapshot = host.disk.seen.snapshot;
+  rehashAll(state);
+  host.disk.visible.snapshot = { ...snapshot, body: Buffer.from(encodeState(state)) };
+  host.disk.durable.snapshot = host.disk.visible.snapshot;
 }
 
 describe("an agent with diverged state", () => {
   test("detects a record corrupted in memory and fetches its peers' state", async () => {
-    const replicas = await formed();
+    const replicas = await createCluster();
     const host = follower(replicas);
     damage(host);
-    expect(same(replicas)).toBe(false);
-    await replicas.clock.until(() => same(replicas), MINUTE);
+    expect(statesMatch(replicas)).toBe(false);
+    await replicas.clock.until(() => statesMatch(replicas), MINUTE);
     expect(quarantines(host)).toBe(1);
-    await replicas.zone(host, "after");
+    await replicas.createZone(host, "after");
     await replicas.settled();
-    expect(same(replicas)).toBe(true);
+    expect(statesMatch(replicas)).toBe(true);
     expect(host.replica.status()).toMatchObject({ halted: null, quarantined: false });
   });
 
   test("detects a wrong snapshot by comparing with peers, and the repair survives a restart", async () => {
-    const replicas = await formed(EAGER);
+    const replicas = await createCluster(FREQUENT_SNAPSHOTS);
     const host = follower(replicas);
     await replicas.kill(host);
     damageSnapshot(host);
@@ -69,28 +69,28 @@ describe("an agent with diverged state", () => {
     await replicas.restart(host);
     await replicas.settled();
     expect(host.replica.state.zones.get(7)?.name).toBe("z7");
-    expect(same(replicas)).toBe(true);
+    expect(statesMatch(replicas)).toBe(true);
     expect(replicas.hosts.map(quarantines).reduce((sum, count) => sum + count)).toBe(1);
   });
 
   test("gives up leadership and adopts its peers' state", async () => {
-    const replicas = await formed(EAGER);
+    const replicas = await createCluster(FREQUENT_SNAPSHOTS);
     const { leader } = replicas;
     if (leader === null) throw new Error("nobody leads");
     damage(leader);
     await replicas.clock.until(() => quarantines(leader) === 1, MINUTE);
     await replicas.clock.until(() => replicas.leader !== leader, MINUTE);
-    await replicas.clock.until(() => same(replicas), MINUTE);
-    await replicas.zone(leader, "after");
+    await replicas.clock.until(() => statesMatch(replicas), MINUTE);
+    await replicas.createZone(leader, "after");
   });
 
   test("rejects writes and linearizable reads until repaired", async () => {
-    const replicas = await formed();
+    const replicas = await createCluster();
     const host = follower(replicas);
     damage(host);
     for (const other of replicas.hosts) if (other !== host) replicas.mesh.leave(other.peer);
     await replicas.clock.until(() => host.replica.status().quarantined, MINUTE);
-    await expect(replicas.zone(host, "no")).rejects.toMatchObject({ kind: "quorum_lost" });
+    await expect(replicas.createZone(host, "no")).rejects.toMatchObject({ kind: "quorum_lost" });
     await expect(replicas.wait(host.replica.readBarrier({ timeoutMs: 1000 }))).rejects.toMatchObject({
       kind: "quorum_lost",
     });
@@ -98,7 +98,7 @@ describe("an agent with diverged state", () => {
   });
 
   test("converges under continuous writes", async () => {
-    const replicas = await formed(EAGER);
+    const replicas = await createCluster(FREQUENT_SNAPSHOTS);
     const host = follower(replicas);
     const writer = replicas.up.find((other) => other !== host) ?? host;
     damage(host);
@@ -113,12 +113,12 @@ describe("an agent with diverged state", () => {
       100,
     );
     await replicas.settled();
-    expect(same(replicas)).toBe(true);
+    expect(statesMatch(replicas)).toBe(true);
   });
 });
 
 test("agents with identical state are not quarantined", async () => {
-  const replicas = await formed(EAGER);
+  const replicas = await createCluster(FREQUENT_SNAPSHOTS);
   await replicas.clock.advance(2 * MINUTE);
   expect(replicas.hosts.map(quarantines)).toEqual([0, 0, 0, 0]);
   expect(replicas.hosts.flatMap(({ log }) => log.matching("could not be compared"))).toEqual([]);

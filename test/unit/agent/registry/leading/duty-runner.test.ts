@@ -1,7 +1,7 @@
 import { beforeEach, expect, test } from "vitest";
 
 import type { ClusterView } from "#agent/ports/duties.ts";
-import { DutyRunner } from "#agent/registry/leading/duty-runner.ts";
+import { ControllerRunner } from "#agent/registry/leading/duty-runner.ts";
 import type { Consensus, CoreStatus, Role } from "#shared/consensus/ready.ts";
 import { emptyState } from "#shared/registry/empty-state.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
@@ -24,15 +24,15 @@ beforeEach(() => {
   become("leader");
 });
 
-function makeRunner(run: (view: ClusterView) => void = () => undefined): DutyRunner {
+function makeRunner(run: (view: ClusterView) => void = () => undefined): ControllerRunner {
   const machine = { state: emptyState(), halted: null };
-  const keeper = { run: () => done.push("voters"), reset: () => done.push("reset voters") };
-  const duties = [
+  const voterReconciler = { run: () => done.push("voters"), reset: () => done.push("reset voters") };
+  const controllers = [
     { run, reset: () => done.push("reset first") },
     { run: () => done.push("second"), reset: () => done.push("reset second") },
   ];
-  return new DutyRunner(
-    { loop, machine, clock, log, keeper, duties, isAlive: () => true },
+  return new ControllerRunner(
+    { loop, machine, clock, log, voterReconciler, controllers, isAlive: () => true },
     { self: "peer-1" },
   );
 }

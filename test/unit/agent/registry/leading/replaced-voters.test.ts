@@ -1,11 +1,13 @@
 import { describe, expect, test } from "vitest";
 
 import { makeMember } from "#test/support/registry-log.ts";
-import { Replicas, leaderOf, type Host } from "#test/unit/agent/registry/replicas.ts";
+import { RegistryCluster, leaderOf, type Host } from "#test/unit/agent/registry/replicas.ts";
 
 /** Creates a cluster of `count` voters in which one follower is dead and marked as failed. */
-async function oneLost(count: number): Promise<{ readonly replicas: Replicas; readonly lost: Host }> {
-  const replicas = await Replicas.form(count, { joiningMs: 20_000 });
+async function clusterWithFailedVoter(
+  count: number,
+): Promise<{ readonly replicas: RegistryCluster; readonly lost: Host }> {
+  const replicas = await RegistryCluster.form(count, { joiningMs: 20_000 });
   await replicas.write(replicas.anyUp(), { type: "cluster.configure", failed_after_ms: 5000 });
   const lost = replicas.hosts.find((host) => host !== replicas.leader);
   if (lost === undefined) throw new Error("there is one host only");
@@ -18,14 +20,14 @@ async function oneLost(count: number): Promise<{ readonly replicas: Replicas; re
 }
 
 /** Waits until `host` is a voter and the cluster has settled. Returns the voters. */
-async function voting(replicas: Replicas, host: Host): Promise<readonly string[]> {
+async function waitUntilVoter(replicas: RegistryCluster, host: Host): Promise<readonly string[]> {
   await replicas.clock.until(() => replicas.votersOf(leaderOf(replicas)).includes(host.peer), 30_000);
   await replicas.settled();
   return replicas.votersOf(leaderOf(replicas));
 }
 
 /** Returns the number of voters in each configuration proposed by a leader. */
-function votersAskedFor(replicas: Replicas): number[] {
+function proposedVoterCounts(replicas: RegistryCluster): number[] {
   return replicas.hosts.flatMap(({ log }) =>
     log
       .matching("changing the voter set")
@@ -35,34 +37,34 @@ function votersAskedFor(replicas: Replicas): number[] {
 
 describe("replacing a failed voter", () => {
   test.each([3, 5])("keeps %i voters throughout and promotes the replacement", async (count) => {
-    const { replicas, lost } = await oneLost(count);
-    const before = votersAskedFor(replicas).length;
-    const heir = await replicas.join({ wantUid: lost.n, activates: false });
+    const { replicas, lost } = await clusterWithFailedVoter(count);
+    const before = proposedVoterCounts(replicas).length;
+    const replacement = await replicas.join({ wantUid: lost.n, activates: false });
     await replicas.clock.advance(15_000);
     expect(leaderOf(replicas).replica.state.tombstones.has(lost.peer)).toBe(true);
     expect(replicas.votersOf(leaderOf(replicas))).toContain(lost.peer);
 
-    await replicas.activate(heir);
-    const voters = await voting(replicas, heir);
+    await replicas.activate(replacement);
+    const voters = await waitUntilVoter(replicas, replacement);
     expect(voters).toHaveLength(count);
     expect(voters).not.toContain(lost.peer);
-    const since = votersAskedFor(replicas).slice(before);
+    const since = proposedVoterCounts(replicas).slice(before);
     expect(new Set(since)).toEqual(new Set([count]));
-    expect((await replicas.zone(heir, "written")).result.ok).toBe(true);
+    expect((await replicas.createZone(replacement, "written")).result.ok).toBe(true);
   });
 
   test("restores tolerance of another failure", async () => {
-    const { replicas, lost } = await oneLost(3);
-    await voting(replicas, await replicas.join({ wantUid: lost.n }));
+    const { replicas, lost } = await clusterWithFailedVoter(3);
+    await waitUntilVoter(replicas, await replicas.join({ wantUid: lost.n }));
     await replicas.kill(leaderOf(replicas));
     await replicas.clock.until(() => replicas.leader !== null);
-    expect((await replicas.zone(replicas.anyUp(), "written")).result.ok).toBe(true);
+    expect((await replicas.createZone(replicas.anyUp(), "written")).result.ok).toBe(true);
   });
 });
 
 describe("an interrupted replacement join", () => {
   test("is marked as failed and holds the UID until the next replacement", async () => {
-    const { replicas, lost } = await oneLost(3);
+    const { replicas, lost } = await clusterWithFailedVoter(3);
     const broken = await replicas.join({ wantUid: lost.n, activates: false });
     await replicas.kill(broken);
     const members = () => leaderOf(replicas).replica.state.members;
@@ -74,13 +76,13 @@ describe("an interrupted replacement join", () => {
     expect(leaderOf(replicas).replica.state.index, "and is not marked again").toBe(index);
     expect(replicas.votersOf(leaderOf(replicas))).toContain(lost.peer);
 
-    const heir = await replicas.join({ wantUid: lost.n });
-    expect(await voting(replicas, heir)).toHaveLength(3);
+    const replacement = await replicas.join({ wantUid: lost.n });
+    expect(await waitUntilVoter(replicas, replacement)).toHaveLength(3);
     expect(new Set([...members().values()].map(({ uid }) => uid))).toEqual(new Set([1, 2, 3]));
   });
 
   test("does not remove an existing member that was rejoining", async () => {
-    const replicas = await Replicas.form(4, { joiningMs: 5000 });
+    const replicas = await RegistryCluster.form(4, { joiningMs: 5000 });
     const host = replicas.host(4);
     await replicas.kill(host);
     await replicas.write(replicas.anyUp(), {

@@ -6,7 +6,7 @@ import { FakeClock } from "#test/support/fake-clock.ts";
 
 let clock: FakeClock;
 let sent: string[];
-let news: CommitNotices;
+let notices: CommitNotices;
 
 beforeEach(() => {
   clock = new FakeClock();
@@ -14,7 +14,7 @@ beforeEach(() => {
   const send = (message: Message): void => {
     sent.push(`${message.type} ${"commit" in message ? message.commit : ""} to ${message.to}`);
   };
-  news = new CommitNotices({ clock, send });
+  notices = new CommitNotices({ clock, send });
 });
 
 const commit = (to: string, index: number): Message => ({
@@ -29,31 +29,31 @@ const append = (to: string, index: number): Message => {
 };
 
 test("briefly delays a commit notice that is not awaited", async () => {
-  news.send(commit("a", 5));
+  notices.send(commit("a", 5));
   expect(sent).toEqual([]);
   await clock.advance(2);
   expect(sent).toEqual(["commit 5 to a"]);
 });
 
 test("an append replaces the pending notice of the same follower only", async () => {
-  news.send(commit("a", 5));
-  news.send(commit("b", 5));
-  news.send(append("a", 5));
+  notices.send(commit("a", 5));
+  notices.send(commit("b", 5));
+  notices.send(append("a", 5));
   await clock.advance(2);
   expect(sent).toEqual(["append 5 to a", "commit 5 to b"]);
 });
 
 test("an append with a lower commit index does not replace the notice", async () => {
-  news.send(commit("a", 5));
-  news.send(append("a", 4));
+  notices.send(commit("a", 5));
+  notices.send(append("a", 4));
   await clock.advance(2);
   expect(sent).toEqual(["append 4 to a", "commit 5 to a"]);
 });
 
 test("a newer notice replaces the pending one and restarts the delay", async () => {
-  news.send(commit("a", 5));
+  notices.send(commit("a", 5));
   await clock.advance(1);
-  news.send(commit("a", 6));
+  notices.send(commit("a", 6));
   await clock.advance(1);
   expect(sent).toEqual([]);
   await clock.advance(2);
@@ -61,38 +61,38 @@ test("a newer notice replaces the pending one and restarts the delay", async () 
 });
 
 test("sends only the notice for an awaited index immediately", async () => {
-  news.awaited("a", 6);
-  news.send(commit("a", 5));
+  notices.markAwaited("a", 6);
+  notices.send(commit("a", 5));
   expect(sent).toEqual([]);
-  news.send(commit("a", 6));
+  notices.send(commit("a", 6));
   expect(sent).toEqual(["commit 6 to a"]);
-  news.send(commit("a", 7));
+  notices.send(commit("a", 7));
   await clock.advance(1);
   expect(sent).toHaveLength(1);
 });
 
 test("flushes a pending notice when its index becomes awaited", () => {
-  news.send(commit("a", 5));
-  news.awaited("a", 6);
+  notices.send(commit("a", 5));
+  notices.markAwaited("a", 6);
   expect(sent).toEqual([]);
-  news.awaited("a", 5);
+  notices.markAwaited("a", 5);
   expect(sent).toEqual(["commit 5 to a"]);
 });
 
 test("sends nothing after drop", async () => {
-  news.send(commit("a", 5));
-  news.drop();
+  notices.send(commit("a", 5));
+  notices.drop();
   await clock.advance(5);
   expect(sent).toEqual([]);
 });
 
 test("sends a notice that covers many entries immediately", async () => {
-  news.send(append("a", 100));
-  news.send(commit("a", 115));
+  notices.send(append("a", 100));
+  notices.send(commit("a", 115));
   expect(sent).toEqual(["append 100 to a"]);
-  news.send(commit("a", 116));
+  notices.send(commit("a", 116));
   expect(sent).toEqual(["append 100 to a", "commit 116 to a"]);
-  news.send(commit("a", 117));
+  notices.send(commit("a", 117));
   expect(sent).toHaveLength(2); // The threshold counts entries since the last commit index sent.
   await clock.advance(2);
   expect(sent).toEqual(["append 100 to a", "commit 116 to a", "commit 117 to a"]);

@@ -7,7 +7,7 @@ import type { Consensus, Ready } from "#shared/consensus/ready.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 
-const answer = (index: number): Message => {
+const appendResponse = (index: number): Message => {
   return { type: "append_answer", from: "a", to: "b", term: 1, ok: true, index, hintTerm: 0 };
 };
 
@@ -19,7 +19,7 @@ const FULL: Ready = {
   entries: [{ index: 6, term: 1, kind: "command", data: "" }],
   hardState: { term: 1, vote: null, commit: 6 },
   mustSync: true,
-  sendAfter: [answer(6)],
+  sendAfter: [appendResponse(6)],
   committed: [{ index: 6, term: 1, kind: "command", data: "" }],
   reads: [],
 };
@@ -33,7 +33,7 @@ test("processes a Ready in order, sending sendNow first and sendAfter only after
   };
   const { promise: advanced, resolve } = Promise.withResolvers<void>();
   let open: Ready | null = FULL;
-  const core: Pick<Consensus, "hasReady" | "ready" | "advance" | "status" | "restTicks"> = {
+  const core: Pick<Consensus, "hasReady" | "ready" | "advance" | "status" | "idleTicks"> = {
     hasReady: () => open !== null,
     ready: () => FULL,
     advance: () => {
@@ -41,7 +41,7 @@ test("processes a Ready in order, sending sendNow first and sendAfter only after
       resolve();
     },
     status: () => ({}) as ReturnType<Consensus["status"]>,
-    restTicks: () => 0,
+    idleTicks: () => 0,
   };
   const loop = new ConsensusLoop(
     {

@@ -2,7 +2,7 @@ import { setImmediate as turn } from "node:timers/promises";
 
 import { describe, expect, test } from "vitest";
 
-import type { Beat, Clock } from "#agent/ports/clock.ts";
+import type { IntervalTimer, Clock } from "#agent/ports/clock.ts";
 import { ConsensusLoop } from "#agent/registry/log/loop.ts";
 import { decodeMessage } from "#agent/registry/protocol/message-codec.ts";
 import type { Message } from "#shared/consensus/messages.ts";
@@ -10,13 +10,13 @@ import { epochMs } from "#shared/lib/time.ts";
 import { MemoryDisk, openMemoryStores } from "#test/support/memory-store.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 
-import { CountedCore, Replicas } from "#test/unit/agent/registry/replicas.ts";
+import { TickCountingCore, RegistryCluster } from "#test/unit/agent/registry/replicas.ts";
 
 const TICK_MS = 100;
 const ELECTION_TICKS = 12;
 
 /** One of three voters, with no live peers and a manually advanced clock. */
-class Follower {
+class TestVoter {
   nowMs = 0;
   ticks = 0;
   /** Time for which the consensus loop has scheduled its next timer callback. */
@@ -27,14 +27,14 @@ class Follower {
 
   /** @param awakeEveryMs Interval of the process's other wake-ups, with which a timer with slack aligns. */
   constructor({ heartbeatTicks = 4, awakeEveryMs = Infinity } = {}) {
-    const beat: Beat = {
-      rest: (ms, slackMs = 0) => {
+    const beat: IntervalTimer = {
+      pause: (ms, slackMs = 0) => {
         const latestMs = Math.ceil((this.nowMs + ms) / TICK_MS) * TICK_MS;
         const sharedMs = Math.floor(latestMs / awakeEveryMs) * awakeEveryMs;
         const isShared = sharedMs > this.nowMs && latestMs - sharedMs <= slackMs;
         this.dueMs = isShared ? sharedMs : latestMs;
       },
-      rouse: () => (this.dueMs = Math.min(this.dueMs, (Math.floor(this.nowMs / TICK_MS) + 1) * TICK_MS)),
+      resume: () => (this.dueMs = Math.min(this.dueMs, (Math.floor(this.nowMs / TICK_MS) + 1) * TICK_MS)),
       [Symbol.dispose]: () => undefined,
     };
     const clock: Clock = {
@@ -46,7 +46,7 @@ class Follower {
         return beat;
       },
     };
-    const core = new CountedCore(
+    const core = new TickCountingCore(
       { id: "a", electionTicks: ELECTION_TICKS, heartbeatTicks, random: () => 0 },
       {
         hardState: { term: 1, vote: null, commit: 1 },
@@ -88,54 +88,54 @@ class Follower {
   }
 
   heartbeat(): Promise<void> {
-    return this.hear({ type: "heartbeat", from: "b", to: "a", term: 1, commit: 1, round: 1 });
+    return this.receive({ type: "heartbeat", from: "b", to: "a", term: 1, commit: 1, round: 1 });
   }
 
-  async hear(message: Message): Promise<void> {
+  async receive(message: Message): Promise<void> {
     this.loop.step(message);
     for (let i = 0; i < 5; i += 1) await turn();
   }
 
   /** Wins an election triggered by the previous leader's `timeout_now`. */
-  async comesToLead(): Promise<void> {
-    await this.hear({ type: "timeout_now", from: "b", to: "a", term: 1 });
-    await this.hear({ type: "vote_answer", from: "b", to: "a", term: 2, granted: true });
-    const answer = { from: "b", to: "a", term: 2, ok: true, index: 2, hintTerm: 0 };
-    await this.hear({ type: "append_answer", ...answer });
+  async becomeLeader(): Promise<void> {
+    await this.receive({ type: "timeout_now", from: "b", to: "a", term: 1 });
+    await this.receive({ type: "vote_answer", from: "b", to: "a", term: 2, granted: true });
+    const response = { from: "b", to: "a", term: 2, ok: true, index: 2, hintTerm: 0 };
+    await this.receive({ type: "append_answer", ...response });
     expect(this.loop.status.role).toBe("leader");
   }
 
-  get campaigns(): boolean {
+  get isCampaigning(): boolean {
     return this.sent.some(({ type }) => type === "pre_vote");
   }
 }
 
 describe("skipping idle ticks", () => {
   test("an isolated follower campaigns after the normal timeout with at most three wake-ups", async () => {
-    const follower = new Follower();
+    const follower = new TestVoter();
     let beats = 0;
-    for (; !follower.campaigns; beats += 1) await follower.beat();
+    for (; !follower.isCampaigning; beats += 1) await follower.beat();
     expect(follower.nowMs).toBe(ELECTION_TICKS * TICK_MS);
     expect(follower.ticks).toBe(ELECTION_TICKS);
     expect(beats).toBeLessThanOrEqual(3);
   });
 
   test("a heartbeat during sleep restarts the election timeout", async () => {
-    const follower = new Follower();
+    const follower = new TestVoter();
     await follower.beat();
     follower.nowMs = 770;
     await follower.heartbeat();
     expect(follower.ticks).toBe(7);
-    while (!follower.campaigns) await follower.beat();
+    while (!follower.isCampaigning) await follower.beat();
     expect(follower.nowMs).toBe(700 + ELECTION_TICKS * TICK_MS);
   });
 
   test("a node elected while sleeping sends heartbeats every four ticks", async () => {
-    const follower = new Follower();
+    const follower = new TestVoter();
     await follower.beat();
     expect(follower.dueMs - follower.nowMs).toBeGreaterThan(4 * TICK_MS);
     follower.nowMs += 50;
-    await follower.comesToLead();
+    await follower.becomeLeader();
     const heartbeats = (): number => follower.sent.filter(({ type }) => type === "heartbeat").length;
     const before = heartbeats();
     const endMs = follower.nowMs + 8 * TICK_MS;
@@ -144,35 +144,35 @@ describe("skipping idle ticks", () => {
   });
 
   test("a node elected mid-second aligns its heartbeats to whole seconds", async () => {
-    const follower = new Follower({ heartbeatTicks: 10, awakeEveryMs: 1000 });
+    const follower = new TestVoter({ heartbeatTicks: 10, awakeEveryMs: 1000 });
     await follower.beat();
     follower.nowMs = 350;
-    await follower.comesToLead();
+    await follower.becomeLeader();
     const at: number[] = [];
     while (at.length < 4) {
       const before = follower.sent.length;
       await follower.beat();
-      await follower.hear({ type: "heartbeat_answer", from: "b", to: "a", term: 2, round: 0 });
+      await follower.receive({ type: "heartbeat_answer", from: "b", to: "a", term: 2, round: 0 });
       if (follower.sent.slice(before).some(({ type }) => type === "heartbeat")) at.push(follower.nowMs);
     }
     expect(at).toEqual([1000, 2000, 3000, 4000]);
   });
 
   test("a stalled follower processes queued messages before campaigning", async () => {
-    const follower = new Follower();
+    const follower = new TestVoter();
     await follower.beat();
     await follower.beat(5000);
-    expect(follower.campaigns).toBe(false);
+    expect(follower.isCampaigning).toBe(false);
     await follower.heartbeat();
     const endMs = follower.nowMs + 1000;
     while (follower.dueMs < endMs) await follower.beat();
-    expect(follower.campaigns).toBe(false);
-    while (!follower.campaigns) await follower.beat();
+    expect(follower.isCampaigning).toBe(false);
+    while (!follower.isCampaigning) await follower.beat();
   });
 });
 
 test("an idle cluster's tick count matches elapsed time with few wake-ups", async () => {
-  const replicas = await Replicas.form(3);
+  const replicas = await RegistryCluster.form(3);
   await replicas.clock.advance(5000);
   const before = replicas.hosts.map(({ ticks }) => ticks);
   const fired = replicas.clock.fired;

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 
 import type { Clock } from "#agent/ports/clock.ts";
-import { Ticker } from "#agent/registry/log/ticker.ts";
+import { RaftTicker } from "#agent/registry/log/ticker.ts";
 import { epochMs } from "#shared/lib/time.ts";
 
 // Verifies that the Raft core's tick count follows elapsed time however rarely the agent wakes, with no burst after a
@@ -10,7 +10,7 @@ import { epochMs } from "#shared/lib/time.ts";
 const TICK_MS = 100;
 
 /** Creates a ticker with a stub Raft core that has work every `workAfter` ticks. */
-function bed(workAfter: number, { leads = false } = {}) {
+function createFixture(workAfter: number, { leads = false } = {}) {
   const seen = { nowMs: 0, ticks: 0, wakes: 0, restsUntilMs: null as number | null };
   let fire: (lateMs: number) => void = () => undefined;
   const clock: Clock = {
@@ -20,18 +20,18 @@ function bed(workAfter: number, { leads = false } = {}) {
     every: (_ms, callback) => {
       fire = callback;
       return {
-        rest: (ms) => (seen.restsUntilMs = seen.nowMs + ms),
-        rouse: () => undefined,
+        pause: (ms) => (seen.restsUntilMs = seen.nowMs + ms),
+        resume: () => undefined,
         [Symbol.dispose]: () => undefined,
       };
     },
   };
   let done = 0;
-  const ticker = new Ticker({
+  const ticker = new RaftTicker({
     core: {
       tick: () => (seen.ticks += 1),
       hasReady: () => seen.ticks - done >= workAfter,
-      restTicks: () => Math.max(0, workAfter - (seen.ticks - done) - 1),
+      idleTicks: () => Math.max(0, workAfter - (seen.ticks - done) - 1),
     },
     clock,
     leads: () => leads,
@@ -58,7 +58,7 @@ function bed(workAfter: number, { leads = false } = {}) {
 }
 
 test("sleeps through idle ticks and delivers them afterwards", () => {
-  const { seen, beatAt } = bed(5);
+  const { seen, beatAt } = createFixture(5);
   beatAt(100);
   expect(seen).toMatchObject({ ticks: 1, wakes: 0, restsUntilMs: 500 });
   beatAt(500);
@@ -66,7 +66,7 @@ test("sleeps through idle ticks and delivers them afterwards", () => {
 });
 
 test("delivers elapsed ticks before a message that arrives during sleep", () => {
-  const { seen, ticker, beatAt } = bed(8);
+  const { seen, ticker, beatAt } = createFixture(8);
   beatAt(100);
   for (const [nowMs, ticks] of [
     [470, 4],
@@ -83,7 +83,7 @@ test("delivers elapsed ticks before a message that arrives during sleep", () => 
 });
 
 test("queues ticks that arrive during an iteration", () => {
-  const { seen, ticker, beatAt } = bed(1);
+  const { seen, ticker, beatAt } = createFixture(1);
   beatAt(100);
   beatAt(200);
   expect(seen).toMatchObject({ ticks: 1, wakes: 1 });
@@ -94,7 +94,7 @@ test("queues ticks that arrive during an iteration", () => {
 });
 
 test("delivers two ticks after a delayed iteration and drops the rest", () => {
-  const { seen, ticker, beatAt } = bed(1);
+  const { seen, ticker, beatAt } = createFixture(1);
   beatAt(100);
   for (let ms = 200; ms <= 900; ms += TICK_MS) beatAt(ms);
   expect(ticker.deliver()).toBe(6);
@@ -102,7 +102,7 @@ test("delivers two ticks after a delayed iteration and drops the rest", () => {
 });
 
 test("after a stall, defers the tick that triggers work so that messages come first", () => {
-  const { seen, beatAt } = bed(5);
+  const { seen, beatAt } = createFixture(5);
   beatAt(100);
   beatAt(500, 30_000);
   expect(seen).toMatchObject({ ticks: 4, wakes: 0 });
@@ -111,14 +111,14 @@ test("after a stall, defers the tick that triggers work so that messages come fi
 });
 
 test("runs an iteration once eight idle ticks have passed", () => {
-  const { seen, beatAt } = bed(Infinity);
+  const { seen, beatAt } = createFixture(Infinity);
   beatAt(100);
   beatAt(1200);
   expect(seen).toMatchObject({ ticks: 12, wakes: 1 });
 });
 
 test("aligns a leader's heartbeats to whole seconds", () => {
-  const { seen, beatAt, endTurn } = bed(10, { leads: true });
+  const { seen, beatAt, endTurn } = createFixture(10, { leads: true });
   beatAt(700);
   expect(seen).toMatchObject({ ticks: 1, wakes: 0 });
   beatAt(1000);

@@ -30,19 +30,19 @@ const ALL: { readonly [K in Message["type"]]: Extract<Message, { type: K }> } = 
   timeout_now: { type: "timeout_now", ...head },
 };
 
-function travel(wire: Wire, from = A, to = B): Message | null {
+function decodeViaJson(wire: Wire, from = A, to = B): Message | null {
   return decodeMessage(from, to, JSON.parse(JSON.stringify(wire)) as Wire);
 }
 
 describe("a consensus message on the wire", () => {
   test.each(Object.values(ALL))("$type round-trips", (message) => {
-    expect(travel(encodeMessage(message))).toEqual(message);
+    expect(decodeViaJson(encodeMessage(message))).toEqual(message);
   });
 
   test.each(Object.values(ALL))("$type omits sender and recipient", (message) => {
     const wire = JSON.parse(JSON.stringify(encodeMessage(message))) as object;
     expect("from" in wire || "to" in wire).toBe(false);
-    expect(travel(encodeMessage(message), "peer-x", "peer-y")).toMatchObject({
+    expect(decodeViaJson(encodeMessage(message), "peer-x", "peer-y")).toMatchObject({
       from: "peer-x",
       to: "peer-y",
     });
@@ -50,7 +50,7 @@ describe("a consensus message on the wire", () => {
 
   test("an empty append at the start of the log round-trips", () => {
     const message: Message = { ...ALL.append, prevIndex: 0, prevTerm: 0, entries: [] };
-    expect(travel(encodeMessage(message))).toEqual(message);
+    expect(decodeViaJson(encodeMessage(message))).toEqual(message);
   });
 
   test.each<[string, Wire]>([
@@ -71,6 +71,6 @@ describe("a consensus message on the wire", () => {
     ["somebody who speaks for another", { ...ALL.vote_answer, from: "peer-z" }],
     ["somebody who speaks to another", { type: "timeout_now", term: 1, to: "peer-z" }],
   ])("rejects %s", (_name, body) => {
-    expect(travel(body)).toBeNull();
+    expect(decodeViaJson(body)).toBeNull();
   });
 });

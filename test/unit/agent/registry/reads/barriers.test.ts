@@ -2,14 +2,14 @@ import { describe, expect, test } from "vitest";
 
 import { INDEX_WAITERS_MAX } from "#shared/lib/limits.ts";
 
-import { Replicas } from "#test/unit/agent/registry/replicas.ts";
+import { RegistryCluster } from "#test/unit/agent/registry/replicas.ts";
 
 describe("read barriers", () => {
   test("make all previously acknowledged writes visible on every agent", async () => {
-    const replicas = await Replicas.form(4);
+    const replicas = await RegistryCluster.form(4);
     for (const reader of replicas.hosts) {
       const writer = replicas.host((reader.n % 4) + 1);
-      const { index } = await replicas.zone(writer, `for-${reader.n}`);
+      const { index } = await replicas.createZone(writer, `for-${reader.n}`);
       expect(await replicas.wait(reader.replica.readBarrier({ timeoutMs: 5000 }))).toBeGreaterThanOrEqual(
         index,
       );
@@ -18,7 +18,7 @@ describe("read barriers", () => {
   });
 
   test("fail on a partitioned leader that has not stepped down yet", async () => {
-    const replicas = await Replicas.form(3);
+    const replicas = await RegistryCluster.form(3);
     const { leader } = replicas;
     if (leader === null) throw new Error("no leader");
     const others = replicas.hosts.filter((host) => host !== leader);
@@ -31,7 +31,7 @@ describe("read barriers", () => {
     await expect(replicas.wait(reading)).rejects.toMatchObject({ kind: "quorum_lost" });
     const [other] = others;
     if (other === undefined) throw new Error("nobody else");
-    const { index } = await replicas.zone(other, "new");
+    const { index } = await replicas.createZone(other, "new");
     expect(await replicas.wait(other.replica.readBarrier({ timeoutMs: 5000 }))).toBeGreaterThanOrEqual(index);
     replicas.mesh.heal();
     await replicas.settled();
@@ -39,7 +39,7 @@ describe("read barriers", () => {
   });
 
   test("complete under the next leader if requested while there is none", async () => {
-    const replicas = await Replicas.form(3);
+    const replicas = await RegistryCluster.form(3);
     const { leader } = replicas;
     if (leader === null) throw new Error("no leader");
     await replicas.kill(leader);
@@ -49,11 +49,11 @@ describe("read barriers", () => {
 
 describe("waiting for an index", () => {
   test("resolves once applied, or times out with the applied and requested indexes", async () => {
-    const replicas = await Replicas.form(3);
+    const replicas = await RegistryCluster.form(3);
     const { replica } = replicas.host(2);
     const { applied } = replica.status();
     const soon = replica.waitForIndex(applied + 1, { timeoutMs: 5000 });
-    await replicas.zone(replicas.host(1), "a");
+    await replicas.createZone(replicas.host(1), "a");
     expect(await replicas.wait(soon)).toBe(applied + 1);
     await expect(
       replicas.wait(replica.waitForIndex(applied + 100, { timeoutMs: 300 })),
@@ -65,7 +65,7 @@ describe("waiting for an index", () => {
   });
 
   test("limits the number of waiters and frees slots on abort", async () => {
-    const replicas = await Replicas.form(1);
+    const replicas = await RegistryCluster.form(1);
     const { replica } = replicas.host(1);
     const stop = new AbortController();
     const waiting = Array.from({ length: INDEX_WAITERS_MAX }, (_, i) =>
@@ -84,7 +84,7 @@ describe("waiting for an index", () => {
 
 describe("state age", () => {
   test("stays low in a healthy cluster and grows on a partitioned learner", async () => {
-    const replicas = await Replicas.form(4);
+    const replicas = await RegistryCluster.form(4);
     const learner = replicas.host(4);
     await replicas.clock.advance(10_000);
     for (const { replica } of replicas.hosts) expect(replica.status().ageMs).toBeLessThan(2500);
@@ -101,7 +101,7 @@ describe("state age", () => {
   });
 
   test("grows on a partitioned leader before it steps down", async () => {
-    const replicas = await Replicas.form(3);
+    const replicas = await RegistryCluster.form(3);
     const { leader } = replicas;
     if (leader === null) throw new Error("no leader");
     const others = replicas.hosts.filter((host) => host !== leader).map(({ peer }) => peer);
@@ -112,12 +112,12 @@ describe("state age", () => {
   });
 
   test("stays low on a learner that reaches no voter but follows another learner", async () => {
-    const replicas = await Replicas.form(7);
+    const replicas = await RegistryCluster.form(7);
     const voters = replicas.votersOf(replicas.host(1));
     const [cutOff, relay] = replicas.hosts.filter(({ peer }) => !voters.includes(peer));
     if (cutOff === undefined || relay === undefined) throw new Error("too few learners");
     replicas.mesh.cut([cutOff.peer], voters);
-    await replicas.zone(relay, "relayed");
+    await replicas.createZone(relay, "relayed");
     await replicas.clock.until(() => cutOff.replica.state.zones.size === 1);
     expect(cutOff.replica.status().ageMs).toBeLessThan(5000);
   });

@@ -2,12 +2,12 @@ import { describe, expect, test } from "vitest";
 
 import { encodeState } from "#shared/registry/snapshot.ts";
 
-import { Replicas, type Host } from "#test/unit/agent/registry/replicas.ts";
+import { RegistryCluster, type Host } from "#test/unit/agent/registry/replicas.ts";
 
 /** Thresholds low enough that a few dozen writes trigger a snapshot and log compaction. */
-const EAGER = { snapshotEntries: 20, logTailEntries: 5 };
+const FREQUENT_SNAPSHOTS = { snapshotEntries: 20, logTailEntries: 5 };
 
-async function zones(replicas: Replicas, host: Host, from: number, to: number): Promise<void> {
+async function zones(replicas: RegistryCluster, host: Host, from: number, to: number): Promise<void> {
   const all: Promise<unknown>[] = [];
   for (let n = from; n <= to; n += 1) {
     all.push(host.replica.submit({ type: "zone.create", name: `z${n}` }, { by: "admin" }));
@@ -16,22 +16,22 @@ async function zones(replicas: Replicas, host: Host, from: number, to: number): 
   await replicas.wait(Promise.all(all));
 }
 
-const same = (replicas: Replicas): boolean => new Set(replicas.registries()).size === 1;
+const statesMatch = (replicas: RegistryCluster): boolean => new Set(replicas.registries()).size === 1;
 
 describe("snapshots", () => {
   test("are taken as the log grows, and the log is compacted", async () => {
-    const replicas = await Replicas.form(1, EAGER);
+    const replicas = await RegistryCluster.form(1, FREQUENT_SNAPSHOTS);
     const host = replicas.host(1);
     await zones(replicas, host, 1, 100);
     await replicas.clock.advance(200);
-    const { snapshot, entries } = host.disk.seen;
+    const { snapshot, entries } = host.disk.visible;
     expect(snapshot?.meta.index).toBeGreaterThan(60);
     expect(entries.length).toBeLessThan(60);
     expect(entries[0]?.index).toBeLessThanOrEqual((snapshot?.meta.index ?? 0) + 1);
   });
 
   test("a restart from snapshot and log gives the same registry", async () => {
-    const replicas = await Replicas.form(3, EAGER);
+    const replicas = await RegistryCluster.form(3, FREQUENT_SNAPSHOTS);
     await zones(replicas, replicas.host(1), 1, 60);
     await replicas.settled();
     const before = replicas.registries()[0];
@@ -44,12 +44,12 @@ describe("snapshots", () => {
       const { members, zones } = replica.state;
       expect([members.size, zones.size]).toEqual([3, 60]);
     }
-    expect(same(replicas)).toBe(true);
+    expect(statesMatch(replicas)).toBe(true);
     expect(before).toBeDefined();
   });
 
   test("a large state is not snapshotted again after every few entries", async () => {
-    const replicas = await Replicas.form(1, EAGER);
+    const replicas = await RegistryCluster.form(1, FREQUENT_SNAPSHOTS);
     const host = replicas.host(1);
     const bulk = { padding: "x".repeat(50_000) };
     const node = { zone_id: 1, uri: "redis://x", cfg: bulk };
@@ -66,7 +66,7 @@ describe("snapshots", () => {
   });
 
   test("a voter that is too far behind installs the leader's snapshot", async () => {
-    const replicas = await Replicas.form(3, EAGER);
+    const replicas = await RegistryCluster.form(3, FREQUENT_SNAPSHOTS);
     const away = replicas.hosts.find(({ peer }) => peer !== replicas.leader?.peer);
     if (away === undefined) throw new Error("no follower");
     await replicas.kill(away);
@@ -77,14 +77,14 @@ describe("snapshots", () => {
     await replicas.settled();
     expect(away.log.matching("installed a snapshot").length).toBeGreaterThan(0);
     expect(resets.length).toBeGreaterThan(0);
-    expect(same(replicas)).toBe(true);
+    expect(statesMatch(replicas)).toBe(true);
     await zones(replicas, away, 81, 90);
     await replicas.settled();
-    expect(same(replicas)).toBe(true);
+    expect(statesMatch(replicas)).toBe(true);
   });
 
   test("a new member and a lagging learner install a snapshot", async () => {
-    const replicas = await Replicas.form(4, EAGER);
+    const replicas = await RegistryCluster.form(4, FREQUENT_SNAPSHOTS);
     const learner = replicas.host(4);
     expect(learner.replica.status().role).toBe("learner");
     await replicas.kill(learner);
@@ -95,32 +95,32 @@ describe("snapshots", () => {
     const newcomer = await replicas.join();
     await replicas.settled();
     expect(newcomer.log.matching("installed a snapshot").length).toBeGreaterThan(0);
-    expect(same(replicas)).toBe(true);
+    expect(statesMatch(replicas)).toBe(true);
   });
 
   test("a corrupt snapshot is rejected and the next valid one is installed", async () => {
-    const replicas = await Replicas.form(4, EAGER);
+    const replicas = await RegistryCluster.form(4, FREQUENT_SNAPSHOTS);
     const learner = replicas.host(4);
     await replicas.kill(learner);
     await zones(replicas, replicas.host(1), 1, 80);
     await replicas.restart(learner);
-    let spoilt = 0;
+    let corrupted = 0;
     replicas.mesh.filter = (passing) => {
       const { body } = passing;
-      const isPiece =
+      const isChunk =
         passing.to === learner.peer && typeof body === "object" && body !== null && "sha256" in body;
-      if (!isPiece || spoilt >= 3) return true;
-      spoilt += 1;
+      if (!isChunk || corrupted >= 3) return true;
+      corrupted += 1;
       Object.assign(body, { sha256: "0".repeat(64) });
       return true;
     };
     await replicas.settled();
-    expect(spoilt).toBe(3);
-    expect(same(replicas)).toBe(true);
+    expect(corrupted).toBe(3);
+    expect(statesMatch(replicas)).toBe(true);
   });
 
   test("a pending write resolves when its entry arrives in a snapshot", async () => {
-    const replicas = await Replicas.form(4, EAGER);
+    const replicas = await RegistryCluster.form(4, FREQUENT_SNAPSHOTS);
     const learner = replicas.host(4);
     await replicas.settled();
     // The learner receives only the leader's acceptance of its write until the log has been compacted.
@@ -141,7 +141,7 @@ describe("snapshots", () => {
   });
 
   test("a crash between saving a fetched snapshot and clearing the log is repaired at startup", async () => {
-    const replicas = await Replicas.form(3, EAGER);
+    const replicas = await RegistryCluster.form(3, FREQUENT_SNAPSHOTS);
     const away = replicas.hosts.find(({ peer }) => peer !== replicas.leader?.peer);
     if (away === undefined) throw new Error("no follower");
     await replicas.kill(away);
@@ -149,28 +149,28 @@ describe("snapshots", () => {
     await replicas.clock.advance(200);
     const { snapshot } = replicas.anyUp().disk.durable;
     if (snapshot === null) throw new Error("no snapshot");
-    away.disk.seen.snapshot = snapshot; // Store the new snapshot next to the old, much shorter log.
+    away.disk.visible.snapshot = snapshot; // Store the new snapshot next to the old, much shorter log.
     await replicas.restart(away);
     expect(away.replica.state.index).toBe(snapshot.meta.index);
     await replicas.settled();
-    expect(same(replicas)).toBe(true);
+    expect(statesMatch(replicas)).toBe(true);
   });
 });
 
 describe("damage", () => {
   test("startup fails on a gap between snapshot and log or a lost committed entry", async () => {
-    const replicas = await Replicas.form(1, EAGER);
+    const replicas = await RegistryCluster.form(1, FREQUENT_SNAPSHOTS);
     const host = replicas.host(1);
     await zones(replicas, host, 1, 80);
     await replicas.kill(host);
-    const { entries, hardState } = host.disk.seen;
+    const { entries, hardState } = host.disk.visible;
     const last = entries.at(-1)?.index ?? 0;
-    host.disk.seen.hardState = { ...hardState, commit: last + 2 };
+    host.disk.visible.hardState = { ...hardState, commit: last + 2 };
     await expect(replicas.restart(host)).rejects.toThrow(
       `log entries ${last + 1} to ${last + 2} were committed`,
     );
-    host.disk.seen.hardState = hardState;
-    host.disk.seen.snapshot = null;
+    host.disk.visible.hardState = hardState;
+    host.disk.visible.snapshot = null;
     await expect(replicas.restart(host)).rejects.toThrow(/log entries 1 to \d+ are missing/);
   });
 });

@@ -22,26 +22,26 @@ function submission(seq: number, name: string): Submission {
     resolve: () => undefined,
     reject: () => undefined,
     signal: undefined,
-    exposed: false,
+    mayBeInLog: false,
     phase: "waiting",
     term: 0,
   };
 }
 
 /** Number of commands kept in flight at all times, to simulate many clients. */
-const UNDER_WAY = 50;
+const IN_FLIGHT = 50;
 
 test("minor GC frees completed commands even if the list is in the old generation", () => {
   const pending = new PendingCommands();
-  for (let seq = 1; seq <= UNDER_WAY; seq += 1) pending.add(submission(seq, ""));
+  for (let seq = 1; seq <= IN_FLIGHT; seq += 1) pending.add(submission(seq, ""));
   collect({ type: "major" });
   const before = process.memoryUsage().heapUsed;
-  for (let seq = UNDER_WAY + 1; seq <= 4000; seq += 1) {
+  for (let seq = IN_FLIGHT + 1; seq <= 4000; seq += 1) {
     pending.add(submission(seq, Buffer.alloc(5000, seq).toString("latin1")));
-    pending.answer(seq - UNDER_WAY, { index: seq, result: { ok: true, value: {} } });
+    pending.resolve(seq - IN_FLIGHT, { index: seq, result: { ok: true, value: {} } });
   }
   for (let i = 0; i < 3; i += 1) collect({ type: "minor" });
-  expect(pending.size).toBe(UNDER_WAY);
+  expect(pending.size).toBe(IN_FLIGHT);
   expect(process.memoryUsage().heapUsed - before).toBeLessThan(5_000_000);
 });
 
@@ -49,7 +49,7 @@ test("ack returns the oldest pending sequence number", () => {
   const pending = new PendingCommands();
   expect(pending.ack(7)).toBe(7);
   for (const seq of [7, 8, 9]) pending.add(submission(seq, ""));
-  pending.answer(8, { index: 1, result: { ok: true, value: {} } });
+  pending.resolve(8, { index: 1, result: { ok: true, value: {} } });
   expect(pending.ack(10)).toBe(7);
   pending.fail(7, new Error("late"));
   expect(pending.ack(10)).toBe(9);

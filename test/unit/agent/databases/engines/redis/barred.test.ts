@@ -1,12 +1,12 @@
 import { describe, expect, test } from "vitest";
 
 import {
-  admitted,
-  barred,
-  COPYING,
-  has,
-  rulesAbout,
-  SCRIPTS,
+  withRestoredPermission,
+  withoutPermission,
+  SYNC_PERMISSION,
+  hasPermission,
+  explicitRulesFor,
+  SCRIPT_PERMISSION,
 } from "#agent/databases/engines/redis/barred.ts";
 
 const userWith = (rules: string) => ({ name: "u", on: true, rules: ["#hash", "~*", ...rules.split(" ")] });
@@ -18,26 +18,32 @@ describe("ACL replication permission", () => {
     ["-@all +@admin", "-@all +@admin -psync -sync"],
     ["+@all -sync", "+@all -psync -sync"],
     ["-@all +psync +sync", "-@all"],
-  ])("is revoked and restored for %s", (rules, shut) => {
+  ])("is revoked and restored for %s", (rules, revoked) => {
     const user = userWith(rules);
-    expect(has(COPYING, user)).toBe(true);
-    expect(barred(COPYING, user)).toEqual(userWith(shut));
-    expect(has(COPYING, barred(COPYING, user))).toBe(false);
-    expect(admitted(COPYING, barred(COPYING, user), rulesAbout(COPYING, user))).toEqual(user);
+    expect(hasPermission(SYNC_PERMISSION, user)).toBe(true);
+    expect(withoutPermission(SYNC_PERMISSION, user)).toEqual(userWith(revoked));
+    expect(hasPermission(SYNC_PERMISSION, withoutPermission(SYNC_PERMISSION, user))).toBe(false);
+    expect(
+      withRestoredPermission(
+        SYNC_PERMISSION,
+        withoutPermission(SYNC_PERMISSION, user),
+        explicitRulesFor(SYNC_PERMISSION, user),
+      ),
+    ).toEqual(user);
   });
 
   test("is separate from the scripting permission", () => {
     const user = userWith("+@all -@admin");
-    expect(barred(SCRIPTS, user)).toEqual(userWith("+@all -@admin -@scripting"));
-    expect(has(SCRIPTS, userWith("+@all -@scripting"))).toBe(false);
+    expect(withoutPermission(SCRIPT_PERMISSION, user)).toEqual(userWith("+@all -@admin -@scripting"));
+    expect(hasPermission(SCRIPT_PERMISSION, userWith("+@all -@scripting"))).toBe(false);
   });
 
   test.each(["+@all -@admin", "-@all +get", "+@all -psync -sync", "~+psync"])(
     "is absent with %s",
     (rules) => {
-      expect(has(COPYING, userWith(rules))).toBe(false);
-      const shut = barred(COPYING, userWith(rules));
-      expect(barred(COPYING, shut)).toEqual(shut);
+      expect(hasPermission(SYNC_PERMISSION, userWith(rules))).toBe(false);
+      const revoked = withoutPermission(SYNC_PERMISSION, userWith(rules));
+      expect(withoutPermission(SYNC_PERMISSION, revoked)).toEqual(revoked);
     },
   );
 });

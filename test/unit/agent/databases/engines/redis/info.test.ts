@@ -1,11 +1,17 @@
 import { describe, expect, test } from "vitest";
 
-import { masterOf, parseInfo, positionOf, reaches, reportOf } from "#agent/databases/engines/redis/info.ts";
+import {
+  primaryOf,
+  parseInfo,
+  positionOf,
+  hasReached,
+  reportOf,
+} from "#agent/databases/engines/redis/info.ts";
 
 const KNOWN = {
   uuid: "u",
   configured: true,
-  sealed: false,
+  fenced: false,
   peers: [
     { uuid: "a", address: "10.0.0.1:6379" },
     { uuid: "b", address: "[fd00::2]:6380" },
@@ -35,7 +41,7 @@ const SERVER = [
   "db3:keys=10,expires=0,avg_ttl=0",
 ];
 
-const MASTER = [
+const PRIMARY = [
   "# Replication",
   "role:master",
   "connected_slaves:2",
@@ -63,7 +69,7 @@ const info = (...lines: readonly string[]) => parseInfo([...SERVER, "", ...lines
 
 describe("report", () => {
   test("of a primary lists its replicas, with uuids where known", () => {
-    expect(reportOf(info(...MASTER), KNOWN)).toEqual({
+    expect(reportOf(info(...PRIMARY), KNOWN)).toEqual({
       uuid: "u",
       version: "7.0.15",
       configured: true,
@@ -92,7 +98,7 @@ describe("report", () => {
   });
 
   test("of a fenced primary or a replica has `takesWrites` false", () => {
-    expect(reportOf(info(...MASTER), { ...KNOWN, sealed: true }).takesWrites).toBe(false);
+    expect(reportOf(info(...PRIMARY), { ...KNOWN, fenced: true }).takesWrites).toBe(false);
     expect(reportOf(info(...REPLICA), KNOWN).takesWrites).toBe(false);
   });
 
@@ -125,8 +131,8 @@ describe("report", () => {
 });
 
 test("only a replica has an upstream address", () => {
-  expect(masterOf(info(...MASTER))).toBeNull();
-  expect(masterOf(info(...REPLICA))).toBe("10.0.0.1:6379");
+  expect(primaryOf(info(...PRIMARY))).toBeNull();
+  expect(primaryOf(info(...REPLICA))).toBe("10.0.0.1:6379");
 });
 
 test.each([
@@ -136,15 +142,16 @@ test.each([
   ["old:43", false, "what its former master wrote after that"],
   ["other:1", false, "another history"],
 ])("%s is reached: %s (%s)", (position, reached) => {
-  expect(reaches(info(...MASTER), position)).toBe(reached);
+  expect(hasReached(info(...PRIMARY), position)).toBe(reached);
 });
 
 test("a database reaches its own position", () => {
-  for (const each of [info(...MASTER), info(...REPLICA)]) expect(reaches(each, positionOf(each))).toBe(true);
+  for (const each of [info(...PRIMARY), info(...REPLICA)])
+    expect(hasReached(each, positionOf(each))).toBe(true);
 });
 
 test("a replica reports a disk that would refuse writes, but not memory that is as full as its primary's", () => {
-  const known = { uuid: "a", configured: true, sealed: true, peers: [] };
+  const known = { uuid: "a", configured: true, fenced: true, peers: [] };
   const reported = (refuses: string) => reportOf(parseInfo("role:slave"), { ...known, refuses }).refuses;
   expect([reported("MISCONF disk"), reported("OOM memory")]).toEqual(["MISCONF disk", undefined]);
 });

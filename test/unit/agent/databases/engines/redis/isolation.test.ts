@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 
 import { whyNotIsolable } from "#agent/databases/engines/redis/isolation.ts";
-import { anywhere as locate } from "#test/support/locate.ts";
+import { permissiveLocator as locate } from "#test/support/locate.ts";
 
 const workDir = "/no/such/cache";
 

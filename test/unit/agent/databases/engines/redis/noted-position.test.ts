@@ -5,24 +5,24 @@ import { dirname, join } from "node:path";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { WorkloadPath } from "#agent/files/workload-path.ts";
-import { anywhere } from "#test/support/locate.ts";
+import { permissiveLocator } from "#test/support/locate.ts";
 import { parseInfo } from "#agent/databases/engines/redis/info.ts";
-import { NotedPosition } from "#agent/databases/engines/redis/noted-position.ts";
+import { PositionTracker } from "#agent/databases/engines/redis/noted-position.ts";
 import { POSITION_FILE, readPosition, writePosition } from "#agent/databases/engines/redis/position-file.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 
 const NOTE = { number: 1, run: "r", position: "h:1", at: 5, bytes: 9, start: null };
 
 describe("the persisted replication position", () => {
-  let folder: string;
+  let directory: string;
   let path: string;
 
   beforeEach(async () => {
-    folder = await mkdtemp(join(tmpdir(), "muster-position-"));
-    path = join(folder, POSITION_FILE);
+    directory = await mkdtemp(join(tmpdir(), "muster-position-"));
+    path = join(directory, POSITION_FILE);
   });
 
-  afterEach(() => rm(folder, { recursive: true }));
+  afterEach(() => rm(directory, { recursive: true }));
 
   test("is read from the newest intact record", async () => {
     expect(await readPosition(new WorkloadPath(dirname(path)))).toBeNull();
@@ -38,7 +38,7 @@ describe("the persisted replication position", () => {
   });
 
   describe("is recorded", () => {
-    const WHOLE = {
+    const HEALTHY_AOF = {
       aof_enabled: 1,
       aof_last_write_status: "ok",
       aof_last_bgrewrite_status: "ok",
@@ -55,7 +55,7 @@ describe("the persisted replication position", () => {
           master_replid: "h",
           master_repl_offset: offset,
           aof_current_size: offset,
-          ...WHOLE,
+          ...HEALTHY_AOF,
           ...changes,
         })
           .map(([name, value]) => `${name}:${value}`)
@@ -63,16 +63,16 @@ describe("the persisted replication position", () => {
       );
 
     /** Polls once a second while the offset grows by one, and returns the persisted position after each poll. */
-    const looks = async (
+    const pollPositions = async (
       appendfsync: string,
       seconds: number,
       changesAt: (second: number) => Readonly<Record<string, string | number>> = () => ({}),
     ): Promise<readonly (string | undefined)[]> => {
       const clock = new FakeClock();
-      const noted = new NotedPosition(clock, anywhere);
+      const tracker = new PositionTracker(clock, permissiveLocator);
       const all: (string | undefined)[] = [];
       for (let second = 0; second < seconds; second += 1) {
-        await noted.look(info(second, changesAt(second)), { dir: folder, appendfsync }, false);
+        await tracker.observe(info(second, changesAt(second)), { dir: directory, appendfsync }, false);
         all.push((await readPosition(new WorkloadPath(dirname(path))))?.position || undefined);
         await clock.advance(1000);
       }
@@ -80,11 +80,11 @@ describe("the persisted replication position", () => {
     };
 
     test("immediately with `appendfsync always`, otherwise after the fsync delay", async () => {
-      expect(await looks("always", 2)).toEqual(["h:0", "h:1"]);
+      expect(await pollPositions("always", 2)).toEqual(["h:0", "h:1"]);
       await rm(path);
-      expect((await looks("everysec", 7)).slice(4)).toEqual([undefined, "h:0", "h:1"]);
+      expect((await pollPositions("everysec", 7)).slice(4)).toEqual([undefined, "h:0", "h:1"]);
       await rm(path);
-      expect((await looks("no", 62)).slice(58)).toEqual([undefined, undefined, "h:0", "h:1"]);
+      expect((await pollPositions("no", 62)).slice(58)).toEqual([undefined, undefined, "h:0", "h:1"]);
     });
 
     test.each([
@@ -93,48 +93,52 @@ describe("the persisted replication position", () => {
     ])(
       "only as an upper bound in the first seconds, for a file that has %s",
       async (_what, bytes, atMost) => {
-        const options = { dir: folder, appendfsync: "everysec" };
-        await new NotedPosition(new FakeClock(), anywhere).look(info(3000), options, false);
+        const options = { dir: directory, appendfsync: "everysec" };
+        await new PositionTracker(new FakeClock(), permissiveLocator).observe(info(3000), options, false);
         // A second restart must give the same result.
         for (const run of ["second", "third"]) {
           const restarted = info(0, { run_id: run, master_replid: run, aof_current_size: bytes });
-          const start = await new NotedPosition(new FakeClock(), anywhere).look(restarted, options, true);
+          const start = await new PositionTracker(new FakeClock(), permissiveLocator).observe(
+            restarted,
+            options,
+            true,
+          );
           expect(start).toMatchObject({ position: "h:0", isAll: false, atMost });
         }
       },
     );
 
     test("and retained right after Redis restarts", async () => {
-      await looks("everysec", 7);
-      expect(await looks("everysec", 2, () => ({ run_id: "next" }))).toEqual(["h:1", "h:1"]);
+      await pollPositions("everysec", 7);
+      expect(await pollPositions("everysec", 2, () => ({ run_id: "next" }))).toEqual(["h:1", "h:1"]);
     });
 
     test("only once pending or delayed fsyncs are done", async () => {
       const busy = (second: number) => ({ aof_pending_bio_fsync: second < 8 ? 1 : 0 });
-      expect((await looks("everysec", 9, busy)).slice(7)).toEqual([undefined, "h:3"]);
+      expect((await pollPositions("everysec", 9, busy)).slice(7)).toEqual([undefined, "h:3"]);
       await rm(path);
       const delayed = (second: number) => ({ aof_delayed_fsync: second < 3 ? 0 : 1 });
-      expect((await looks("everysec", 9, delayed)).slice(7)).toEqual([undefined, "h:3"]);
+      expect((await pollPositions("everysec", 9, delayed)).slice(7)).toEqual([undefined, "h:3"]);
     });
 
     test("during an AOF rewrite on a primary, but not on a replica", async () => {
-      const anew = (role: string) => (second: number) => ({
+      const rewritingAs = (role: string) => (second: number) => ({
         role,
         master_link_status: "up",
         aof_rewrite_in_progress: second === 3 ? 1 : 0,
       });
-      expect((await looks("everysec", 9, anew("slave"))).slice(5)).toEqual([
+      expect((await pollPositions("everysec", 9, rewritingAs("slave"))).slice(5)).toEqual([
         undefined,
         undefined,
         undefined,
         undefined,
       ]);
-      expect((await looks("everysec", 9, anew("master"))).at(-1)).toBe("h:3");
+      expect((await pollPositions("everysec", 9, rewritingAs("master"))).at(-1)).toBe("h:3");
     });
 
     test("only for the current replication id", async () => {
       const left = (second: number) => ({ master_replid: second < 3 ? "h" : "other" });
-      expect((await looks("everysec", 9, left)).slice(6)).toEqual([undefined, undefined, "other:3"]);
+      expect((await pollPositions("everysec", 9, left)).slice(6)).toEqual([undefined, undefined, "other:3"]);
     });
   });
 });

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 
 import { parseInfo } from "#agent/databases/engines/redis/info.ts";
-import { ownWrites } from "#agent/databases/engines/redis/own-writes.ts";
+import { describeUnreplicatedWrites } from "#agent/databases/engines/redis/own-writes.ts";
 
 const infoOf = (offset: number, changes: Readonly<Record<string, string | number>> = {}) => {
   const fields = {
@@ -21,16 +21,16 @@ const infoOf = (offset: number, changes: Readonly<Record<string, string | number
 };
 const MANY = infoOf(90);
 const startAt = (position: string, isAll: boolean) => ({ position, at: 0, isAll, atMost: null });
-const SEALED = { position: "new:70", runId: "r" };
+const FENCED_AT = { position: "new:70", runId: "r" };
 
-test.each<[string, Partial<Parameters<typeof ownWrites>[0]>, string, string | null]>([
+test.each<[string, Partial<Parameters<typeof describeUnreplicatedWrites>[0]>, string, string | null]>([
   ["all of it came over", {}, "new:90", null],
   ["more came over", {}, "new:95", null],
   ["not all of it came over", {}, "new:89", "it has writes"],
   ["the new master knows nothing of its history", {}, "other:500", "it has writes"],
-  ["what came after its seal was written by nobody", { sealedAt: SEALED }, "new:70", null],
-  ["not all from before its seal came over", { sealedAt: SEALED }, "new:69", "it has writes"],
-  ["it was sealed in an earlier life", { sealedAt: { ...SEALED, runId: "q" } }, "new:70", "it has writes"],
+  ["what came after its seal was written by nobody", { fencedAt: FENCED_AT }, "new:70", null],
+  ["not all from before its seal came over", { fencedAt: FENCED_AT }, "new:69", "it has writes"],
+  ["it was sealed in an earlier life", { fencedAt: { ...FENCED_AT, runId: "q" } }, "new:70", "it has writes"],
   ["it was promoted, and took nothing", { info: infoOf(50) }, "old:50", null],
   ["it was promoted, and took nothing, but had more before", { info: infoOf(50) }, "old:49", "it has writes"],
   ["it was promoted, and took some", { info: infoOf(51) }, "old:60", "it has writes"],
@@ -43,14 +43,16 @@ test.each<[string, Partial<Parameters<typeof ownWrites>[0]>, string, string | nu
     "old:40",
     "it has restarted, and may have writes",
   ],
-])("checks a former primary for unreplicated writes: %s", async (_, former, from, words) => {
-  const all = { info: MANY, start: null, sealedAt: null, ...former };
-  expect(await ownWrites(all, from, async () => false)).toBe(words);
+])("checks a former primary for unreplicated writes: %s", async (_, former, from, expected) => {
+  const all = { info: MANY, start: null, fencedAt: null, ...former };
+  expect(await describeUnreplicatedWrites(all, from, async () => false)).toBe(expected);
 });
 
 test("replication heartbeats do not count as writes", async () => {
-  const asked: string[] = [];
-  const isIdle = async (position: string) => asked.push(position) > 0;
-  expect(await ownWrites({ info: MANY, start: null, sealedAt: null }, "new:62", isIdle)).toBeNull();
-  expect(asked).toEqual(["new:62"]);
+  const checkedPositions: string[] = [];
+  const isIdle = async (position: string) => checkedPositions.push(position) > 0;
+  expect(
+    await describeUnreplicatedWrites({ info: MANY, start: null, fencedAt: null }, "new:62", isIdle),
+  ).toBeNull();
+  expect(checkedPositions).toEqual(["new:62"]);
 });

@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 
 import type { RedisCommands } from "#agent/databases/engines/redis/commands.ts";
 import { parseInfo } from "#agent/databases/engines/redis/info.ts";
-import { refusalOf } from "#agent/databases/engines/redis/refusal.ts";
+import { writeErrorOf } from "#agent/databases/engines/redis/refusal.ts";
 
 const FULL = ["maxmemory:1000000", "used_memory:1300000", "mem_not_counted_for_evict:200000"];
 const SAVES = { save: "3600 1", "stop-writes-on-bgsave-error": "yes" };
@@ -42,6 +42,6 @@ test.each<[string, readonly string[], Readonly<Record<string, string>>, string |
   ["there is no limit", ["maxmemory:0", ...FULL.slice(1), "maxmemory_policy:noeviction"], SAVES, null],
 ])("determines why Redis rejects writes when %s", async (_, lines, options, word) => {
   const redis = { options: async () => options } as unknown as RedisCommands;
-  const refusal = await refusalOf(redis, parseInfo(lines.join("\r\n")));
+  const refusal = await writeErrorOf(redis, parseInfo(lines.join("\r\n")));
   expect(refusal?.split(" ")[0] ?? null).toBe(word);
 });

@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 
 import type { RedisCommands } from "#agent/databases/engines/redis/commands.ts";
 import { parseInfo } from "#agent/databases/engines/redis/info.ts";
-import { silencing } from "#agent/databases/engines/redis/seal.ts";
+import { scriptBlockingCommands } from "#agent/databases/engines/redis/seal.ts";
 import { parseUsers } from "#agent/databases/engines/redis/users.ts";
 
 const USERS = [
@@ -12,17 +12,20 @@ const USERS = [
   "user gone off #56 ~* +@all",
 ];
 
-const saidFor = (version: string, role: string) =>
-  silencing({
+const commandsFor = (version: string, role: string) =>
+  scriptBlockingCommands({
     info: async () =>
       parseInfo(`redis_version:${version}\r\nrole:${role}\r\nmaster_host:a\r\nmaster_port:1\r\n`),
     users: async () => parseUsers(USERS),
   } as unknown as RedisCommands);
 
 test("the lease watchdog revokes scripting only on a primary older than Redis 7", async () => {
-  const end = (name: string) => ["ACL", "SETUSER", name, "-@scripting"];
+  const revokeScripting = (name: string) => ["ACL", "SETUSER", name, "-@scripting"];
   for (const version of ["6.0.16", "6.2.14"])
-    expect(await saidFor(version, "master")).toEqual([end("default"), end("shop")]);
-  expect(await saidFor("7.0.15", "master")).toEqual([]);
-  expect(await saidFor("6.0.16", "slave")).toEqual([]);
+    expect(await commandsFor(version, "master")).toEqual([
+      revokeScripting("default"),
+      revokeScripting("shop"),
+    ]);
+  expect(await commandsFor("7.0.15", "master")).toEqual([]);
+  expect(await commandsFor("6.0.16", "slave")).toEqual([]);
 });

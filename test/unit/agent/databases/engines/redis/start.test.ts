@@ -4,21 +4,21 @@ import { dirname, join } from "node:path";
 
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { redisMemory } from "#agent/databases/engines/redis/memory.ts";
+import { redisStateFile } from "#agent/databases/engines/redis/memory.ts";
 import { prepareStart } from "#agent/databases/engines/redis/start.ts";
 
 describe("Redis startup arguments", () => {
-  let folder: string;
+  let directory: string;
 
   beforeEach(async () => {
-    folder = await mkdtemp(join(tmpdir(), "muster-start-"));
+    directory = await mkdtemp(join(tmpdir(), "muster-start-"));
   });
 
-  afterEach(() => rm(folder, { recursive: true }));
+  afterEach(() => rm(directory, { recursive: true }));
 
   const put = async (name: string, text: string): Promise<void> => {
-    await mkdir(dirname(join(folder, name)), { recursive: true });
-    await writeFile(join(folder, name), text);
+    await mkdir(dirname(join(directory, name)), { recursive: true });
+    await writeFile(join(directory, name), text);
   };
 
   test.each<[string, string, readonly (readonly [string, string])[], readonly string[]]>([
@@ -38,15 +38,23 @@ describe("Redis startup arguments", () => {
     await put("redis.conf", text);
     for (const [name, content] of files) await put(name, content);
     expect(
-      await prepareStart(join(folder, "redis.conf"), folder, redisMemory(join(folder, "redis.json"))),
+      await prepareStart(
+        join(directory, "redis.conf"),
+        directory,
+        redisStateFile(join(directory, "redis.json")),
+      ),
     ).toEqual(args);
-    expect(await readFile(join(folder, "redis.conf"), "utf8")).toBe(text);
+    expect(await readFile(join(directory, "redis.conf"), "utf8")).toBe(text);
   });
 
   test("leaves a passwordless default user unchanged", async () => {
     const text = "user default on nopass ~* &* +@all\n";
     await put("redis.conf", text);
-    await prepareStart(join(folder, "redis.conf"), folder, redisMemory(join(folder, "redis.json")));
-    expect(await readFile(join(folder, "redis.conf"), "utf8")).toBe(text);
+    await prepareStart(
+      join(directory, "redis.conf"),
+      directory,
+      redisStateFile(join(directory, "redis.json")),
+    );
+    expect(await readFile(join(directory, "redis.conf"), "utf8")).toBe(text);
   });
 });

@@ -1,11 +1,11 @@
 import { expect, test } from "vitest";
 
-import type { Running } from "#agent/databases/engines/tarantool/answers.ts";
-import { readPosition, writePosition } from "#agent/databases/engines/tarantool/position.ts";
-import { readRefusal } from "#agent/databases/engines/tarantool/refusal.ts";
+import type { RunningState } from "#agent/databases/engines/tarantool/answers.ts";
+import { parsePosition, formatPosition } from "#agent/databases/engines/tarantool/position.ts";
+import { parseCfgError } from "#agent/databases/engines/tarantool/refusal.ts";
 import { reportOf } from "#agent/databases/engines/tarantool/report.ts";
 
-const LOOK: Running = {
+const RUNNING: RunningState = {
   version: "2.6.0",
   uptime: 5,
   status: "running",
@@ -30,22 +30,22 @@ const LOOK: Running = {
 };
 
 test("serializes positions canonically and rejects malformed ones", () => {
-  expect(writePosition({ "10": 1, "2": 5 })).toBe(writePosition({ "2": 5, "10": 1 }));
-  expect(readPosition(writePosition({ "2": 5 }))).toEqual({ "2": 5 });
+  expect(formatPosition({ "10": 1, "2": 5 })).toBe(formatPosition({ "2": 5, "10": 1 }));
+  expect(parsePosition(formatPosition({ "2": 5 }))).toEqual({ "2": 5 });
   for (const wrong of ["", "[]", "null", '{"a":1}', '{"1":-1}', '{"1":"5"}'])
-    expect(() => readPosition(wrong), wrong).toThrow();
+    expect(() => parsePosition(wrong), wrong).toThrow();
 });
 
 test("takes a rejected option's name from the field or the error message", () => {
-  expect(readRefusal({ reason: "Incorrect value for option 'readahead': out of\n    bounds" })).toEqual({
+  expect(parseCfgError({ reason: "Incorrect value for option 'readahead': out of\n    bounds" })).toEqual({
     option: "readahead",
     reason: "out of bounds",
   });
-  expect(readRefusal({ reason: "Can't set option 'wal_mode' dynamically" })).toEqual({
+  expect(parseCfgError({ reason: "Can't set option 'wal_mode' dynamically" })).toEqual({
     option: "wal_mode",
     reason: "Can't set option 'wal_mode' dynamically",
   });
-  expect(readRefusal({ option: "listen", reason: "taken" })).toEqual({ option: "listen", reason: "taken" });
+  expect(parseCfgError({ option: "listen", reason: "taken" })).toEqual({ option: "listen", reason: "taken" });
 });
 
 test("an unconfigured or loading database does not accept writes", () => {
@@ -56,7 +56,7 @@ test("an unconfigured or loading database does not accept writes", () => {
 
 test("reports configured and following peers, but not removed ones", () => {
   const { replication } = reportOf({
-    ...LOOK,
+    ...RUNNING,
     sources: ["copier:2@b:3301", "copier:2@never:3301"],
     replication: [
       { uuid: "a" },

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 
 import type { Login } from "#agent/databases/engines/engine.ts";
-import { changedLogins, hashPassword, wantedLogins } from "#agent/databases/engines/tarantool/logins.ts";
+import { changedLogins, hashPassword, desiredLogins } from "#agent/databases/engines/tarantool/logins.ts";
 
 const login = (name: string, password = "secret"): Login => ({ name, password });
 
@@ -12,28 +12,28 @@ test("hashes passwords as Tarantool does", () => {
 
 test("rejects reserved and invalid usernames", () => {
   for (const name of ["admin", "guest", "super", "", "a\nb", "a\u0000", "a\u2028"]) {
-    expect(() => wantedLogins({ user: login(name), replUser: null }), name).toThrow(/^user: /);
-    expect(() => wantedLogins({ user: null, replUser: login(name) }), name).toThrow(/^repl_user: /);
+    expect(() => desiredLogins({ user: login(name), replUser: null }), name).toThrow(/^user: /);
+    expect(() => desiredLogins({ user: null, replUser: login(name) }), name).toThrow(/^repl_user: /);
   }
 });
 
 test("only the replication login must be URI-safe", () => {
   for (const text of ["a@b", "a:b", "a/b", "a%41", "a b", "ü"]) {
     const odd = login(text, text);
-    expect(wantedLogins({ user: odd, replUser: null })).toHaveLength(1);
-    expect(() => wantedLogins({ user: null, replUser: odd }), text).toThrow(/^repl_user: /);
+    expect(desiredLogins({ user: odd, replUser: null })).toHaveLength(1);
+    expect(() => desiredLogins({ user: null, replUser: odd }), text).toThrow(/^repl_user: /);
   }
   const all = "azAZ09_!$&'()*+,-.;=~";
-  expect(wantedLogins({ user: null, replUser: login(all, all) })).toHaveLength(1);
+  expect(desiredLogins({ user: null, replUser: login(all, all) })).toHaveLength(1);
 });
 
 test("application and replication can share a user only with the same password", () => {
-  expect(wantedLogins({ user: login("a"), replUser: login("a") })).toHaveLength(2);
-  expect(() => wantedLogins({ user: login("a"), replUser: login("a", "other") })).toThrow(/^repl_user: /);
+  expect(desiredLogins({ user: login("a"), replUser: login("a") })).toHaveLength(2);
+  expect(() => desiredLogins({ user: login("a"), replUser: login("a", "other") })).toThrow(/^repl_user: /);
 });
 
 test("detects added, removed and changed logins", () => {
-  const logins = (user: Login | null, replUser: Login | null) => wantedLogins({ user, replUser });
+  const logins = (user: Login | null, replUser: Login | null) => desiredLogins({ user, replUser });
   const before = logins(login("a"), login("b"));
   expect(changedLogins(before, before)).toEqual([]);
   expect(changedLogins(before, logins(login("c"), login("b")))).toEqual(["user"]);

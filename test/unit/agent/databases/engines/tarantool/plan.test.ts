@@ -1,8 +1,8 @@
 import { describe, expect, test } from "vitest";
 
-import type { Peer, WantedEngine } from "#agent/databases/engines/engine.ts";
-import type { Running } from "#agent/databases/engines/tarantool/answers.ts";
-import { wantedLogins } from "#agent/databases/engines/tarantool/logins.ts";
+import type { Peer, DesiredEngineState } from "#agent/databases/engines/engine.ts";
+import type { RunningState } from "#agent/databases/engines/tarantool/answers.ts";
+import { desiredLogins } from "#agent/databases/engines/tarantool/logins.ts";
 import { fixedOptions } from "#agent/databases/engines/tarantool/options.ts";
 import { planChange, planStart } from "#agent/databases/engines/tarantool/plan.ts";
 
@@ -14,21 +14,21 @@ const [A, B, C] = ["a", "b", "c"].map((uuid): Peer => ({ uuid, address: `${uuid}
 ];
 const SELF = { uuid: A.uuid, listen: A.address, hostMemoryBytes: 2 ** 32, version: "2.6.0" };
 const FIXED = fixedOptions(SELF.version);
-const ALONE: WantedEngine = {
+const ALONE: DesiredEngineState = {
   user: { name: "shop", password: "1" },
   replUser: { name: "copier", password: "2" },
   cfg: {},
   replicaSet: null,
 };
-const inSet = (master: Peer, peers: readonly Peer[]): WantedEngine => ({
+const inSet = (master: Peer, peers: readonly Peer[]): DesiredEngineState => ({
   ...ALONE,
   replicaSet: { uuid: SET, master, peers },
 });
 
 /** Returns the state of a running database that matches the desired configuration. */
-function as(wanted: WantedEngine, more: Partial<Running> = {}): Running {
-  const { set, options, sources } = planStart(SELF, wanted);
-  const isMaster = wanted.replicaSet?.master.uuid === SELF.uuid;
+function runningAs(desired: DesiredEngineState, more: Partial<RunningState> = {}): RunningState {
+  const { set, options, sources } = planStart(SELF, desired);
+  const isPrimary = desired.replicaSet?.master.uuid === SELF.uuid;
   return {
     version: "2.6.0",
     uptime: 1,
@@ -47,15 +47,15 @@ function as(wanted: WantedEngine, more: Partial<Running> = {}): Running {
     requests_per_second: 0,
     connections: 0,
     replication: [],
-    cfg: { listen: SELF.listen, ...FIXED, ...wanted.cfg },
-    sources: isMaster ? [] : sources.slice(0, 1).map(({ uri }) => uri),
+    cfg: { listen: SELF.listen, ...FIXED, ...desired.cfg },
+    sources: isPrimary ? [] : sources.slice(0, 1).map(({ uri }) => uri),
     options: [...options],
-    logins: [...wantedLogins(wanted)],
+    logins: [...desiredLogins(desired)],
     ...more,
   };
 }
 
-const changes = (is: Running, wanted: WantedEngine) => planChange(SELF, is, wanted);
+const changes = (current: RunningState, desired: DesiredEngineState) => planChange(SELF, current, desired);
 
 describe("a start plan", () => {
   test("keeps `listen` out of `cfg`, where an error would kill the process", () => {
@@ -80,13 +80,13 @@ describe("a change plan", () => {
     ["a master", inSet(A, [B])],
     ["a replica", inSet(B, [B, C])],
     ["with options", { ...ALONE, cfg: { readahead: 1024, listen: "3302" } }],
-  ])("is empty in the desired state: %s", (_name, wanted) => {
-    expect(changes(as(wanted), wanted).names).toEqual([]);
+  ])("is empty in the desired state: %s", (_name, desired) => {
+    expect(changes(runningAs(desired), desired).names).toEqual([]);
   });
 
   test("resets options that are no longer desired", () => {
-    const is = as({ ...ALONE, cfg: { readahead: 1024, listen: "3302" } });
-    const { change, names } = changes(is, ALONE);
+    const current = runningAs({ ...ALONE, cfg: { readahead: 1024, listen: "3302" } });
+    const { change, names } = changes(current, ALONE);
     expect(names).toEqual(["readahead", "listen"]);
     expect(change.options).toEqual([
       { name: "readahead", value: null },
@@ -97,35 +97,35 @@ describe("a change plan", () => {
 
   test("never makes a set member writable, and makes a non-primary read-only", () => {
     const writes = { read_only: false };
-    for (const [is, wanted, seals, opens] of [
-      [as(inSet(A, [B])), inSet(A, [B]), false, false],
-      [as(inSet(A, [B]), writes), inSet(A, [B]), false, false],
-      [as(inSet(A, [B]), writes), inSet(B, [B]), true, false],
-      [as(inSet(B, [B])), inSet(A, [B]), false, false],
-      [as(inSet(B, [B])), ALONE, false, true],
-      [as(ALONE, writes), inSet(A, [B]), false, false],
+    for (const [current, desired, becomesReadOnly, opens] of [
+      [runningAs(inSet(A, [B])), inSet(A, [B]), false, false],
+      [runningAs(inSet(A, [B]), writes), inSet(A, [B]), false, false],
+      [runningAs(inSet(A, [B]), writes), inSet(B, [B]), true, false],
+      [runningAs(inSet(B, [B])), inSet(A, [B]), false, false],
+      [runningAs(inSet(B, [B])), ALONE, false, true],
+      [runningAs(ALONE, writes), inSet(A, [B]), false, false],
     ] as const)
-      expect(changes(is, wanted).change).toMatchObject({ seals, opens });
+      expect(changes(current, desired).change).toMatchObject({ seals: becomesReadOnly, opens });
   });
 
   test("changes logins only on a writable database", () => {
     const user = { name: "shop", password: "new" };
-    const wanted = { ...inSet(A, [B]), user };
-    expect(changes(as(inSet(A, [B])), wanted).names).toEqual([]);
-    expect(changes(as(inSet(A, [B]), { read_only: false }), wanted).names).toEqual(["user"]);
+    const desired = { ...inSet(A, [B]), user };
+    expect(changes(runningAs(inSet(A, [B])), desired).names).toEqual([]);
+    expect(changes(runningAs(inSet(A, [B]), { read_only: false }), desired).names).toEqual(["user"]);
     expect(
-      changes(as(inSet(A, [B]), { read_only: false }), { ...inSet(B, [B]), user }).change.logins,
+      changes(runningAs(inSet(A, [B]), { read_only: false }), { ...inSet(B, [B]), user }).change.logins,
     ).toBeNull();
   });
 
   test("points a replica at its primary and clears a primary's sources once it has caught up", () => {
     const uriOf = ({ address }: Peer) => `copier:2@${address}`;
-    const replica = changes(as(ALONE), inSet(B, [C, B])).change;
+    const replica = changes(runningAs(ALONE), inSet(B, [C, B])).change;
     expect(replica).toMatchObject({ sources: [uriOf(B)], follows: true });
-    const wanted = inSet(A, [B, C]);
-    const next = { ...wanted, replicaSet: wanted.replicaSet && { ...wanted.replicaSet, from: '{"1":7}' } };
-    const changeAt = (position: Running["position"], readOnly = true) =>
-      changes(as(inSet(B, [B, C]), { position, read_only: readOnly }), next).change;
+    const desired = inSet(A, [B, C]);
+    const next = { ...desired, replicaSet: desired.replicaSet && { ...desired.replicaSet, from: '{"1":7}' } };
+    const changeAt = (position: RunningState["position"], readOnly = true) =>
+      changes(runningAs(inSet(B, [B, C]), { position, read_only: readOnly }), next).change;
     expect(changeAt({ 1: 6 })).toMatchObject({ sources: [uriOf(B), uriOf(C)], follows: false });
     expect(changeAt({ 1: 7 })).toMatchObject({ sources: [], follows: false });
     expect(changeAt({ 1: 6 }, false)).toMatchObject({ sources: [], follows: false });
@@ -133,43 +133,49 @@ describe("a change plan", () => {
 
   test("sets a majority write quorum in `safe` mode unless a larger one is configured", () => {
     const quorum = "replication_synchro_quorum";
-    const promised = (others: readonly Peer[], cfg = {}): WantedEngine => {
-      const wanted = inSet(A, others);
-      return { ...wanted, cfg, replicaSet: wanted.replicaSet && { ...wanted.replicaSet, promise: "safe" } };
+    const inSafeMode = (others: readonly Peer[], cfg = {}): DesiredEngineState => {
+      const desired = inSet(A, others);
+      return {
+        ...desired,
+        cfg,
+        replicaSet: desired.replicaSet && { ...desired.replicaSet, promise: "safe" },
+      };
     };
-    const optionsFor = (wanted: WantedEngine, more: Partial<Running> = {}) =>
-      changes(as(inSet(A, [B]), more), wanted).change.options;
+    const optionsFor = (desired: DesiredEngineState, more: Partial<RunningState> = {}) =>
+      changes(runningAs(inSet(A, [B]), more), desired).change.options;
     const D = { uuid: "d", address: "d:3301" };
-    expect(optionsFor(promised([B]))).toEqual([{ name: quorum, value: 2 }]);
-    expect(optionsFor(promised([B, C, D]))).toEqual([{ name: quorum, value: 3 }]);
-    expect(optionsFor(promised([B], { [quorum]: 1, wal_mode: "write" }))).toEqual([
+    expect(optionsFor(inSafeMode([B]))).toEqual([{ name: quorum, value: 2 }]);
+    expect(optionsFor(inSafeMode([B, C, D]))).toEqual([{ name: quorum, value: 3 }]);
+    expect(optionsFor(inSafeMode([B], { [quorum]: 1, wal_mode: "write" }))).toEqual([
       { name: quorum, value: 2 },
     ]);
-    expect(optionsFor(promised([B, C], { [quorum]: 3 }))).toEqual([{ name: quorum, value: 3 }]);
+    expect(optionsFor(inSafeMode([B, C], { [quorum]: 3 }))).toEqual([{ name: quorum, value: 3 }]);
     expect(optionsFor(inSet(A, [B]), { is_safe: true })).toEqual([{ name: quorum, value: null }]);
   });
 
   test("restarts stopped replication unless the data conflicts", () => {
-    const given = (message: string) =>
-      as(inSet(B, [B]), { replication: [{ uuid: "b", upstream: { status: "stopped", message } }] });
-    expect(changes(given("Failed to write to disk"), inSet(B, [B])).names).toEqual(["replication"]);
-    expect(changes(given("Duplicate key exists in unique index"), inSet(B, [B])).names).toEqual([]);
+    const stoppedWith = (message: string) =>
+      runningAs(inSet(B, [B]), { replication: [{ uuid: "b", upstream: { status: "stopped", message } }] });
+    expect(changes(stoppedWith("Failed to write to disk"), inSet(B, [B])).names).toEqual(["replication"]);
+    expect(changes(stoppedWith("Duplicate key exists in unique index"), inSet(B, [B])).names).toEqual([]);
     const unknown = "CONFIRM message arrived for an unknown master id 2, expected 0";
-    expect(changes(given(unknown), inSet(B, [B])).names).toEqual([]);
+    expect(changes(stoppedWith(unknown), inSet(B, [B])).names).toEqual([]);
   });
 
   test("rejects a mismatched instance uuid", () => {
-    expect(() => changes(as(ALONE, { uuid: "other" }), ALONE)).toThrow(/^instance_uuid: /);
+    expect(() => changes(runningAs(ALONE, { uuid: "other" }), ALONE)).toThrow(/^instance_uuid: /);
   });
 
   test("lets only the primary of a new set seed it with existing data", () => {
     const other = { set_uuid: "another", read_only: false };
-    const { founds } = changes(as(ALONE, { ...other, read_only: true }), inSet(A, [B])).change;
+    const { founds } = changes(runningAs(ALONE, { ...other, read_only: true }), inSet(A, [B])).change;
     expect(founds).toMatchObject({ uuid: SET, members: [B.uuid] });
-    expect(() => changes(as(ALONE, other), inSet(B, [B]))).toThrow(/^replicaset_uuid: /);
+    expect(() => changes(runningAs(ALONE, other), inSet(B, [B]))).toThrow(/^replicaset_uuid: /);
     const later = inSet(A, [B]);
     const exists = { ...later, replicaSet: later.replicaSet && { ...later.replicaSet, exists: true } };
-    expect(() => changes(as(ALONE, { ...other, read_only: true }), exists)).toThrow(/^replicaset_uuid: /);
+    expect(() => changes(runningAs(ALONE, { ...other, read_only: true }), exists)).toThrow(
+      /^replicaset_uuid: /,
+    );
   });
 });
 
