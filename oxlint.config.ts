@@ -6,21 +6,33 @@ const OWN = "own";
 const NODE = ["node:*", "node:*/**"];
 const TYPEBOX = ["typebox", "typebox/**"];
 const PORTS = ["#shared/**", "#agent/ports/**"];
-const FILES = "#agent/files/**";
-const PROGRAMS = "#agent/programs/**";
-const SUPERVISION = "#agent/supervision/**";
-const ADMISSION = "#agent/admission/**";
-const OUTBOUND = "#agent/outbound/**";
-const AUDIT = "#agent/audit/**";
-const DEBOUNCE = "#agent/clock/gathering.ts";
-/** Imports allowed to an agent component in addition to its libraries. Only agent/agent.ts imports other components. */
-const PART = [OWN, ...PORTS, FILES, PROGRAMS, DEBOUNCE, ...NODE];
+const FILES = "#agent/lib/files/**";
+const PROGRAMS = "#agent/host/programs/**";
+const SUPERVISION = "#agent/host/supervision/**";
+const ADMISSION = "#agent/lib/admission/**";
+const OUTBOUND = "#agent/lib/outbound/**";
+const AUDIT = "#agent/telemetry/audit/**";
+const LIB = ["#agent/lib/*.ts", "#agent/lib/clock/debounce.ts"];
+/** Imports allowed to an agent component in addition to its libraries. Only agent/wiring imports other components. */
+const PART = [OWN, ...PORTS, FILES, PROGRAMS, ...LIB, ...NODE];
+/** An agent that runs as root calls the root helper's modules directly. */
+const INSTANCES = [
+  ...PART,
+  ...TYPEBOX,
+  SUPERVISION,
+  OUTBOUND,
+  "p-queue",
+  "#agent/privileged/tap-devices.ts",
+  "#agent/privileged/container-config.ts",
+  "#agent/privileged/os-definitions.ts",
+  "#agent/privileged/lvm-volumes.ts",
+];
 const TRANSLATOR = [
   "#shared/**",
   "#agent/api/ports.ts",
-  "#agent/api/wire.ts",
-  "#agent/api/gate.ts",
-  "#agent/api/dry-run.ts",
+  "#agent/api/http/route-helpers.ts",
+  "#agent/api/http/access-control.ts",
+  "#agent/api/http/dry-run.ts",
   ...TYPEBOX,
   "fastify",
   "@fastify/type-provider-typebox",
@@ -34,13 +46,11 @@ export const WALLS: Walls = {
     "shared",
     [
       "issues",
-      "bootstrap",
-      "forwarding",
-      "sentinel",
-      "orders",
+      "cluster/bootstrap",
+      "planner",
       "databases",
       "elastic",
-      "placement",
+      "cluster/voters",
       "instances",
       "jobs",
       "services",
@@ -53,19 +63,28 @@ export const WALLS: Walls = {
   ),
   "shared/errors": [OWN, "#shared/lib/**"],
   "shared/lib": [],
-  "shared/lib/checker.ts": TYPEBOX,
-  "shared/consensus": [OWN, "#shared/membership/**", "#shared/lib/**", ...TYPEBOX],
-  "shared/membership": [OWN, "#shared/consensus/**", "#shared/lib/**", ...TYPEBOX],
+  "shared/lib/lazy-validator.ts": TYPEBOX,
+  "shared/cluster/consensus": [OWN, "#shared/cluster/membership/**", "#shared/lib/**", ...TYPEBOX],
+  "shared/cluster/membership": [OWN, "#shared/cluster/consensus/**", "#shared/lib/**", ...TYPEBOX],
 
   "agent/*": [...PORTS, ...NODE, ...TYPEBOX],
+  "agent/wiring": ["#agent/**", "#shared/**", ...NODE],
   "agent/ports": PORTS,
-  "agent/files": [...NODE, "#shared/lib/error-code.ts"],
-  "agent/programs": [OWN, ...NODE],
-  "agent/programs/containers.ts": ["#agent/ports/privileged.ts", "#agent/privileged/containers.ts", ...NODE],
-  "agent/programs/definitions.ts": ["#agent/privileged/definitions.ts", ...NODE],
-  "agent/programs/volumes.ts": ["#agent/ports/privileged.ts", "#agent/privileged/volumes.ts", ...NODE],
-  "agent/store": [...PART, ...TYPEBOX, "level", "classic-level"],
-  "agent/mesh": [
+  "agent/lib/files": [...NODE, "#shared/lib/error-code.ts"],
+  "agent/host/programs": [OWN, ...NODE],
+  "agent/host/programs/container-runtimes.ts": [
+    "#agent/ports/privileged.ts",
+    "#agent/privileged/container-config.ts",
+    ...NODE,
+  ],
+  "agent/host/programs/os-definition-checks.ts": ["#agent/privileged/os-definitions.ts", ...NODE],
+  "agent/host/programs/lvm-requests.ts": [
+    "#agent/ports/privileged.ts",
+    "#agent/privileged/lvm-volumes.ts",
+    ...NODE,
+  ],
+  "agent/cluster/store": [...PART, ...TYPEBOX, "level", "classic-level"],
+  "agent/cluster/mesh": [
     ...PART,
     ...TYPEBOX,
     "libp2p",
@@ -74,65 +93,56 @@ export const WALLS: Walls = {
     "@multiformats/*",
     "uint8arraylist",
   ],
-  "agent/inventory": [...PART, ...TYPEBOX, "systeminformation/linux/*", "ipaddr.js"],
-  "agent/log": [...PART, "pino", "pino-pretty"],
-  "agent/metrics": [...PART, "prom-client"],
-  "agent/systemd": PART,
+  "agent/host/inventory": [...PART, ...TYPEBOX, "systeminformation/linux/*", "ipaddr.js"],
+  "agent/telemetry/log": [...PART, "pino", "pino-pretty"],
+  "agent/telemetry/metrics": [...PART, "prom-client"],
+  "agent/host/systemd": PART,
   // The root helper has minimal imports, so that it can be audited in full.
   "agent/privileged": [OWN, "#agent/ports/privileged.ts", ...NODE],
   "agent/credentials": PART,
-  "agent/backup": PART,
-  "agent/clock": PART,
-  "agent/outbound": PART,
+  "agent/cluster/backup": PART,
+  "agent/lib/clock": PART,
+  "agent/lib/outbound": PART,
   "agent/jobs": [...PART, ...TYPEBOX, OUTBOUND],
   "agent/config": [...PART, ...TYPEBOX, "ipaddr.js"],
-  "agent/membership": [...PART, ...TYPEBOX],
-  "agent/duties": PART,
-  "agent/supervision": [...PART, ...TYPEBOX, "p-queue"],
+  "agent/cluster/membership": [...PART, ...TYPEBOX],
+  "agent/controllers": PART,
+  "agent/host/supervision": [...PART, ...TYPEBOX, "p-queue"],
   ...inOrder("agent/services", ["checks", "commands"], [...PART, ...TYPEBOX, SUPERVISION]),
+  ...inOrder("agent/instances", ["definitions", "drivers"], INSTANCES),
   ...inOrder(
-    "agent/instances",
-    ["definitions", "machines", "containers", "guests", "drivers"],
-    // An agent that runs as root calls the root helper's modules directly.
-    [
-      ...PART,
-      ...TYPEBOX,
-      SUPERVISION,
-      "p-queue",
-      OUTBOUND,
-      "#agent/privileged/taps.ts",
-      "#agent/privileged/containers.ts",
-      "#agent/privileged/definitions.ts",
-      "#agent/privileged/volumes.ts",
-    ],
+    "agent/instances/drivers",
+    ["qemu", "container", "guest"],
+    [...INSTANCES, "#agent/instances/drivers/*.ts"],
   ),
-  "agent/admission": PART,
-  "agent/audit": PART,
-  "agent/masters": [...PART, ADMISSION, AUDIT],
-  "agent/issues": [...PART, ...TYPEBOX, SUPERVISION],
-  "agent/balancers": [...PART, ...TYPEBOX, SUPERVISION],
-  "agent/supervision/output.ts": PART,
-  "agent/issues/output.ts": [...PART, SUPERVISION],
-  "agent/balancers/haproxy.ts": [...PART, SUPERVISION],
-  "agent/forwarding": [...PART, ...TYPEBOX, SUPERVISION, "redis"],
+  "agent/instances/drivers": INSTANCES.filter((name) => name !== OWN),
+  "agent/lib/admission": PART,
+  "agent/telemetry/audit": PART,
+  "agent/telemetry/issues": [...PART, ...TYPEBOX, SUPERVISION],
+  "agent/instances/balancers": [...PART, ...TYPEBOX, SUPERVISION],
+  "agent/host/supervision/output-log.ts": PART,
+  "agent/telemetry/issues/workload-output.ts": [...PART, SUPERVISION],
+  "agent/instances/balancers/haproxy.ts": [...PART, SUPERVISION],
   "agent/databases": [...PART, ...TYPEBOX, SUPERVISION],
+  "agent/databases/discovery": [...PART, ADMISSION, AUDIT],
+  "agent/databases/proxy": [...PART, ...TYPEBOX, SUPERVISION, "redis"],
   "agent/databases/backups": [
     ...PART,
     ...TYPEBOX,
     SUPERVISION,
-    "#agent/databases/engines/engine.ts",
-    "#agent/databases/engines/locate.ts",
-    "#agent/databases/engines/kinds.ts",
+    "#agent/databases/engines/engine-interface.ts",
+    "#agent/databases/engines/untrusted-paths.ts",
+    "#agent/databases/engines/supported-engines.ts",
     "aws4",
   ],
   "agent/databases/engines": [...PART, ...TYPEBOX, SUPERVISION, "redis"],
   ...inOrder(
-    "agent/registry",
+    "agent/cluster/registry",
     ["health", "leading", "following", "snapshots", "writes", "reads", "log", "state", "protocol"],
     [...PART, ...TYPEBOX],
   ),
   ...inOrder(
-    "agent/bootstrap",
+    "agent/cluster/bootstrap",
     [
       "actions",
       "recovery",
@@ -161,24 +171,28 @@ export const WALLS: Walls = {
   ],
   "agent/api/ports.ts": PORTS,
   "agent/api/dialects/*": TRANSLATOR,
-  "agent/api/dialects/redis": [...TRANSLATOR, "#agent/api/hang-up.ts"],
-  "agent/api/dialects/ganeti": [...TRANSLATOR, "#agent/api/kept-answers.ts"],
+  "agent/api/dialects/redis": [...TRANSLATOR, "#agent/api/http/client-disconnect.ts"],
+  "agent/api/dialects/ganeti": [...TRANSLATOR, "#agent/api/http/response-cache.ts"],
   "agent/api/openstack": TRANSLATOR,
   "agent/api/dialects/cinder": [...TRANSLATOR, "#agent/api/openstack/**"],
   "agent/api/dialects/identity": [...TRANSLATOR, "#agent/api/openstack/**"],
-  "agent/api/dialects/senlin": [...TRANSLATOR, "#agent/api/openstack/**", "#agent/api/kept-answers.ts"],
+  "agent/api/dialects/senlin": [
+    ...TRANSLATOR,
+    "#agent/api/openstack/**",
+    "#agent/api/http/response-cache.ts",
+  ],
   // The dashboard imports only types: the schemas would pull TypeBox into its bundle.
   web: [OWN, "#shared/contract/**", "preact", "preact/*", "uplot", "uplot/**"],
   "agent/cli": [
     OWN,
     "#shared/contract/**",
     "#shared/lib/**",
-    "#agent/files/backup-directory.ts",
-    "#agent/programs/find.ts",
-    "#agent/programs/qemu.ts",
-    "#agent/programs/containers.ts",
-    "#agent/programs/definitions.ts",
-    "#agent/programs/volumes.ts",
+    "#agent/lib/files/backup-directory.ts",
+    "#agent/host/programs/find-program.ts",
+    "#agent/host/programs/qemu-detection.ts",
+    "#agent/host/programs/container-runtimes.ts",
+    "#agent/host/programs/os-definition-checks.ts",
+    "#agent/host/programs/lvm-requests.ts",
     ...NODE,
     "commander",
     "cli-table3",
@@ -204,12 +218,13 @@ export function inOrder(
 }
 
 /** Code that handles a workload's files. Any direct use of `node:fs` there must explain why it is safe. */
-const WORKLOAD_CODE = /^agent\/databases|\/(?:output|haproxy)\.ts$/;
+const WORKLOAD_CODE =
+  /^agent\/databases(?!\/discovery|\/proxy)|\/(?:output-log|workload-output|haproxy)\.ts$/;
 /**
- * Code that handles an instance's files, where `node:fs` is restricted. `drivers` and `guests` open only the agent's
+ * Code that handles an instance's files, where `node:fs` is restricted. `drivers` and `drivers/guest` open only the agent's
  * own files.
  */
-const INSTANCE_CODE = /^agent\/instances(?!\/drivers|\/guests)/;
+const INSTANCE_CODE = /^agent\/instances(?!\/drivers$|\/drivers\/guest|\/balancers)/;
 /** An instance cannot replace its directory, so calls that open no file in it are safe. */
 const DIRECTORY_CALLS = ["lstat", "mkdir", "mkdtemp", "mkdtempDisposable", "readdir", "rename", "stat"];
 
@@ -219,7 +234,7 @@ function restrictedFileAccess(from: string) {
     name,
     allowTypeImports: true,
     ...(INSTANCE_CODE.test(from) && { allowImportNames: DIRECTORY_CALLS }),
-    message: "a workload may have put a link or a pipe there: use #agent/files/workload-path.ts",
+    message: "a workload may have put a link or a pipe there: use #agent/lib/files/workload-path.ts",
   }));
 }
 
@@ -291,8 +306,8 @@ export default defineConfig({
     },
     ...overridesOf(WALLS),
     {
-      // Keep agent/agent.ts short: it is the first file to read for an overview of the agent's components.
-      files: ["agent/agent.ts"],
+      // Keep agent/wiring/agent.ts short: it is the first file to read for an overview of the agent's components.
+      files: ["agent/wiring/agent.ts"],
       rules: { "max-lines": ["error", 399], "max-lines-per-function": ["error", 59] },
     },
     { files: ["agent/cli/**", "test/**"], rules: { "no-console": "off" } },

@@ -3,13 +3,13 @@ import { writeFileSync } from "node:fs";
 import { flushCompileCache } from "node:module";
 import { isatty } from "node:tty";
 
-import { SystemClock } from "#agent/clock/system-clock.ts";
+import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { readConfig, type Config } from "#agent/config/read.ts";
-import { explainFailure } from "#agent/explain-failure.ts";
-import { releaseMemoryWhenIdle, growYoungHeap } from "#agent/heap.ts";
-import { printsToJournal } from "#agent/log/journal.ts";
-import { createLog, type RootLog } from "#agent/log/logger.ts";
-import { Notifier, NOTIFY_VARIABLES, notifySettings, notifyFailure } from "#agent/systemd/notify.ts";
+import { explainFailure } from "#agent/wiring/explain-failure.ts";
+import { releaseMemoryWhenIdle, growYoungHeap } from "#agent/wiring/heap-tuning.ts";
+import { printsToJournal } from "#agent/telemetry/log/journald.ts";
+import { createLog, type RootLog } from "#agent/telemetry/log/logger.ts";
+import { Notifier, NOTIFY_VARIABLES, notifySettings, notifyFailure } from "#agent/host/systemd/notify.ts";
 
 /** Graceful shutdown timeout, after which the process exits immediately. */
 const STOP_MS_MAX = 5000;
@@ -58,7 +58,7 @@ async function run(config: Config): Promise<number> {
 
   try {
     // Imported late, so that --help and configuration errors are fast and an old Node never loads libp2p.
-    const { startAgent } = await import("#agent/agent.ts");
+    const { startAgent } = await import("#agent/wiring/agent.ts");
     growYoungHeap(false);
     let agent = await startAgent(config, { log, logBuffer: log.recent });
     started.resolve(() => agent.reload());

@@ -17,10 +17,10 @@ const ROOT = join(import.meta.dirname, "..");
 const ENTRIES = {
   muster: "agent/muster.js",
   main: "agent/main.ts",
-  "slow-child": "agent/inventory/slow-child.ts",
-  "certificate-child": "agent/api/certificate-child.ts",
-  "forwarder-child": "agent/forwarding/forwarder-child.ts",
-  "verify-worker": "agent/backup/verify-worker.ts",
+  "slow-child": "agent/host/inventory/slow-child.ts",
+  "certificate-child": "agent/api/tls/certificate-child.ts",
+  "forwarder-child": "agent/databases/proxy/forwarder-child.ts",
+  "verify-worker": "agent/cluster/backup/verify-worker.ts",
   privileged: "agent/privileged/main.ts",
 };
 
@@ -124,7 +124,7 @@ const noLocaleCompare: Plugin = {
 
 /**
  * Stubs out the WebAssembly cipher and hash of libp2p's Noise, which cost 4 MB to compile. Agents use OpenSSL instead
- * (agent/mesh/cipher.ts).
+ * (agent/cluster/mesh/noise-cipher.ts).
  */
 const noWebAssembly: Plugin = {
   name: "no WebAssembly",
@@ -220,8 +220,8 @@ export async function bundle(
     "drivers/launch.sh",
     "drivers/keep-output.sh",
     "drivers/begin.sh",
-    "machines/machine.sh",
-    "containers/unpack.sh",
+    "drivers/qemu/machine.sh",
+    "drivers/container/unpack.sh",
   ])
     await copyFile(join(ROOT, "agent/instances", name), join(out, basename(name)));
   for (const name of ["fence-units.sh", "container.sh", "definition.sh", "volume.sh", "pin.sh", "idmap.pl"])

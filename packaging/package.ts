@@ -16,8 +16,8 @@ import { dirname, join, relative } from "node:path";
 import { parseArgs } from "node:util";
 import { gzipSync } from "node:zlib";
 
-import { bashCompletion, zshCompletion } from "#agent/cli/completion.ts";
-import { musterCommand } from "#agent/cli/program.ts";
+import { bashCompletion, zshCompletion } from "#agent/cli/shell-completion.ts";
+import { musterCommand } from "#agent/cli/root-command.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 

@@ -2,7 +2,7 @@ import { availableParallelism } from "node:os";
 
 import { defineConfig } from "vitest/config";
 
-import { EXTRA_REDIS_VERSIONS } from "./support/other-redises.ts";
+import { EXTRA_REDIS_VERSIONS } from "./support/redis-versions.ts";
 
 const SECONDS = 1000;
 
@@ -10,8 +10,8 @@ const SECONDS = 1000;
 const netns = {
   test: {
     name: "netns",
-    include: ["test/netns/**/*.test.ts"],
-    globalSetup: "test/support/installed.ts",
+    include: ["test/faults/netns/**/*.test.ts"],
+    globalSetup: "test/support/fleet/bundle-setup.ts",
     testTimeout: 600 * SECONDS,
     hookTimeout: 60 * SECONDS,
     fileParallelism: false,
@@ -22,8 +22,8 @@ const netns = {
 const systemd = {
   test: {
     name: "systemd",
-    include: ["test/systemd/**/*.test.ts"],
-    globalSetup: "test/systemd/packaged.ts",
+    include: ["test/package/systemd/**/*.test.ts"],
+    globalSetup: "test/package/systemd/package-setup.ts",
     testTimeout: 900 * SECONDS,
     hookTimeout: 300 * SECONDS,
     fileParallelism: false,
@@ -35,7 +35,7 @@ const systemd = {
  * possibly on a busy machine.
  */
 const agents = {
-  globalSetup: "test/support/installed.ts",
+  globalSetup: "test/support/fleet/bundle-setup.ts",
   testTimeout: 300 * SECONDS,
   hookTimeout: 300 * SECONDS,
 };
@@ -45,15 +45,23 @@ const together = { maxWorkers: 3, sequence: { groupOrder: 1 } };
  * Test files that must run alone: they unmount file systems, use database leases that expire if agents start slowly, or
  * start nineteen agents.
  */
-const ALONE = ["disk", "engines", "neighbours"].map((name) => `test/e2e/${name}.test.ts`);
+const ALONE = [
+  "test/e2e/cluster/disk-full-or-frozen.test.ts",
+  "test/e2e/databases/declared-replica-sets.test.ts",
+  "test/e2e/cluster/partial-mesh.test.ts",
+];
 /**
  * Reusing a process across test files loads the source once and halves the run time. Tests must restore any global
  * state they change.
  */
 const shared = { isolate: false, hookTimeout: 60 * SECONDS };
 /** VM tests run in their own group, because each emulated guest uses a full core. */
-const MACHINES = ["engines/machines", "e2e/machines", "e2e/replicas"].map((name) => `test/${name}.test.ts`);
-const CLUSTER = "test/e2e/cluster.test.ts";
+const MACHINES = [
+  "test/integration/engines/virtual-machines.test.ts",
+  "test/e2e/instances/virtual-machines.test.ts",
+  "test/e2e/instances/vm-disk-replication.test.ts",
+];
+const CLUSTER = "test/e2e/cluster/cluster.test.ts";
 
 /**
  * `npm run test:all` runs all projects. `npm test` needs only Node: it skips programs, mesh, engines and e2e, and
@@ -87,14 +95,14 @@ export default defineConfig({
       {
         test: {
           name: "programs",
-          include: ["test/programs/**/*.test.ts"],
+          include: ["test/integration/programs/**/*.test.ts"],
           testTimeout: 60 * SECONDS,
         },
       },
       {
         test: {
           name: "mesh",
-          include: ["test/mesh/**/*.test.ts"],
+          include: ["test/integration/mesh/**/*.test.ts"],
           testTimeout: 60 * SECONDS,
           hookTimeout: 60 * SECONDS,
           fileParallelism: false,
@@ -104,7 +112,7 @@ export default defineConfig({
         test: {
           ...together,
           name: "engines",
-          include: ["test/engines/**/*.test.ts"],
+          include: ["test/integration/engines/**/*.test.ts"],
           exclude: MACHINES,
           testTimeout: 60 * SECONDS,
           hookTimeout: 60 * SECONDS,
@@ -115,7 +123,10 @@ export default defineConfig({
         test: {
           ...together,
           name: `engines-${name}`,
-          include: ["test/engines/redis.test.ts", "test/engines/safe-redis.test.ts"],
+          include: [
+            "test/integration/engines/redis-driver.test.ts",
+            "test/integration/engines/redis-durability.test.ts",
+          ],
           env: { PATH: `${directory}:${process.env["PATH"]}` },
           testTimeout: 60 * SECONDS,
           hookTimeout: 60 * SECONDS,

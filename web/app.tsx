@@ -1,12 +1,12 @@
 import type { ComponentChildren } from "preact";
 import { useEffect, useErrorBoundary, useRef } from "preact/hooks";
 
-import { detectAppStage, logOut, appStage } from "./data/api.ts";
-import { followLive, disconnectedSince, liveSnapshot } from "./data/live.ts";
-import { linkTo, currentRoute } from "./data/place.ts";
+import { detectAppStage, logOut, appStage } from "./data/api-client.ts";
+import { followLive, disconnectedSince, liveSnapshot } from "./data/live-state.ts";
+import { linkTo, currentRoute } from "./data/hash-route.ts";
 import { useStore } from "./data/store.ts";
-import { capitalize, summarizeHealth } from "./data/words.ts";
-import { dismiss, notices } from "./data/work.ts";
+import { capitalize, summarizeHealth } from "./data/formatting.ts";
+import { dismiss, notices } from "./data/notifications.ts";
 import logo from "./icon.svg";
 import { AddHosts } from "./pages/add-hosts.tsx";
 import { Audit } from "./pages/audit.tsx";
@@ -24,7 +24,7 @@ import { PreLoginLayout, Login } from "./pages/login.tsx";
 import { Overview } from "./pages/overview.tsx";
 import { Services } from "./pages/services.tsx";
 import { Users } from "./pages/users.tsx";
-import { Page } from "./parts/frame.tsx";
+import { Page } from "./parts/page-layout.tsx";
 import { Icon, type IconName } from "./parts/icon.tsx";
 
 interface Section {

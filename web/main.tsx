@@ -1,7 +1,7 @@
 import { render } from "preact";
 
 import { App } from "./app.tsx";
-import { keepFocus } from "./focus.ts";
+import { keepFocus } from "./restore-focus.ts";
 import "./styles/tokens.css";
 import "./styles/base.css";
 import "./styles/layout.css";

@@ -55,7 +55,7 @@ const OWNERS: ReadonlyMap<string, ServerName> = new Map([
 /** Senlin webhook paths, served without a service prefix so that callers need not know the API. */
 const WEBHOOKS = /^\/v1\/webhooks(?:\/|$)/;
 
-/** Returns the server for a routed path (see service-header.ts). Unclaimed paths go to the native API. */
+/** Returns the server for a routed path (see http/openstack-routing.ts). Unclaimed paths go to the native API. */
 export function serverOf(path: string): ServerName {
   const plain = decodePath(path);
   const end = plain.indexOf("/", 1);

@@ -1,19 +1,19 @@
 import { randomInt } from "node:crypto";
 
-import { ChangeWaiters } from "#agent/api/change-waiters.ts";
+import { ChangeWaiters } from "#agent/api/blocking-read-waiters.ts";
 import type { Commands, Jobs, Principal, WriteContext } from "#agent/api/ports.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { jobOf } from "#shared/jobs/listed.ts";
-import { jobCommand, type JobSpec } from "#shared/jobs/wish.ts";
+import { jobOf } from "#shared/jobs/job-list.ts";
+import { jobCommand, type JobSpec } from "#shared/jobs/job-spec.ts";
 import { INDEX_WAITERS_MAX, JOB_WAIT_MS_MAX } from "#shared/lib/limits.ts";
 import { Prng } from "#shared/lib/prng.ts";
-import { FairShareLimiter } from "#shared/lib/shares.ts";
-import { prepareJob } from "#shared/orders/planner.ts";
+import { FairShareLimiter } from "#shared/lib/fair-share-limiter.ts";
+import { prepareJob } from "#shared/planner/planner.ts";
 import { hasEnded, type Job, type JobStatus } from "#shared/registry/records/job.ts";
-import { versionOf } from "#shared/registry/versions.ts";
+import { versionOf } from "#shared/registry/record-versions.ts";
 
 interface Deps {
   readonly membership: Pick<Membership, "view">;

@@ -9,15 +9,15 @@ import { createServer as createHttpsServer } from "node:https";
 import { isIP, isIPv4, isIPv6, type AddressInfo } from "node:net";
 import { Server as TlsServer } from "node:tls";
 
-import { withFairScheduling } from "#agent/admission/http-requests.ts";
-import { isLoopback, markUnixConnection } from "#agent/api/callers.ts";
-import type { TlsIdentity } from "#agent/api/certificate.ts";
-import { ConnectionTracker } from "#agent/api/open-sockets.ts";
+import { withFairScheduling } from "#agent/lib/admission/fair-http-scheduling.ts";
+import { isLoopback, markUnixConnection } from "#agent/api/auth/callers.ts";
+import type { TlsIdentity } from "#agent/api/tls/certificate.ts";
+import { ConnectionTracker } from "#agent/api/http/connection-tracker.ts";
 import type { RestApi } from "#agent/api/rest-api.ts";
-import { listenOnUnixSocket } from "#agent/api/unix-socket.ts";
-import { handleMalformedRequests } from "#agent/api/unreadable.ts";
+import { listenOnUnixSocket } from "#agent/api/http/unix-socket.ts";
+import { handleMalformedRequests } from "#agent/api/http/malformed-requests.ts";
 import type { Clock } from "#agent/ports/clock.ts";
-import type { ApiListener } from "#agent/ports/listen.ts";
+import type { ApiListener } from "#agent/ports/listen-address.ts";
 import type { Log } from "#agent/ports/log.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 import { HTTP_CONNECTIONS_MAX, HTTP_HEADER_BYTES_MAX } from "#shared/lib/limits.ts";
@@ -67,7 +67,7 @@ export class Listeners {
   readonly #files: AsyncDisposable[] = [];
   /**
    * Open responses, in wrappers that are cleared on close, because V8 retains deleted Set entries until a full GC
-   * (agent/registry/writes/pending-commands.ts).
+   * (agent/cluster/registry/writes/pending-commands.ts).
    */
   readonly #open = new Set<{ response: ServerResponse | null }>();
   readonly #onRequest: RequestListener;

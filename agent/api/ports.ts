@@ -1,19 +1,19 @@
-import type { BackupHealth } from "#agent/ports/backup.ts";
+import type { BackupHealth } from "#agent/ports/registry-backup.ts";
 import type { Bootstrap, Validation, YieldResult } from "#agent/ports/bootstrap.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { DatabaseBackups } from "#agent/ports/database-backups.ts";
-import type { EngineCfg, EngineOptionsError } from "#agent/ports/engines.ts";
+import type { EngineCfg, EngineOptionsError } from "#agent/ports/database-engines.ts";
 import type { Inventory } from "#agent/ports/inventory.ts";
 import type { Log } from "#agent/ports/log.ts";
-import type { Logins } from "#agent/ports/logins.ts";
+import type { Logins } from "#agent/ports/database-logins.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import type { BootstrapAction } from "#shared/bootstrap/machine.ts";
-import type { Split } from "#shared/bootstrap/split.ts";
-import type { BootstrapRequest } from "#shared/bootstrap/config.ts";
-import type { JobSpec } from "#shared/jobs/wish.ts";
+import type { BootstrapAction } from "#shared/cluster/bootstrap/state-machine.ts";
+import type { Split } from "#shared/cluster/bootstrap/split-brain.ts";
+import type { BootstrapRequest } from "#shared/cluster/bootstrap/request-types.ts";
+import type { JobSpec } from "#shared/jobs/job-spec.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import type { EngineStatus } from "#shared/model/engines.ts";
+import type { EngineStatus } from "#shared/model/engine-status.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import type { ResponseOf, Command } from "#shared/registry/commands.ts";
 import type { Expectation } from "#shared/registry/envelope.ts";
@@ -150,7 +150,7 @@ export interface Queries {
 }
 
 /**
- * Submits and controls asynchronous jobs. To read jobs, use `listedJobs` and `jobOf` (shared/jobs/listed.ts) on
+ * Submits and controls asynchronous jobs. To read jobs, use `listedJobs` and `jobOf` (shared/jobs/job-list.ts) on
  * `queries.registry`.
  */
 export interface Jobs {

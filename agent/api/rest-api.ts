@@ -2,27 +2,27 @@ import type { IncomingMessage, ServerResponse } from "node:http";
 
 import type { FastifyInstance } from "fastify";
 
-import { WorkQueue } from "#agent/admission/work-queue.ts";
-import { AccessAudit } from "#agent/api/access-audit.ts";
+import { WorkQueue } from "#agent/lib/admission/work-queue.ts";
+import { AccessAudit } from "#agent/api/auth/access-audit.ts";
 import { LoginTokens } from "#agent/api/auth/login-tokens.ts";
 import { Sessions } from "#agent/api/auth/sessions.ts";
-import { PasswordVerifier } from "#agent/api/auth/verifier.ts";
-import { BootstrapWaiters } from "#agent/api/bootstrap-waits.ts";
-import type { Network } from "#agent/api/callers.ts";
+import { PasswordVerifier } from "#agent/api/auth/password-verifier.ts";
+import { BootstrapWaiters } from "#agent/api/bootstrap-long-poll.ts";
+import type { Network } from "#agent/api/auth/callers.ts";
 import { DIALECT_SERVERS, serverOf } from "#agent/api/dialect-servers.ts";
 import type { DialectOptions, ServerName } from "#agent/api/dialect-servers.ts";
-import { AccessControl } from "#agent/api/gate.ts";
-import { IndexStamps } from "#agent/api/history.ts";
+import { AccessControl } from "#agent/api/http/access-control.ts";
+import { IndexStamps } from "#agent/api/index-stamps.ts";
 import { ApiJobs } from "#agent/api/jobs.ts";
-import { withLossReview } from "#agent/api/loss-review.ts";
+import { withLossReview } from "#agent/api/data-loss-review.ts";
 import type { NativeDeps } from "#agent/api/native/index.ts";
 import { openApiRoutes } from "#agent/api/openapi/routes.ts";
-import { ReadCoordinator } from "#agent/api/reads.ts";
-import { pathOf } from "#agent/api/request-log.ts";
-import { createServer, urlOf, type SharedServerDeps } from "#agent/api/server.ts";
+import { ReadCoordinator } from "#agent/api/read-consistency.ts";
+import { pathOf } from "#agent/api/http/request-log.ts";
+import { createServer, urlOf, type SharedServerDeps } from "#agent/api/http/server.ts";
 import type { FileUsers, LoginThrottle, Passwords, TokenSecrets } from "#agent/ports/credentials.ts";
 import { LARGE_BODIES_MAX } from "#shared/lib/limits.ts";
-import { FairShareLimiter } from "#shared/lib/shares.ts";
+import { FairShareLimiter } from "#shared/lib/fair-share-limiter.ts";
 
 // Routes and validators are built on first use, since most agents need few of them. The code of all APIs is still
 // loaded at startup, because an upgrade replaces the files of a running agent.

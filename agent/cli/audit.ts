@@ -1,13 +1,13 @@
 import { InvalidArgumentError, type Command } from "commander";
 
 import { AuditList, type AuditEntry } from "#shared/contract/audit.ts";
-import { validOrNull } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/validate.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 
-import { callAndParse } from "./client.ts";
-import { withConnection, print, targetOf, type ConnectionOptions } from "./connection.ts";
-import { table } from "./print.ts";
-import { parsePastTime } from "./revoke.ts";
+import { callAndParse } from "./api-client.ts";
+import { withConnection, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
+import { table } from "./format-table.ts";
+import { parsePastTime } from "./revoke-user.ts";
 
 interface Options extends ConnectionOptions {
   readonly by?: string;

@@ -2,8 +2,8 @@ import type { Command } from "commander";
 
 import { inspectBackup, formatBackupSummary } from "./backup-inspect.ts";
 import { saveBackup } from "./backup-save.ts";
-import { CliError } from "./client.ts";
-import { withConnection, print, targetOf, type ConnectionOptions } from "./connection.ts";
+import { CliError } from "./api-client.ts";
+import { withConnection, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
 
 /** Registers `muster backup save` and `muster backup inspect`. */
 export function backupCommands(program: Command): void {

@@ -2,8 +2,8 @@ import { constants } from "node:fs";
 import { open } from "node:fs/promises";
 
 import { codeOf, sha256 } from "#agent/cli/backup-file.ts";
-import { CliError } from "#agent/cli/client.ts";
-import { bytes as size, table } from "#agent/cli/print.ts";
+import { CliError } from "#agent/cli/api-client.ts";
+import { bytes as size, table } from "#agent/cli/format-table.ts";
 import {
   BACKUP_BYTES_MAX,
   openBackup,

@@ -2,7 +2,7 @@ import { createHash } from "node:crypto";
 import { open, readFile, rm, type FileHandle } from "node:fs/promises";
 
 import { codeOf, sha256 } from "#agent/cli/backup-file.ts";
-import { download, CliError, responseError, type Target } from "#agent/cli/client.ts";
+import { download, CliError, responseError, type Target } from "#agent/cli/api-client.ts";
 import { BACKUP_BYTES_MAX, openBackup, type BackupHeader } from "#shared/contract/backup.ts";
 
 const PATH = "/muster/v1/backup";

@@ -12,8 +12,8 @@ import {
   formatBootstrapProgress,
   stepText,
   type BootstrapProgress,
-} from "./bootstrap.ts";
-import { CliError, type Target } from "./client.ts";
+} from "./bootstrap-client.ts";
+import { CliError, type Target } from "./api-client.ts";
 import {
   withConnection,
   readCredentials,
@@ -23,8 +23,8 @@ import {
   targetOf,
   wholeNumber,
   type ConnectionOptions,
-} from "./connection.ts";
-import { printLine } from "./terminal.ts";
+} from "./connection-options.ts";
+import { printLine } from "./terminal-output.ts";
 
 /** The cluster administrator who authorizes a bootstrap request. `--user` only authenticates the call to the agent. */
 export interface AdminOptions {

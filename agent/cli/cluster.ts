@@ -1,7 +1,7 @@
-import { callAndParse, type Target } from "#agent/cli/client.ts";
-import { table } from "#agent/cli/print.ts";
-import { validOrNull } from "#shared/contract/check.ts";
-import { escapeControls } from "#shared/lib/visible.ts";
+import { callAndParse, type Target } from "#agent/cli/api-client.ts";
+import { table } from "#agent/cli/format-table.ts";
+import { validOrNull } from "#shared/contract/validate.ts";
+import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import { Cluster, Leader, Left, YieldedCluster, type ClusterPatch } from "#shared/contract/native.ts";
 

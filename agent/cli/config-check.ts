@@ -7,25 +7,29 @@ import { promisify } from "node:util";
 import type { Command } from "commander";
 
 import { isSafeUnitPath } from "#shared/lib/paths.ts";
-import { REDIS_FILES } from "#shared/lib/redis-files.ts";
+import { REDIS_FILES } from "#shared/lib/redis-access-files.ts";
 
-import { checkBackupPath } from "./backup-path.ts";
-import { CliError } from "./client.ts";
+import { checkBackupPath } from "./backup-path-check.ts";
+import { CliError } from "./api-client.ts";
 import {
   checkBucketKeyFile,
   checkBackupEncryption,
   checkEngineFiles,
   type EngineFiles,
-} from "./engine-files.ts";
-import { checkGuestPrerequisites, checkVolumePrerequisites, type SystemFiles } from "./guest-needs.ts";
-import { printLine } from "./terminal.ts";
+} from "./credential-file-checks.ts";
+import {
+  checkGuestPrerequisites,
+  checkVolumePrerequisites,
+  type SystemFiles,
+} from "./guest-prerequisites.ts";
+import { printLine } from "./terminal-output.ts";
 import {
   externalDirectories,
   missingDropInLines,
   type UnitPermissions,
   type UnitRequirements,
-} from "./unit-needs.ts";
-import { readUnitPermissions } from "./unit-rights.ts";
+} from "./systemd-requirements.ts";
+import { readUnitPermissions } from "./systemd-permissions.ts";
 
 const MAIN = fileURLToPath(new URL("../main.ts", import.meta.url));
 const UNIT = "muster.service";

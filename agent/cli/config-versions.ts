@@ -1,6 +1,6 @@
 import type { Command, Option } from "commander";
 
-import { validOrNull } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/validate.ts";
 import {
   ConfigurationVersion,
   RollbackResponse,
@@ -8,9 +8,9 @@ import {
   VersionDiff,
   VersionNumber,
 } from "#shared/contract/orchestrator.ts";
-import { escapeControls } from "#shared/lib/visible.ts";
+import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { CliError, type Target } from "./client.ts";
+import { CliError, type Target } from "./api-client.ts";
 import {
   withConnection,
   listOption,
@@ -18,12 +18,12 @@ import {
   targetOf,
   wholeNumber,
   type ConnectionOptions,
-} from "./connection.ts";
-import { listNodes } from "./nodes.ts";
-import { configVersionTable } from "./frozen-version.ts";
-import { forcedIf, reviewLosses } from "./losses.ts";
-import { callOrchestrator, APPLY_HINT } from "./orchestrator.ts";
-import { table } from "./print.ts";
+} from "./connection-options.ts";
+import { listNodes } from "./database-nodes.ts";
+import { configVersionTable } from "./format-config-version.ts";
+import { forcedIf, reviewLosses } from "./confirm-data-loss.ts";
+import { callOrchestrator, APPLY_HINT } from "./orchestrator-client.ts";
+import { table } from "./format-table.ts";
 import { listZones } from "./zones.ts";
 
 const VERSIONS_MAX = Number.MAX_SAFE_INTEGER;

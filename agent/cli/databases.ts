@@ -1,18 +1,18 @@
 import type { Command } from "commander";
 
-import { validOrNull } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/validate.ts";
 import { BackupList, DatabaseList, type OverdueBackupSet } from "#shared/contract/databases.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
-import { escapeControls } from "#shared/lib/visible.ts";
-import { formatNameList } from "#shared/lib/wording.ts";
+import { escapeControls } from "#shared/lib/escape-control-chars.ts";
+import { formatNameList } from "#shared/lib/format.ts";
 
-import { callAndParse, CliError, type Target } from "./client.ts";
-import { withConnection, print, targetOf, type ConnectionOptions } from "./connection.ts";
-import { fetchDatabaseAccess, databaseLifecycleCommands } from "./database-sets.ts";
+import { callAndParse, CliError, type Target } from "./api-client.ts";
+import { withConnection, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
+import { fetchDatabaseAccess, databaseLifecycleCommands } from "./database-lifecycle.ts";
 import { runJob } from "./jobs.ts";
-import { reviewLosses } from "./losses.ts";
-import { bytes, table } from "./print.ts";
-import { findRegistered, listNodes, NODE_HELP } from "./nodes.ts";
+import { reviewLosses } from "./confirm-data-loss.ts";
+import { bytes, table } from "./format-table.ts";
+import { findRegistered, listNodes, NODE_HELP } from "./database-nodes.ts";
 
 const PATH = "/muster/v1/databases";
 const DATABASE_OR_NODE_HELP = `what applications call it, or for one of its copies ${NODE_HELP}`;

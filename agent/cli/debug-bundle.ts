@@ -8,11 +8,11 @@ import { errorCode } from "#shared/lib/error-code.ts";
 import { HTTP_RESPONSE_BYTES_MAX } from "#shared/lib/limits.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
-import { escapeControls } from "#shared/lib/visible.ts";
+import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { call, CliError, responseError, CommandTimeoutError, type Target } from "./client.ts";
+import { call, CliError, responseError, CommandTimeoutError, type Target } from "./api-client.ts";
 import { loadEffectiveSettings } from "./config-check.ts";
-import { withConnection, print, targetOf, type ConnectionOptions } from "./connection.ts";
+import { withConnection, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
 
 /**
  * The only endpoints in a debug bundle. Logins, users, tokens, job and instance parameters, and program output are

@@ -1,12 +1,12 @@
 import type { Command } from "commander";
 
-import { validOrNull } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/validate.ts";
 import { Findings, type Finding } from "#shared/contract/issues.ts";
-import { escapeControls } from "#shared/lib/visible.ts";
+import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { callAndParse, CliError, CommandTimeoutError, type Target } from "./client.ts";
+import { callAndParse, CliError, CommandTimeoutError, type Target } from "./api-client.ts";
 import { checkSettings } from "./config-check.ts";
-import { withConnection, print, targetOf, type ConnectionOptions } from "./connection.ts";
+import { withConnection, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
 import { EXIT } from "./exit-codes.ts";
 
 const INDENT = 20;

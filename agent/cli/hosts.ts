@@ -1,22 +1,22 @@
 import { Argument, type Command } from "commander";
 
-import { validOrNull } from "#shared/contract/check.ts";
-import { MovedInstances } from "#shared/contract/everyday.ts";
+import { validOrNull } from "#shared/contract/validate.ts";
+import { MovedInstances } from "#shared/contract/ganeti-senlin.ts";
 import type { HostRow, Overview } from "#shared/contract/issues.ts";
 import { Host } from "#shared/contract/native.ts";
-import { escapeControls } from "#shared/lib/visible.ts";
-import { formatDuration, formatNameList, cliNameOrId } from "#shared/lib/wording.ts";
+import { escapeControls } from "#shared/lib/escape-control-chars.ts";
+import { formatDuration, formatNameList, cliNameOrId } from "#shared/lib/format.ts";
 
-import { callAndParse, CliError, CommandTimeoutError, type Target } from "./client.ts";
+import { callAndParse, CliError, CommandTimeoutError, type Target } from "./api-client.ts";
 import { transferLeadership } from "./cluster.ts";
-import { withConnection, print, targetOf, type ConnectionOptions } from "./connection.ts";
-import { runGanetiJob } from "./instance-calls.ts";
-import { formatClockOffset, issuesText, formatHostState } from "./issues-text.ts";
+import { withConnection, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
+import { runGanetiJob } from "./ganeti-client.ts";
+import { formatClockOffset, issuesText, formatHostState } from "./format-issues.ts";
 import { waitForJobSuccess, runJob } from "./jobs.ts";
-import { reviewLosses } from "./losses.ts";
-import { bytes, keyValueTable } from "./print.ts";
-import { requireOverview } from "./screen.ts";
-import { readStatus } from "./status.ts";
+import { reviewLosses } from "./confirm-data-loss.ts";
+import { bytes, keyValueTable } from "./format-table.ts";
+import { requireOverview } from "./status-commands.ts";
+import { readStatus } from "./agent-status.ts";
 
 const HOST_HELP = "its name, peer id, uuid or uid";
 const ROLES = { candidate: "master-candidate", regular: "regular", offline: "offline" } as const;

@@ -1,11 +1,11 @@
 import { Argument, Option, type Command } from "commander";
 
-import { validOrNull } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/validate.ts";
 import { DISK_TEMPLATE_NAMES, GanetiInfo } from "#shared/contract/instances.ts";
-import { escapeControls } from "#shared/lib/visible.ts";
+import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { CliError, type Target } from "./client.ts";
-import { withConnection, print, targetOf, type ConnectionOptions } from "./connection.ts";
+import { CliError, type Target } from "./api-client.ts";
+import { withConnection, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
 import {
   callGaneti,
   asInstance,
@@ -13,7 +13,7 @@ import {
   runRiskyGanetiJob,
   INSTANCE_HELP,
   instancePath,
-} from "./instance-calls.ts";
+} from "./ganeti-client.ts";
 
 interface ReplaceOptions {
   readonly to?: string;

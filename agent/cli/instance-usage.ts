@@ -1,8 +1,8 @@
-import { validOrNull } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/validate.ts";
 import { UsageList, UsageOfInstance, type Usage } from "#shared/contract/instances.ts";
 
-import { call, type Target } from "./client.ts";
-import { bytes } from "./print.ts";
+import { call, type Target } from "./api-client.ts";
+import { bytes } from "./format-table.ts";
 
 // Resource usage for `muster instances`. Older agents lack these endpoints; instances are then shown without usage.
 

@@ -1,6 +1,6 @@
 import { type Command, InvalidArgumentError, Option } from "commander";
 
-import { validOrNull } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/validate.ts";
 import {
   DISK_TEMPLATE_NAMES,
   type GanetiInstance,
@@ -9,9 +9,9 @@ import {
   type UsageOfInstance,
 } from "#shared/contract/instances.ts";
 import type { Job } from "#shared/contract/jobs.ts";
-import { escapeControls } from "#shared/lib/visible.ts";
+import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { CliError, type Target } from "./client.ts";
+import { CliError, type Target } from "./api-client.ts";
 import {
   withConnection,
   listOption,
@@ -19,9 +19,9 @@ import {
   targetOf,
   wholeNumber,
   type ConnectionOptions,
-} from "./connection.ts";
-import { consoleCommand } from "./console.ts";
-import { readPublicKeys, readUserData } from "./guest-files.ts";
+} from "./connection-options.ts";
+import { consoleCommand } from "./instance-console.ts";
+import { readPublicKeys, readUserData } from "./cloud-init-files.ts";
 import {
   callGaneti,
   asInstance,
@@ -30,12 +30,12 @@ import {
   INSTANCE_HELP,
   INSTANCES_PATH,
   instancePath,
-} from "./instance-calls.ts";
+} from "./ganeti-client.ts";
 import { requireAllowedTemplate, diskCommands } from "./instance-disks.ts";
 import { USAGE_HEAD, usageCells, fetchAllUsage, fetchInstanceUsage, usageRows } from "./instance-usage.ts";
-import { reviewLosses } from "./losses.ts";
-import { bytes, table } from "./print.ts";
-import { printError } from "./terminal.ts";
+import { reviewLosses } from "./confirm-data-loss.ts";
+import { bytes, table } from "./format-table.ts";
+import { printError } from "./terminal-output.ts";
 
 const MIB = 1024 * 1024;
 

@@ -1,15 +1,21 @@
 import type { Command } from "commander";
 
-import { validOrNull } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/validate.ts";
 import { StartedJob } from "#shared/contract/databases.ts";
 import { Job, JobList, type JobHead } from "#shared/contract/jobs.ts";
 import { formatSeconds } from "#shared/lib/duration.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
-import { escapeControls } from "#shared/lib/visible.ts";
+import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { callAndParse, CliError, type Target } from "./client.ts";
-import { withConnection, print, targetOf, wholeNumber, type ConnectionOptions } from "./connection.ts";
-import { table } from "./print.ts";
+import { callAndParse, CliError, type Target } from "./api-client.ts";
+import {
+  withConnection,
+  print,
+  targetOf,
+  wholeNumber,
+  type ConnectionOptions,
+} from "./connection-options.ts";
+import { table } from "./format-table.ts";
 
 const STEPS_HELP = `
 Its steps:

@@ -1,13 +1,13 @@
 import { InvalidArgumentError, type Command } from "commander";
 
-import { validOrNull } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/validate.ts";
 import { LOGIN_TOKEN_TTL_S_MAX, LoginTokenList, NewLoginToken } from "#shared/contract/login-tokens.ts";
 import { durationMs } from "#shared/lib/duration.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 
-import { callAndParse, callOrThrow } from "./client.ts";
-import { withConnection, print, targetOf, type ConnectionOptions } from "./connection.ts";
-import { table } from "./print.ts";
+import { callAndParse, callOrThrow } from "./api-client.ts";
+import { withConnection, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
+import { table } from "./format-table.ts";
 
 const PATH = "/muster/v1/login-tokens";
 

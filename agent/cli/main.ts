@@ -1,13 +1,13 @@
 import { errorCode } from "#shared/lib/error-code.ts";
 
-import { CliError, CommandTimeoutError } from "./client.ts";
-import { print } from "./connection.ts";
-import { DevClusterError } from "./dev/layout.ts";
+import { CliError, CommandTimeoutError } from "./api-client.ts";
+import { print } from "./connection-options.ts";
+import { DevClusterError } from "./dev/agent-setup.ts";
 import { EXIT } from "./exit-codes.ts";
 import { NoWaitExit } from "./jobs.ts";
-import { DryRunExit } from "./losses.ts";
-import { musterCommand } from "./program.ts";
-import { printError } from "./terminal.ts";
+import { DryRunExit } from "./confirm-data-loss.ts";
+import { musterCommand } from "./root-command.ts";
+import { printError } from "./terminal-output.ts";
 
 // EPIPE is not a failure: the reader, such as `head`, has closed the pipe.
 process.stdout.on("error", (error) => {

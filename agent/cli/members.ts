@@ -1,6 +1,6 @@
-import { callAndParse, callOrThrow, type Target } from "#agent/cli/client.ts";
-import { bytes, table } from "#agent/cli/print.ts";
-import { validOrNull } from "#shared/contract/check.ts";
+import { callAndParse, callOrThrow, type Target } from "#agent/cli/api-client.ts";
+import { bytes, table } from "#agent/cli/format-table.ts";
+import { validOrNull } from "#shared/contract/validate.ts";
 import { MemberList, type Member } from "#shared/contract/native.ts";
 
 const PATH = "/muster/v1/members";

@@ -1,12 +1,18 @@
 import type { Command } from "commander";
 
-import { validOrNull } from "#shared/contract/check.ts";
-import { GanetiNetworks } from "#shared/contract/everyday.ts";
-import { escapeControls } from "#shared/lib/visible.ts";
+import { validOrNull } from "#shared/contract/validate.ts";
+import { GanetiNetworks } from "#shared/contract/ganeti-senlin.ts";
+import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { withConnection, print, targetOf, wholeNumber, type ConnectionOptions } from "./connection.ts";
-import { callGaneti, runGanetiJob } from "./instance-calls.ts";
-import { table } from "./print.ts";
+import {
+  withConnection,
+  print,
+  targetOf,
+  wholeNumber,
+  type ConnectionOptions,
+} from "./connection-options.ts";
+import { callGaneti, runGanetiJob } from "./ganeti-client.ts";
+import { table } from "./format-table.ts";
 
 const PATH = "/2/networks";
 const pathOf = (name: string): string => `${PATH}/${encodeURIComponent(name)}`;

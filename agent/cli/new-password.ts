@@ -2,7 +2,7 @@ import { randomBytes } from "node:crypto";
 
 import type { Command } from "commander";
 
-import { readSecret } from "./connection.ts";
+import { readSecret } from "./connection-options.ts";
 
 export interface NewPassword {
   readonly newPasswordFile?: string;

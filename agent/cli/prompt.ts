@@ -3,9 +3,9 @@ import { basename } from "node:path";
 import { createInterface } from "node:readline";
 import { Writable } from "node:stream";
 
-import { escapeControls } from "#shared/lib/visible.ts";
+import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { CliError } from "./client.ts";
+import { CliError } from "./api-client.ts";
 
 /** Entered passwords by user name, because one command may need the same credentials several times. */
 const passwordCache = new Map<string, Promise<string>>();

@@ -1,15 +1,15 @@
 import { Argument, type Command } from "commander";
 
-import { validOrNull } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/validate.ts";
 import { NewReplicaSet, ReplicaSets } from "#shared/contract/orchestrator.ts";
-import { escapeControls } from "#shared/lib/visible.ts";
+import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { cfgRows, parseCfgChange, withCfgOptions, type CfgFlags } from "./cfg.ts";
-import { CliError, type Target } from "./client.ts";
-import { withConnection, print, targetOf, type ConnectionOptions } from "./connection.ts";
-import { changeCfg, findNode, findRegistered, listNodes, type Node } from "./nodes.ts";
-import { readModifyWrite, callOrchestrator, APPLY_HINT, writeOrchestrator } from "./orchestrator.ts";
-import { table } from "./print.ts";
+import { cfgRows, parseCfgChange, withCfgOptions, type CfgFlags } from "./engine-options.ts";
+import { CliError, type Target } from "./api-client.ts";
+import { withConnection, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
+import { changeCfg, findNode, findRegistered, listNodes, type Node } from "./database-nodes.ts";
+import { readModifyWrite, callOrchestrator, APPLY_HINT, writeOrchestrator } from "./orchestrator-client.ts";
+import { table } from "./format-table.ts";
 
 type Sets = Readonly<
   Record<string, Readonly<Record<string, { readonly master: boolean; readonly off: boolean }>>>

@@ -1,6 +1,6 @@
 import type { Command } from "commander";
 
-import { validOrNull } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/validate.ts";
 import {
   ReplicaSets,
   ReplicaSetStatus,
@@ -9,13 +9,13 @@ import {
   type DurabilityStatus,
 } from "#shared/contract/orchestrator.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
-import { escapeControls } from "#shared/lib/visible.ts";
+import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import type { Target } from "./client.ts";
-import { withConnection, print, targetOf, type ConnectionOptions } from "./connection.ts";
+import type { Target } from "./api-client.ts";
+import { withConnection, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
 import { formatOverdueBackup } from "./databases.ts";
-import { callOrchestrator } from "./orchestrator.ts";
-import { bytes, table } from "./print.ts";
+import { callOrchestrator } from "./orchestrator-client.ts";
+import { bytes, table } from "./format-table.ts";
 import { replicaSetChangeCommands } from "./replica-set-changes.ts";
 
 /** A replica set member and its status. */

@@ -1,14 +1,14 @@
 import type { Command } from "commander";
 
-import { validOrNull } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/validate.ts";
 import { ReplicaSetStatus } from "#shared/contract/orchestrator.ts";
-import { escapeControls } from "#shared/lib/visible.ts";
+import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import type { Target } from "./client.ts";
-import { withConnection, print, targetOf, type ConnectionOptions } from "./connection.ts";
-import { findRegistered, listNodes, type Node } from "./nodes.ts";
-import { callOrchestrator, APPLY_HINT, writeOrchestrator } from "./orchestrator.ts";
-import { table } from "./print.ts";
+import type { Target } from "./api-client.ts";
+import { withConnection, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
+import { findRegistered, listNodes, type Node } from "./database-nodes.ts";
+import { callOrchestrator, APPLY_HINT, writeOrchestrator } from "./orchestrator-client.ts";
+import { table } from "./format-table.ts";
 
 type Router = Node & { readonly status: string | null; readonly total_rps: number | null };
 

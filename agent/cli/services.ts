@@ -1,13 +1,13 @@
 import type { Command } from "commander";
 
-import { validOrNull } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/validate.ts";
 import { ServiceCluster, ServiceClusterList, ServiceList, type Service } from "#shared/contract/services.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
-import { escapeControls } from "#shared/lib/visible.ts";
+import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { callAndParse, CliError, type Target } from "./client.ts";
-import { withConnection, print, targetOf, type ConnectionOptions } from "./connection.ts";
-import { table } from "./print.ts";
+import { callAndParse, CliError, type Target } from "./api-client.ts";
+import { withConnection, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
+import { table } from "./format-table.ts";
 
 const CLUSTERS = "/muster/v1/service-clusters";
 

@@ -1,13 +1,19 @@
 import { Option, type Command } from "commander";
 
-import { validOrNull } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/validate.ts";
 import { ShardingConfig, type Zone } from "#shared/contract/orchestrator.ts";
 
-import { CliError, type Target } from "./client.ts";
-import { withConnection, print, targetOf, wholeNumber, type ConnectionOptions } from "./connection.ts";
-import { findRegistered, listNodes } from "./nodes.ts";
-import { callOrchestrator, APPLY_HINT, writeOrchestrator } from "./orchestrator.ts";
-import { table } from "./print.ts";
+import { CliError, type Target } from "./api-client.ts";
+import {
+  withConnection,
+  print,
+  targetOf,
+  wholeNumber,
+  type ConnectionOptions,
+} from "./connection-options.ts";
+import { findRegistered, listNodes } from "./database-nodes.ts";
+import { callOrchestrator, APPLY_HINT, writeOrchestrator } from "./orchestrator-client.ts";
+import { table } from "./format-table.ts";
 import { listZones } from "./zones.ts";
 
 const BUCKETS_MAX = 1_000_000;

@@ -1,11 +1,11 @@
 import { Option, type Command } from "commander";
 
-import { validOrNull } from "#shared/contract/check.ts";
-import { Tags } from "#shared/contract/everyday.ts";
-import { escapeControls } from "#shared/lib/visible.ts";
+import { validOrNull } from "#shared/contract/validate.ts";
+import { Tags } from "#shared/contract/ganeti-senlin.ts";
+import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { withConnection, print, targetOf, type ConnectionOptions } from "./connection.ts";
-import { callGaneti, runGanetiJob } from "./instance-calls.ts";
+import { withConnection, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
+import { callGaneti, runGanetiJob } from "./ganeti-client.ts";
 
 /** Taggable resources other than the cluster: maps each CLI flag to its Ganeti API collection. */
 const COLLECTION_BY_FLAG = {

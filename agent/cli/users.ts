@@ -1,11 +1,11 @@
 import { Option, type Command } from "commander";
 
-import { validOrNull } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/validate.ts";
 import { User, UserList } from "#shared/contract/users.ts";
-import { escapeControls } from "#shared/lib/visible.ts";
+import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { callAndParse, callOrThrow } from "./client.ts";
-import { withConnection, print, targetOf, type ConnectionOptions } from "./connection.ts";
+import { callAndParse, callOrThrow } from "./api-client.ts";
+import { withConnection, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
 import { loginTokenCommands } from "./login-tokens.ts";
 import {
   readOrGeneratePassword,
@@ -13,8 +13,8 @@ import {
   withNewPasswordOption,
   type NewPassword,
 } from "./new-password.ts";
-import { table } from "./print.ts";
-import { revokeCommand } from "./revoke.ts";
+import { table } from "./format-table.ts";
+import { revokeCommand } from "./revoke-user.ts";
 
 const PATH = "/v1/users";
 const ROLES = ["admin", "operator", "viewer"] as const;

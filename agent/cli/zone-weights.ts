@@ -1,14 +1,14 @@
 import { InvalidArgumentError, type Command } from "commander";
 
-import { validOrNull } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/validate.ts";
 import { WarningsResponse, ZoneWeights, type Zone } from "#shared/contract/orchestrator.ts";
-import { escapeControls } from "#shared/lib/visible.ts";
+import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { withConnection, print, targetOf, type ConnectionOptions } from "./connection.ts";
-import { readModifyWrite, callOrchestrator, APPLY_HINT } from "./orchestrator.ts";
-import { table } from "./print.ts";
-import { readText } from "./text-file.ts";
-import { parseZoneWeights } from "./weights-file.ts";
+import { withConnection, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
+import { readModifyWrite, callOrchestrator, APPLY_HINT } from "./orchestrator-client.ts";
+import { table } from "./format-table.ts";
+import { readText } from "./read-text-file.ts";
+import { parseZoneWeights } from "./parse-zone-weights.ts";
 import { findZone, listZones } from "./zones.ts";
 
 const PATH = "zones/weights";

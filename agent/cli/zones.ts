@@ -1,13 +1,13 @@
 import type { Command } from "commander";
 
-import { validOrNull } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/validate.ts";
 import { NewZone, ZoneList, type Zone } from "#shared/contract/orchestrator.ts";
-import { escapeControls } from "#shared/lib/visible.ts";
+import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { CliError, type Target } from "./client.ts";
-import { withConnection, print, targetOf, type ConnectionOptions } from "./connection.ts";
-import { callOrchestrator, writeOrchestrator } from "./orchestrator.ts";
-import { table } from "./print.ts";
+import { CliError, type Target } from "./api-client.ts";
+import { withConnection, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
+import { callOrchestrator, writeOrchestrator } from "./orchestrator-client.ts";
+import { table } from "./format-table.ts";
 
 /** Registers `muster zones` and its subcommands, and returns the command. */
 export function zoneCommands(program: Command): Command {

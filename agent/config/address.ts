@@ -1,7 +1,7 @@
 import { isIP, isIPv4, isIPv6 } from "node:net";
 
-import type { ApiListener, SocketAddress } from "#agent/ports/listen.ts";
-import { isMistypedAddress } from "#shared/lib/number-host.ts";
+import type { ApiListener, SocketAddress } from "#agent/ports/listen-address.ts";
+import { isMistypedAddress } from "#shared/lib/mistyped-ip-address.ts";
 import { UNIX_PATH_BYTES_MAX } from "#shared/lib/limits.ts";
 
 /** A network: all addresses whose first `prefixLength` bits are those of `address`. */

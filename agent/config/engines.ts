@@ -2,10 +2,10 @@ import { resolve } from "node:path";
 
 import { Type } from "typebox";
 
-import type { EngineSetting, RedisFiles } from "#agent/ports/engines.ts";
+import type { EngineSetting, RedisFiles } from "#agent/ports/database-engines.ts";
 import { EngineKind, ENGINES } from "#shared/model/engine-kinds.ts";
-import { REDIS_FILES } from "#shared/lib/redis-files.ts";
-import { fieldErrors, normalizeFields, type Fields } from "#shared/model/fields.ts";
+import { REDIS_FILES } from "#shared/lib/redis-access-files.ts";
+import { fieldErrors, normalizeFields, type Fields } from "#shared/model/field-validation.ts";
 import { parseSocketAddress } from "./address.ts";
 
 const Text = Type.String({ minLength: 1, maxLength: 4096 });

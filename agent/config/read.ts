@@ -2,18 +2,18 @@ import { readFileSync } from "node:fs";
 import { hostname } from "node:os";
 import { parseArgs, type ParseArgsOptionsConfig } from "node:util";
 
-import { parseLenientJson } from "#shared/lib/json-place.ts";
-import { TextEncodingError, decodeTextFile } from "#shared/lib/text-bytes.ts";
+import { parseLenientJson } from "#shared/lib/lenient-json.ts";
+import { TextEncodingError, decodeTextFile } from "#shared/lib/decode-text.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
-import { closestMatch } from "#shared/lib/nearest.ts";
+import { closestMatch } from "#shared/lib/closest-match.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 
-import { resolveConfig, type Config, type EffectiveSettings } from "./decide.ts";
+import { resolveConfig, type Config, type EffectiveSettings } from "./resolve-config.ts";
 import { helpText } from "./help.ts";
-import type { RawSetting } from "./raw.ts";
+import type { RawSetting } from "./raw-settings.ts";
 import { flagOf, SETTING_KEYS, SETTINGS, variableOf, type SettingKey } from "./schema.ts";
 
-export type { Config } from "./decide.ts";
+export type { Config } from "./resolve-config.ts";
 
 /** Default config file, read if it exists and `--config` is not given. */
 const CONFIG_FILE = "/etc/muster/muster.json";

@@ -14,7 +14,7 @@ interface Setting {
   readonly schema: TSchema;
   /** One line for `--help` and the manual. */
   readonly description: string;
-  /** Default value. Undefined if decide.ts computes the default or the setting is optional. */
+  /** Default value. Undefined if resolve-config.ts computes the default or the setting is optional. */
   readonly fallback?: string | number | readonly unknown[];
   /** Description of the default, for settings without a `fallback`. */
   readonly defaultText?: string;

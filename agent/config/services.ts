@@ -1,5 +1,5 @@
-import type { EngineSetting } from "#agent/ports/engines.ts";
-import { parseService, type ServiceSetting } from "#shared/services/setting.ts";
+import type { EngineSetting } from "#agent/ports/database-engines.ts";
+import { parseService, type ServiceSetting } from "#shared/services/service-config.ts";
 
 /** Parses the `number`th entry of the `services` setting, or returns its validation errors. */
 export function parseServiceEntry(item: unknown, number: number): ServiceSetting | readonly string[] {

@@ -8,10 +8,10 @@ import {
   type SignKeyObjectInput,
 } from "node:crypto";
 
-import { FORGEABLE_DIGEST, NO_AUTHORITY, chainRejectionReason } from "./client-chain.ts";
+import { FORGEABLE_DIGEST, NO_AUTHORITY, chainRejectionReason } from "./verify-client-chain.ts";
 import type { CertificateHolder, Certificates, ScramBinding } from "#agent/ports/credentials.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { canonicalJson } from "#shared/lib/order.ts";
+import { canonicalJson } from "#shared/lib/canonical-order.ts";
 
 /** Domain separation label, so that signatures made for another protocol do not verify. */
 const LABEL = "muster join by certificate, 1";

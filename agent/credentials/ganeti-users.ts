@@ -5,7 +5,7 @@ import type { Credentials, FileUser, FileUsers } from "#agent/ports/credentials.
 import type { Log } from "#agent/ports/log.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 import { GANETI_USERS_BYTES_MAX } from "#shared/lib/limits.ts";
-import { decodeTextFile } from "#shared/lib/text-bytes.ts";
+import { decodeTextFile } from "#shared/lib/decode-text.ts";
 
 /** The realm that is part of HA1 password hashes (RFC 2617, section 3.2.2.2). */
 const REALM = "Ganeti Remote API";

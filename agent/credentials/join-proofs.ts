@@ -1,5 +1,5 @@
 import { X509Certificates } from "./certificates.ts";
-import { newNonce } from "./keys.ts";
+import { newNonce } from "./scram-keys.ts";
 import { RandomTokenSecrets } from "./token-secrets.ts";
 import type { JoinProofs } from "#agent/ports/credentials.ts";
 

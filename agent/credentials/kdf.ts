@@ -1,9 +1,9 @@
 import { scrypt } from "node:crypto";
 
-import { DerivedKeyCache } from "./recent-keys.ts";
+import { DerivedKeyCache } from "./derived-key-cache.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { PASSWORD_HASHES_WAITING_MAX } from "#shared/lib/limits.ts";
-import { FairShareLimiter } from "#shared/lib/shares.ts";
+import { FairShareLimiter } from "#shared/lib/fair-share-limiter.ts";
 
 /** Length of the scrypt output: the size of a SHA-256 digest, as in SCRAM's Hi(). */
 export const KEY_BYTES = 32;

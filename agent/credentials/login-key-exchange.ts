@@ -1,8 +1,8 @@
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
-import type { LoginKeys, ReencryptedLogins } from "#agent/ports/logins.ts";
+import type { LoginKeys, ReencryptedLogins } from "#agent/ports/database-logins.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import type { Transport, Wire } from "#agent/ports/transport.ts";
+import type { Transport, Wire } from "#agent/ports/mesh-transport.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { RegisteredNode } from "#shared/registry/records/node.ts";

@@ -2,7 +2,7 @@ import { existsSync } from "node:fs";
 import { chmod, mkdir, open, readdir, rm, stat } from "node:fs/promises";
 import { join } from "node:path";
 
-import { writeFileAtomic } from "#agent/files/whole-file.ts";
+import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
 import type { Log } from "#agent/ports/log.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 import { LoginKey } from "./login-key.ts";

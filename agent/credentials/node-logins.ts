@@ -1,4 +1,4 @@
-import type { ReencryptedLogins } from "#agent/ports/logins.ts";
+import type { ReencryptedLogins } from "#agent/ports/database-logins.ts";
 import type { Command } from "#shared/registry/commands.ts";
 import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
 import { loginKeyOf } from "#shared/registry/queries/logins.ts";

@@ -1,6 +1,6 @@
 import { randomBytes } from "node:crypto";
 
-import { clientKeyOf, fromBase64, sameKey, serverKeyOf, storedKeyOf, toBase64 } from "./keys.ts";
+import { clientKeyOf, fromBase64, sameKey, serverKeyOf, storedKeyOf, toBase64 } from "./scram-keys.ts";
 import type { ScryptCost, ScryptQueue } from "./kdf.ts";
 import type { Passwords } from "#agent/ports/credentials.ts";
 import type { PasswordVerifier } from "#shared/registry/records/user.ts";

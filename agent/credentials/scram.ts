@@ -8,7 +8,7 @@ import {
   storedKeyOf,
   toBase64,
   xor,
-} from "./keys.ts";
+} from "./scram-keys.ts";
 import { KEY_BYTES, type ScryptCost, type ScryptQueue } from "./kdf.ts";
 import type {
   Credentials,
@@ -21,7 +21,7 @@ import type {
   ScramServer,
 } from "#agent/ports/credentials.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { canonicalJson } from "#shared/lib/order.ts";
+import { canonicalJson } from "#shared/lib/canonical-order.ts";
 import type { PasswordVerifier } from "#shared/registry/records/user.ts";
 
 /** Domain separation label, so that signatures made for another protocol do not verify. */

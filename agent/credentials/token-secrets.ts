@@ -1,9 +1,18 @@
 import { randomBytes } from "node:crypto";
 
-import { clientKeyOf, fromBase64, hmac, sameKey, serverKeyOf, storedKeyOf, toBase64, xor } from "./keys.ts";
+import {
+  clientKeyOf,
+  fromBase64,
+  hmac,
+  sameKey,
+  serverKeyOf,
+  storedKeyOf,
+  toBase64,
+  xor,
+} from "./scram-keys.ts";
 import { KEY_BYTES } from "./kdf.ts";
 import type { GeneratedToken, ScramBinding, ScramProof, TokenSecrets } from "#agent/ports/credentials.ts";
-import { canonicalJson } from "#shared/lib/order.ts";
+import { canonicalJson } from "#shared/lib/canonical-order.ts";
 import type { TokenKeys } from "#shared/registry/records/token.ts";
 
 /** Domain separation label, so that signatures made for another protocol do not verify. */

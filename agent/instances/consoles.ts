@@ -6,11 +6,11 @@ import { Type, type Static } from "typebox";
 
 import type { IntervalTimer, Clock } from "#agent/ports/clock.ts";
 import type { ConsoleKind, ConsoleOutput, Consoles } from "#agent/ports/instances.ts";
-import type { Transport } from "#agent/ports/transport.ts";
+import type { Transport } from "#agent/ports/mesh-transport.ts";
 import { ConsoleInput, ConsoleKindName, ConsolePiece, OpenedConsole } from "#shared/contract/instances.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { parseOrBadRequest, PlainUuid } from "./names.ts";
+import { parseOrBadRequest, PlainUuid } from "./input-validation.ts";
 
 const METHOD = "instances.console";
 /** How long a read request waits for console output. */

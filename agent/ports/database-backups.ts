@@ -1,6 +1,6 @@
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { DatabaseBackup } from "#shared/model/database-backups.ts";
-import type { EngineStatus } from "#shared/model/engines.ts";
+import type { EngineStatus } from "#shared/model/engine-status.ts";
 
 /** A bucket in an S3-compatible store. */
 export interface BucketSetting {

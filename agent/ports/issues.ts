@@ -1,7 +1,7 @@
 import type { Curves, HostChanges, RoundTrips, Sizes } from "#shared/contract/dashboard.ts";
 import type { Finding, Issue } from "#shared/contract/issues.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import type { HostIssue } from "#shared/model/troubles.ts";
+import type { HostIssue } from "#shared/model/host-issues.ts";
 
 import type { LogRange, LogText } from "./log.ts";
 

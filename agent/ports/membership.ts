@@ -3,7 +3,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import type { HostFacts } from "#shared/model/hardware.ts";
 import type { HostInstances } from "#shared/model/instances.ts";
 import type { ServiceReport } from "#shared/model/services.ts";
-import type { HostIssue } from "#shared/model/troubles.ts";
+import type { HostIssue } from "#shared/model/host-issues.ts";
 
 export type Liveness = "alive" | "suspect" | "dead" | "left" | "unknown";
 

@@ -126,7 +126,7 @@ interface FenceRequest {
 /** Lists or modifies LVM volumes. */
 export interface LvmRequest {
   readonly do: "lvm";
-  /** Program and arguments, restricted to the forms allowed in agent/privileged/orders.ts. */
+  /** Program and arguments, restricted to the forms allowed in agent/privileged/request-validation.ts. */
   readonly command: readonly string[];
 }
 
@@ -148,7 +148,7 @@ interface Volume {
 /** Makes a tap device on a bridge of the host, or removes one. */
 export interface TapRequest {
   readonly do: "tap";
-  /** Device name, restricted by agent/privileged/taps.ts. */
+  /** Device name, restricted by agent/privileged/tap-devices.ts. */
   readonly name: string;
   /** Null removes the tap device. */
   readonly to: BridgePort | null;
@@ -168,7 +168,7 @@ export interface InstallOsRequest {
   readonly variant: string;
   /** OS parameters, keyed by the names that the definition declares. */
   readonly parameters: Readonly<Record<string, string>>;
-  /** Environment variables describing the instance, restricted by agent/privileged/definitions.ts. */
+  /** Environment variables describing the instance, restricted by agent/privileged/os-definitions.ts. */
   readonly facts: Readonly<Record<string, string>>;
   /** Disk files writable by the agent's user, with sizes in MiB. If null, only the parameters are verified. */
   readonly disks: readonly { readonly path: string; readonly size: number }[] | null;

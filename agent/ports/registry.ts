@@ -1,6 +1,6 @@
 import type { ClusterIdentity } from "#agent/ports/store.ts";
-import type { VoterConfig } from "#shared/consensus/messages.ts";
-import type { Role } from "#shared/consensus/ready.ts";
+import type { VoterConfig } from "#shared/cluster/consensus/raft-messages.ts";
+import type { Role } from "#shared/cluster/consensus/raft-interface.ts";
 import type { ErrorFacts } from "#shared/errors/kinds.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { ResponseOf, Command } from "#shared/registry/commands.ts";

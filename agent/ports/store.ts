@@ -1,8 +1,8 @@
 import type { StoragePaths } from "#agent/ports/inventory.ts";
-import type { BootstrapState } from "#shared/bootstrap/machine.ts";
-import type { PastRecovery } from "#shared/bootstrap/split.ts";
-import type { Entry, SnapshotMeta } from "#shared/consensus/messages.ts";
-import type { HardState } from "#shared/consensus/ready.ts";
+import type { BootstrapState } from "#shared/cluster/bootstrap/state-machine.ts";
+import type { PastRecovery } from "#shared/cluster/bootstrap/split-brain.ts";
+import type { Entry, SnapshotMeta } from "#shared/cluster/consensus/raft-messages.ts";
+import type { HardState } from "#shared/cluster/consensus/raft-interface.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
 /**
@@ -124,7 +124,7 @@ export interface StoreDisk {
   probe(): Promise<void>;
   /**
    * Verifies the next chunk of stored data, sized for one call every few seconds. Returns any damage found, or null.
-   * Calls must not overlap. See agent/store/scrub.ts for what it can detect.
+   * Calls must not overlap. See agent/cluster/store/store-scrubber.ts for what it can detect.
    */
   scrub(): Promise<StoreDamaged | null>;
   /** Whether the last `scrub` call completed a full pass over the stored data. */

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Runs a container, as root. See containers.ts.
+# Runs a container, as root. See container-config.ts.
 # Arguments: start deadline (whole seconds since boot, or - for none), runtime, required owner of the disks (- for
 # any), disks.
 # MUSTER_CONTAINER holds config.json; MUSTER_HOSTS and MUSTER_RESOLVER hold the files for /etc. MUSTER_IDS holds the

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Runs the scripts of a Ganeti OS definition, as root; see definitions.ts.
+# Runs the scripts of a Ganeti OS definition, as root; see os-definitions.ts.
 #
 #   definition.sh run SCRATCH SECONDS DIRECTORY SCRIPTS UID GID [MIB DISK]...
 #   definition.sh tidy SCRATCH

@@ -16,13 +16,13 @@ import {
   LVM_MAINTENANCE_ALLOWLIST,
   requireListed,
   VOLUME_GROUP_ALLOWLIST,
-} from "./allowed.ts";
-import { CONTAINERS_OPT_IN_FILE } from "./containers.ts";
-import { requireAllowedDefinition, installationOf } from "./definitions.ts";
-import { inaccessibleAncestors, grantDirectory, reclaimDirectory } from "./folders.ts";
-import { parseHelperRequest } from "./orders.ts";
-import { createStage } from "./stage.ts";
-import { tapCommands } from "./taps.ts";
+} from "./allowlists.ts";
+import { CONTAINERS_OPT_IN_FILE } from "./container-config.ts";
+import { requireAllowedDefinition, installationOf } from "./os-definitions.ts";
+import { inaccessibleAncestors, grantDirectory, reclaimDirectory } from "./directory-ownership.ts";
+import { parseHelperRequest } from "./request-validation.ts";
+import { createStage } from "./staging-directory.ts";
+import { tapCommands } from "./tap-devices.ts";
 import {
   fenceArguments,
   installArguments,
@@ -36,14 +36,14 @@ import {
   userOf,
   diskUsageArguments,
   type MachineHost,
-} from "./units.ts";
-import { requireAllowedGroup, volumeCommand } from "./volumes.ts";
+} from "./systemd-units.ts";
+import { requireAllowedGroup, volumeCommand } from "./lvm-volumes.ts";
 
 // The root helper, the only part of muster that runs as root. systemd starts it for each request on a socket that only
 // the agent's user can open; see systemd/muster-privileged.socket. It reads one line, writes one line, and keeps no
 // state.
 //
-// Requests (orders.ts): start, limit and stop a unit; reclaim its files; report its output, exit status and disk usage;
+// Requests (request-validation.ts): start, limit and stop a unit; reclaim its files; report its output, exit status and disk usage;
 // enforce instance leases; attach a tap device to a bridge; run an OS definition; manage VM disks as volumes; list,
 // enable and repair LVM storage.
 //

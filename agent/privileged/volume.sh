@@ -1,5 +1,5 @@
 #!/bin/bash
-# Manages VM disks as logical volumes, as root; see volumes.ts. All sizes are in MiB.
+# Manages VM disks as logical volumes, as root; see lvm-volumes.ts. All sizes are in MiB.
 # Usage: volume.sh NODES GROUP COMMAND
 #
 # - room: prints the total capacity for muster's volumes.

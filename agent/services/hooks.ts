@@ -1,11 +1,11 @@
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import type { CommandRunner } from "#agent/services/commands/commands.ts";
-import { escapeControls } from "#shared/lib/visible.ts";
+import type { CommandRunner } from "#agent/services/commands/command-runner.ts";
+import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { findServiceCluster } from "#shared/registry/queries/service-clusters.ts";
-import type { ServiceSetting } from "#shared/services/setting.ts";
-import type { ServiceLocalState } from "./memory.ts";
+import type { ServiceSetting } from "#shared/services/service-config.ts";
+import type { ServiceLocalState } from "./local-state.ts";
 
 const HOOK_MS_MAX = 60_000;
 /** Retry delay after a hook fails. Doubles up to `BACKOFF_MS_MAX`. */

@@ -1,5 +1,5 @@
 import { AppError } from "#shared/errors/app-error.ts";
-import { parseService, type ServiceSetting } from "#shared/services/setting.ts";
+import { parseService, type ServiceSetting } from "#shared/services/service-config.ts";
 
 /**
  * Parses a service registered over the Unix socket. The caller may not be the agent's user, so scripts and hooks are

@@ -1,8 +1,8 @@
 import { Type, type Static } from "typebox";
 
-import { validOrNull } from "#shared/contract/check.ts";
+import { validOrNull } from "#shared/contract/validate.ts";
 import { SNAPSHOT_BYTES_MAX } from "#shared/lib/limits.ts";
-import { canonicalJson } from "#shared/lib/order.ts";
+import { canonicalJson } from "#shared/lib/canonical-order.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import { decodeState } from "#shared/registry/snapshot.ts";
 import type { RegistryState } from "#shared/registry/state.ts";

@@ -1,10 +1,10 @@
-import { isSecret } from "#shared/lib/secrets.ts";
-import { canonicalJson } from "#shared/lib/order.ts";
+import { isSecret } from "#shared/lib/mask-secrets.ts";
+import { canonicalJson } from "#shared/lib/canonical-order.ts";
 import type { BackupSettings } from "#shared/model/database-backups.ts";
 import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 import { appliedConfiguration, appliedSetOf } from "#shared/registry/queries/configuration.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { parseMemorySize } from "./backups.ts";
+import { parseMemorySize } from "./backup-policy.ts";
 
 /** Options that hold a login, or an address or file of one host. */
 const NOT_PORTABLE =

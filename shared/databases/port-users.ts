@@ -1,7 +1,7 @@
 import type { ConfigVersion } from "#shared/registry/records/config-version.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
-import { portOf } from "./founding.ts";
-import type { Login } from "./wanted-engine.ts";
+import { portOf } from "#shared/databases/plans/create.ts";
+import type { Login } from "./desired-state.ts";
 
 // A server cannot see which port a client came through, but it can see the client's user. So the proxy logs the application in as a variant of its
 // user, with the same password and other permissions. This prevents mistakes; it does not restrain a client that names a variant on purpose.

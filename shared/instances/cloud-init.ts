@@ -1,5 +1,5 @@
 import type { Instance } from "#shared/registry/records/instance.ts";
-import { fixedAddressOf, nameServersOf, type ResolvedNic } from "./cards.ts";
+import { fixedAddressOf, nameServersOf, type ResolvedNic } from "./nics.ts";
 
 // Contents of cloud-init's CIDATA seed disk (its documentation: "NoCloud"). JSON is valid YAML and safely quotes user
 // input.

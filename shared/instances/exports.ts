@@ -1,7 +1,7 @@
 import type { InstanceExport } from "#shared/model/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
-import { liveReportOf, type ClusterView } from "./scene.ts";
+import { liveReportOf, type ClusterView } from "./cluster-view.ts";
 
 /** Returns the summary of an instance export that is reported to other hosts. */
 export function exportOf(instance: Instance): InstanceExport {

@@ -1,11 +1,11 @@
-import type { StepSpec } from "#shared/jobs/wish.ts";
-import { closestMatch } from "#shared/lib/nearest.ts";
+import type { StepSpec } from "#shared/jobs/job-spec.ts";
+import { closestMatch } from "#shared/lib/closest-match.ts";
 import { parametersOf, typedParameters } from "#shared/model/hypervisor-parameters.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import type { ResolvedNic } from "./cards.ts";
-import { liveReportOf, type ClusterView } from "./scene.ts";
-import { hostOf, DISK_TASK_TIMEOUT_MS, hostTaskStep } from "./steps.ts";
-import { visibleParamsOf } from "./views.ts";
+import type { ResolvedNic } from "./nics.ts";
+import { liveReportOf, type ClusterView } from "./cluster-view.ts";
+import { hostOf, DISK_TASK_TIMEOUT_MS, hostTaskStep } from "./job-steps.ts";
+import { visibleParamsOf } from "./status-views.ts";
 
 // The inputs that Ganeti OS definition scripts receive about a VM; see ganeti-os-interface(7).
 

@@ -1,8 +1,8 @@
 import { isOlder } from "#shared/lib/compare-versions.ts";
-import { shellQuote, formatNameList } from "#shared/lib/wording.ts";
+import { shellQuote, formatNameList } from "#shared/lib/format.ts";
 import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
 
-import { isThere, type DetectedIssue, type IssueContext } from "./found.ts";
+import { isThere, type DetectedIssue, type IssueContext } from "./rule-types.ts";
 import { yieldTo } from "./remedies.ts";
 
 export const START_AGENT = "systemctl restart muster";

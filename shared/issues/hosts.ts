@@ -1,11 +1,11 @@
-import { formatBytes, formatDuration, shellQuote, formatNameList, cliNameOrId } from "#shared/lib/wording.ts";
-import type { HostIssue } from "#shared/model/troubles.ts";
+import { formatBytes, formatDuration, shellQuote, formatNameList, cliNameOrId } from "#shared/lib/format.ts";
+import type { HostIssue } from "#shared/model/host-issues.ts";
 import { hostLoads } from "#shared/registry/queries/instances.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
 import { START_AGENT } from "./cluster.ts";
-import { isThere, hostIssuesAt, type DetectedIssue, type IssueContext } from "./found.ts";
+import { isThere, hostIssuesAt, type DetectedIssue, type IssueContext } from "./rule-types.ts";
 import { undrain } from "./remedies.ts";
 
 const AGENT_LOG = "journalctl -u muster -p warning -n 30 --no-pager";

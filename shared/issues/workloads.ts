@@ -1,10 +1,10 @@
-import { cliNameOrId } from "#shared/lib/wording.ts";
+import { cliNameOrId } from "#shared/lib/format.ts";
 import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
-import { isThere, hostIssuesAt, type DetectedIssue, type IssueContext } from "./found.ts";
+import { isThere, hostIssuesAt, type DetectedIssue, type IssueContext } from "./rule-types.ts";
 import { catchUp, enableServices, moveToReplica, recoverNodes, recreateDisks, restart } from "./remedies.ts";
-import { instanceRunId } from "./troubles.ts";
+import { instanceRunId } from "./local-detection.ts";
 
 /** Returns the issues of instances, elastic clusters and services. */
 export function workloadIssues(context: IssueContext): DetectedIssue[] {

@@ -1,4 +1,4 @@
-import { TextEncodingError, decodeTextFile } from "./text-bytes.ts";
+import { TextEncodingError, decodeTextFile } from "./decode-text.ts";
 
 const KEY = /^AGE-SECRET-KEY-(?:PQ-)?1[0-9A-Z]{58}$/;
 

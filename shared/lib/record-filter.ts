@@ -1,4 +1,4 @@
-import { compileRegex, type ChargeCost } from "./pattern.ts";
+import { compileRegex, type ChargeCost } from "./linear-regex.ts";
 
 /** Tests a record against a filter; `valueOf` returns the record's fields. */
 type Matcher = (valueOf: (field: string) => unknown) => boolean;

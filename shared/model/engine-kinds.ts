@@ -1,11 +1,11 @@
 import { Type, type Static } from "typebox";
 
-import { VCLOCK_COMPARATOR, OFFSET_COMPARATOR, type PositionComparator } from "./positions.ts";
+import { VCLOCK_COMPARATOR, OFFSET_COMPARATOR, type PositionComparator } from "./replication-positions.ts";
 
 export const EngineKind = Type.Enum(["tarantool", "redis"]);
 export type EngineKind = Static<typeof EngineKind>;
 
-/** Engine properties that cluster logic depends on. The drivers are in agent/databases/engines/kinds.ts. */
+/** Engine properties that cluster logic depends on. The drivers are in agent/databases/engines/supported-engines.ts. */
 interface EngineKindTraits {
   /** Compares the engine's replication positions. */
   readonly measure: PositionComparator;

@@ -1,4 +1,4 @@
-import { closestMatch } from "#shared/lib/nearest.ts";
+import { closestMatch } from "#shared/lib/closest-match.ts";
 
 // Hypervisor parameters that a VM's owner may set, under Ganeti's names (gnt-instance(8), `hvparams`). None may name a
 // host file or program: those come only from the host's configuration.

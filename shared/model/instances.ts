@@ -39,7 +39,7 @@ interface InstanceKindTraits {
   readonly isMachine: boolean;
 }
 
-/** Traits of each instance kind. The drivers are in agent/instances/drivers-of-host.ts. */
+/** Traits of each instance kind. The drivers are in agent/instances/host-drivers.ts. */
 export const INSTANCE_KINDS: Readonly<Record<InstanceKind, InstanceKindTraits>> = {
   process: { hasOutput: true, isGuest: false, isMachine: false },
   vm: { hasOutput: true, isGuest: true, isMachine: true },

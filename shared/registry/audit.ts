@@ -1,6 +1,6 @@
 import type { Command } from "#shared/registry/commands.ts";
 import type { Envelope } from "#shared/registry/envelope.ts";
-import { rehashRecords } from "#shared/registry/fingerprint.ts";
+import { rehashRecords } from "#shared/registry/state-hash.ts";
 import { AUDIT_ENTRIES_MAX, AUDIT_EVENT_ENTRIES_MAX } from "#shared/registry/limits.ts";
 import {
   AUDIT_EVENTS,

@@ -1,10 +1,10 @@
 import type { Static } from "typebox";
 
 import { auditRules } from "#shared/registry/reducers/audit.ts";
-import { authorityRules } from "#shared/registry/reducers/authority.ts";
+import { authorityRules } from "#shared/registry/reducers/certificate-authority.ts";
 import { clusterRules } from "#shared/registry/reducers/cluster.ts";
 import { configurationRules } from "#shared/registry/reducers/configuration.ts";
-import { pendingNodeRemovalRules } from "#shared/registry/reducers/departure.ts";
+import { pendingNodeRemovalRules } from "#shared/registry/reducers/pending-node-removal.ts";
 import { elasticClusterRules } from "#shared/registry/reducers/elastic-cluster.ts";
 import { elasticNodeRules } from "#shared/registry/reducers/elastic-node.ts";
 import { groupRules } from "#shared/registry/reducers/group.ts";
@@ -13,10 +13,10 @@ import { instanceMigrationRules } from "#shared/registry/reducers/instance-migra
 import { instanceReplicaRules } from "#shared/registry/reducers/instance-replica.ts";
 import { jobFilterRules } from "#shared/registry/reducers/job-filter.ts";
 import { jobRules } from "#shared/registry/reducers/job.ts";
-import { levelRules } from "#shared/registry/reducers/level.ts";
-import { loginRules } from "#shared/registry/reducers/login.ts";
+import { levelRules } from "#shared/registry/reducers/rules-level.ts";
+import { loginRules } from "#shared/registry/reducers/login-encryption.ts";
 import { loginTokenRules } from "#shared/registry/reducers/login-token.ts";
-import { primaryRules } from "#shared/registry/reducers/master.ts";
+import { primaryRules } from "#shared/registry/reducers/primary.ts";
 import { memberRoleRules } from "#shared/registry/reducers/member-role.ts";
 import { memberRules } from "#shared/registry/reducers/member.ts";
 import { networkRules } from "#shared/registry/reducers/network.ts";
@@ -25,9 +25,9 @@ import { profileRules } from "#shared/registry/reducers/profile.ts";
 import { receiverRules } from "#shared/registry/reducers/receiver.ts";
 import { replicaSetRules } from "#shared/registry/reducers/replica-set.ts";
 import { replicaSetTransactionRules } from "#shared/registry/reducers/replica-set-transaction.ts";
-import { revocationRules } from "#shared/registry/reducers/revocation.ts";
+import { revocationRules } from "#shared/registry/reducers/user-revocation.ts";
 import { routerRules } from "#shared/registry/reducers/router.ts";
-import type { Rule } from "#shared/registry/reducers/rule.ts";
+import type { Rule } from "#shared/registry/reducers/command-rule.ts";
 import { serviceClusterRules } from "#shared/registry/reducers/service-cluster.ts";
 import { tagRules } from "#shared/registry/reducers/tag.ts";
 import { tokenRules } from "#shared/registry/reducers/token.ts";

@@ -1,15 +1,15 @@
 import type { TSchema } from "typebox";
 
 import type { BadField } from "#shared/errors/kinds.ts";
-import { lazyValidator, type LazyValidator } from "#shared/lib/checker.ts";
-import { nestsDeeperThan } from "#shared/lib/depth.ts";
+import { lazyValidator, type LazyValidator } from "#shared/lib/lazy-validator.ts";
+import { nestsDeeperThan } from "#shared/lib/json-depth.ts";
 import { RULES, ruleOf, type Command } from "#shared/registry/commands.ts";
 import { Envelope } from "#shared/registry/envelope.ts";
-import { commandsIn, mayBeInJob } from "#shared/registry/inner-commands.ts";
-import { SUPPORTED_LEVEL } from "#shared/registry/level.ts";
+import { commandsIn, mayBeInJob } from "#shared/registry/nested-commands.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import { COMMAND_DEPTH_MAX } from "#shared/registry/limits.ts";
-import { hasLevelGatedValues, levelGatedValues } from "#shared/registry/reducers/later-values.ts";
-import { levelGatedFields, type Rule } from "#shared/registry/reducers/rule.ts";
+import { hasLevelGatedValues, levelGatedValues } from "#shared/registry/reducers/level-gated-values.ts";
+import { levelGatedFields, type Rule } from "#shared/registry/reducers/command-rule.ts";
 
 /** Result of decoding a command entry of the log. */
 export type Decoded =
@@ -87,7 +87,7 @@ function validatorOf(type: string, { body }: Pick<Rule, "body">): LazyValidator 
 }
 
 /**
- * Validates the commands inside a job or transaction. Those of a later level are never proposed (see requirements.ts).
+ * Validates the commands inside a job or transaction. Those of a later level are never proposed (see level-requirements.ts).
  */
 function validateInnerCommands(outer: Command, level: number): BadField | null {
   // A transaction's schema limits the types of its commands.

@@ -1,4 +1,4 @@
-import { canonicalJson } from "#shared/lib/order.ts";
+import { canonicalJson } from "#shared/lib/canonical-order.ts";
 
 /**
  * Returns the 64-bit FNV-1a hash (Fowler, Noll, Vo; draft-eastlake-fnv) of a value's canonical JSON in UTF-8, as 16 hex

@@ -1,4 +1,4 @@
-import { runToCompletion, type Steps } from "#shared/lib/steps.ts";
+import { runToCompletion, type Steps } from "#shared/lib/time-slicing.ts";
 import { ownsMemberSlot } from "#shared/registry/queries/members.ts";
 import { rackIds } from "#shared/registry/queries/racks.ts";
 import type { RegistryState } from "#shared/registry/state.ts";

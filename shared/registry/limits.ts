@@ -1,5 +1,5 @@
 // Limits used by reducers and command schemas. All agents must apply an entry identically, so changing one requires a
-// new rules level (see level.ts), unlike the per-agent limits in shared/lib/limits.ts.
+// new rules level (see rules-level.ts), unlike the per-agent limits in shared/lib/limits.ts.
 
 export const MEMBERS_MAX = 1024;
 export const MEMBER_ADDRESSES_MAX = 256;

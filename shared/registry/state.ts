@@ -37,12 +37,12 @@ export interface IdempotencyRecord {
 }
 
 /**
- * The cluster's replicated state at one log index. Only `applyEntry` in reduce.ts changes it, in place and
+ * The cluster's replicated state at one log index. Only `applyEntry` in apply-entry.ts changes it, in place and
  * synchronously, so readers always see a single index. Records are immutable, so readers may retain them. Collections
  * and counters are defined in tables.ts.
  */
 export interface RegistryState extends Collections, Counters {
-  /** The rules level at which entries are applied; see level.ts. */
+  /** The rules level at which entries are applied; see rules-level.ts. */
   level: number;
   /** Index, term and log time of the last applied entry. */
   index: number;
@@ -67,7 +67,7 @@ export interface RegistryState extends Collections, Counters {
   readonly fingerprint: Fingerprint;
 }
 
-/** Incrementally maintained parts of the state hash; see fingerprint.ts. */
+/** Incrementally maintained parts of the state hash; see state-hash.ts. */
 interface Fingerprint {
   /** Hash of each record, by `topic/id`. */
   readonly recordHashes: Map<string, number>;

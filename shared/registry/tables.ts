@@ -1,9 +1,9 @@
 import type { Static, TObject } from "typebox";
 
-import { SUPPORTED_LEVEL } from "#shared/registry/level.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import { AUDIT_SINCE, AuditEntry } from "#shared/registry/records/audit.ts";
 import { ConfigVersion } from "#shared/registry/records/config-version.ts";
-import { PendingNodeRemoval } from "#shared/registry/records/departure.ts";
+import { PendingNodeRemoval } from "#shared/registry/records/pending-node-removal.ts";
 import { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import { NodeGroup } from "#shared/registry/records/group.ts";
@@ -12,7 +12,7 @@ import { Job } from "#shared/registry/records/job.ts";
 import { JobFilter } from "#shared/registry/records/job-filter.ts";
 import { LoginKey } from "#shared/registry/records/login-key.ts";
 import { LoginToken } from "#shared/registry/records/login-token.ts";
-import { Primary } from "#shared/registry/records/master.ts";
+import { Primary } from "#shared/registry/records/primary.ts";
 import { Member } from "#shared/registry/records/member.ts";
 import { Network } from "#shared/registry/records/network.ts";
 import { RegisteredNode } from "#shared/registry/records/node.ts";

@@ -2,7 +2,7 @@ import { join } from "node:path";
 
 import { Level } from "level";
 
-import { Journal } from "#agent/store/journal.ts";
+import { Journal } from "#agent/cluster/store/write-ahead-journal.ts";
 
 // Child process that performs synced 1 KiB writes. Run as `disk-writer.ts DIR`. Receives the kind and number of writes
 // and responds with the duration of each in milliseconds.

@@ -1,6 +1,6 @@
-import { syntheticMember, serveUntilParentEnds } from "#test/bench/many.ts";
-import { FakeApi, seedFacts } from "#test/support/fake-api.ts";
-import { makeInstanceSpec } from "#test/support/instances.ts";
+import { syntheticMember, serveUntilParentEnds } from "#test/bench/server-helpers.ts";
+import { FakeApi, seedFacts } from "#test/support/fakes/fake-api.ts";
+import { makeInstanceSpec } from "#test/support/instances/instance-builders.ts";
 
 // Serves the real API over a single-node registry filled with the numbers of nodes and instances given as arguments.
 // All instances are reported as running. Prints its URL and exits with its parent.

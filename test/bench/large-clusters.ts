@@ -1,15 +1,15 @@
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { systemdUnitEnv, startAgents } from "#test/bench/fleets.ts";
-import { cpuSeconds } from "#test/bench/processes.ts";
+import { systemdUnitEnv, startAgents } from "#test/bench/fleet-setup.ts";
+import { cpuSeconds } from "#test/bench/process-stats.ts";
 import type { Report } from "#test/bench/report.ts";
-import { SerfCluster } from "#test/bench/serf.ts";
-import { run } from "#test/netns/commands.ts";
-import { cleanUpOnExit } from "#test/netns/leftovers.ts";
-import { Network } from "#test/netns/network.ts";
-import { netnsSkipReason } from "#test/netns/requirements.ts";
-import { TestFleet, type AgentProcess } from "#test/support/agents.ts";
-import { Bundle } from "#test/support/bundle.ts";
+import { SerfCluster } from "#test/bench/serf-cluster.ts";
+import { run } from "#test/faults/netns/run-command.ts";
+import { cleanUpOnExit } from "#test/faults/netns/cleanup.ts";
+import { Network } from "#test/faults/netns/network.ts";
+import { netnsSkipReason } from "#test/faults/netns/requirements.ts";
+import { TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
+import { Bundle } from "#test/support/fleet/agent-bundle.ts";
 
 const JOINS_AT_ONCE = 20;
 /** Time for the activity caused by joins to subside. */

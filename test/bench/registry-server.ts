@@ -1,5 +1,5 @@
-import { syntheticMember, serveUntilParentEnds } from "#test/bench/many.ts";
-import { FakeApi } from "#test/support/fake-api.ts";
+import { syntheticMember, serveUntilParentEnds } from "#test/bench/server-helpers.ts";
+import { FakeApi } from "#test/support/fakes/fake-api.ts";
 
 // Serves the real API over a single-node registry filled with the given number of registered nodes, to measure reads in
 // a large cluster without running its hosts. Prints its URL and exits with its parent.

@@ -4,7 +4,7 @@ import { cpus, loadavg, release, totalmem, tmpdir } from "node:os";
 import { join } from "node:path";
 
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
-import { renderBenchPage, type Figure, type Part } from "#test/bench/page.ts";
+import { renderBenchPage, type Figure, type Part } from "#test/bench/markdown-report.ts";
 import { formatFigure } from "#test/bench/statistics.ts";
 
 const RESULTS_DIRECTORY = join(import.meta.dirname, "../../docs/results");

@@ -1,5 +1,5 @@
-import { clusterSubject, orderJobSpec } from "#shared/elastic/orders.ts";
-import type { JobSpec } from "#shared/jobs/wish.ts";
+import { clusterSubject, orderJobSpec } from "#shared/elastic/action-orders.ts";
+import type { JobSpec } from "#shared/jobs/job-spec.ts";
 import type { Command } from "#shared/registry/commands.ts";
 
 /** Creates the empty elastic clusters `a` and `b`. */

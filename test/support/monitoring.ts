@@ -1,6 +1,6 @@
 import { spawnSync } from "node:child_process";
 
-import { read } from "#test/tidy/files.ts";
+import { read } from "#test/tidy/repository-files.ts";
 
 /** Installed by .ci/setup. */
 const PROMTOOL = "/opt/muster-tests/promtool";

@@ -3,7 +3,7 @@ import type { Command } from "#shared/registry/commands.ts";
 import type { Envelope } from "#shared/registry/envelope.ts";
 import type { NewMember } from "#shared/registry/records/member.ts";
 import type { PasswordVerifier } from "#shared/registry/records/user.ts";
-import { applyEntry, type Applied, type LogEntry } from "#shared/registry/reduce.ts";
+import { applyEntry, type Applied, type LogEntry } from "#shared/registry/apply-entry.ts";
 import { emptyState } from "#shared/registry/empty-state.ts";
 import type { CommandResult, RegistryState } from "#shared/registry/state.ts";
 

@@ -1,7 +1,7 @@
 import type { ClusterIdentity, StoredClusterState, LogStore, Stores } from "#agent/ports/store.ts";
-import type { BootstrapState } from "#shared/bootstrap/machine.ts";
-import type { Entry, SnapshotMeta } from "#shared/consensus/messages.ts";
-import type { HardState } from "#shared/consensus/ready.ts";
+import type { BootstrapState } from "#shared/cluster/bootstrap/state-machine.ts";
+import type { Entry, SnapshotMeta } from "#shared/cluster/consensus/raft-messages.ts";
+import type { HardState } from "#shared/cluster/consensus/raft-interface.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
 /** The contents of a simulated disk. */

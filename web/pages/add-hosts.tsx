@@ -1,12 +1,12 @@
 import { useState } from "preact/hooks";
 
 import type { JoinTokenList, NewJoinToken } from "#shared/contract/native.ts";
-import { call, NATIVE, path } from "#web/data/api.ts";
-import { useQuery } from "#web/data/read.ts";
-import { capitalize } from "#web/data/words.ts";
-import { Action, useHasRole } from "#web/parts/action.tsx";
-import { Card, Item, Page } from "#web/parts/frame.tsx";
-import { Badge, CopyableText, HostLink, RelativeTime } from "#web/parts/marks.tsx";
+import { call, NATIVE, path } from "#web/data/api-client.ts";
+import { useQuery } from "#web/data/query-hooks.ts";
+import { capitalize } from "#web/data/formatting.ts";
+import { Action, useHasRole } from "#web/parts/action-button.tsx";
+import { Card, Item, Page } from "#web/parts/page-layout.tsx";
+import { Badge, CopyableText, HostLink, RelativeTime } from "#web/parts/widgets.tsx";
 
 const TOKENS = `${NATIVE}/tokens`;
 

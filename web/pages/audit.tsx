@@ -1,11 +1,11 @@
 import { useState } from "preact/hooks";
 
 import type { AuditEntry } from "#shared/contract/audit.ts";
-import { NATIVE, path } from "#web/data/api.ts";
-import { useQuery } from "#web/data/read.ts";
-import { capitalize } from "#web/data/words.ts";
-import { useHasRole } from "#web/parts/action.tsx";
-import { Card, Empty, Item, Loaded, Page } from "#web/parts/frame.tsx";
+import { NATIVE, path } from "#web/data/api-client.ts";
+import { useQuery } from "#web/data/query-hooks.ts";
+import { capitalize } from "#web/data/formatting.ts";
+import { useHasRole } from "#web/parts/action-button.tsx";
+import { Card, Empty, Item, Loaded, Page } from "#web/parts/page-layout.tsx";
 
 const SHOWN_MAX = 200;
 

@@ -1,12 +1,12 @@
 import type { BackupList } from "#shared/contract/databases.ts";
 import type { AgentStatus } from "#shared/contract/native.ts";
-import { NATIVE, send } from "#web/data/api.ts";
-import { useQuery, useWatched } from "#web/data/read.ts";
-import { bytes, capitalize, count, formatList } from "#web/data/words.ts";
-import { Action } from "#web/parts/action.tsx";
-import { Card, Empty, Item, Loaded, Page } from "#web/parts/frame.tsx";
-import { backUp } from "#web/parts/issues.tsx";
-import { RelativeTime } from "#web/parts/marks.tsx";
+import { NATIVE, send } from "#web/data/api-client.ts";
+import { useQuery, useWatched } from "#web/data/query-hooks.ts";
+import { bytes, capitalize, count, formatList } from "#web/data/formatting.ts";
+import { Action } from "#web/parts/action-button.tsx";
+import { Card, Empty, Item, Loaded, Page } from "#web/parts/page-layout.tsx";
+import { backUp } from "#web/parts/issue-list.tsx";
+import { RelativeTime } from "#web/parts/widgets.tsx";
 
 const SHOWN_MAX = 10;
 

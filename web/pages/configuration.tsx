@@ -1,11 +1,11 @@
 import { useState } from "preact/hooks";
 
 import type { ConfigurationVersion, VersionDiff } from "#shared/contract/orchestrator.ts";
-import { useQuery } from "#web/data/read.ts";
-import { capitalize, count, formatList } from "#web/data/words.ts";
-import { Action, withLossPreview } from "#web/parts/action.tsx";
-import { Card, DefinitionList, Item, Loaded, Page } from "#web/parts/frame.tsx";
-import { Badge, RelativeTime } from "#web/parts/marks.tsx";
+import { useQuery } from "#web/data/query-hooks.ts";
+import { capitalize, count, formatList } from "#web/data/formatting.ts";
+import { Action, withLossPreview } from "#web/parts/action-button.tsx";
+import { Card, DefinitionList, Item, Loaded, Page } from "#web/parts/page-layout.tsx";
+import { Badge, RelativeTime } from "#web/parts/widgets.tsx";
 
 const API = "/api/v1";
 const CONFIG_TOPICS = [

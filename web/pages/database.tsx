@@ -1,14 +1,14 @@
 import type { BackupList, DatabaseAccess } from "#shared/contract/databases.ts";
-import { call, NATIVE, path } from "#web/data/api.ts";
-import { useSnapshot } from "#web/data/live.ts";
-import { useQuery, useWatched } from "#web/data/read.ts";
-import { bytes, capitalize, count, UNKNOWN, type Tone } from "#web/data/words.ts";
-import { Action, withLossPreview } from "#web/parts/action.tsx";
-import { Field } from "#web/parts/field.tsx";
-import { Card, DefinitionList, Loaded, Page } from "#web/parts/frame.tsx";
-import { backUp, Issues } from "#web/parts/issues.tsx";
-import { Log } from "#web/parts/log.tsx";
-import { Badge, CopyableText, HostLink, Stat, RelativeTime } from "#web/parts/marks.tsx";
+import { call, NATIVE, path } from "#web/data/api-client.ts";
+import { useSnapshot } from "#web/data/live-state.ts";
+import { useQuery, useWatched } from "#web/data/query-hooks.ts";
+import { bytes, capitalize, count, UNKNOWN, type Tone } from "#web/data/formatting.ts";
+import { Action, withLossPreview } from "#web/parts/action-button.tsx";
+import { Field } from "#web/parts/form-fields.tsx";
+import { Card, DefinitionList, Loaded, Page } from "#web/parts/page-layout.tsx";
+import { backUp, Issues } from "#web/parts/issue-list.tsx";
+import { Log } from "#web/parts/log-viewer.tsx";
+import { Badge, CopyableText, HostLink, Stat, RelativeTime } from "#web/parts/widgets.tsx";
 
 import { BackupItems, UnreachableHostsNote } from "./backups.tsx";
 

@@ -1,13 +1,13 @@
 import type { DatabaseList } from "#shared/contract/databases.ts";
-import { call, NATIVE } from "#web/data/api.ts";
-import { useSnapshot } from "#web/data/live.ts";
-import { linkTo } from "#web/data/place.ts";
-import { useWatched } from "#web/data/read.ts";
-import { bytes, capitalize, count } from "#web/data/words.ts";
-import { Action } from "#web/parts/action.tsx";
-import { SelectField, Field, type FormValues } from "#web/parts/field.tsx";
-import { Empty, Loaded, Page } from "#web/parts/frame.tsx";
-import { Badge } from "#web/parts/marks.tsx";
+import { call, NATIVE } from "#web/data/api-client.ts";
+import { useSnapshot } from "#web/data/live-state.ts";
+import { linkTo } from "#web/data/hash-route.ts";
+import { useWatched } from "#web/data/query-hooks.ts";
+import { bytes, capitalize, count } from "#web/data/formatting.ts";
+import { Action } from "#web/parts/action-button.tsx";
+import { SelectField, Field, type FormValues } from "#web/parts/form-fields.tsx";
+import { Empty, Loaded, Page } from "#web/parts/page-layout.tsx";
+import { Badge } from "#web/parts/widgets.tsx";
 
 type DatabaseNode = DatabaseList["databases"][number];
 

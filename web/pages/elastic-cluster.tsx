@@ -1,13 +1,13 @@
 import type { Sizes } from "#shared/contract/dashboard.ts";
-import { NATIVE, path } from "#web/data/api.ts";
-import { linkTo } from "#web/data/place.ts";
-import { useQuery, useWatched } from "#web/data/read.ts";
-import { capitalize, count, type Tone } from "#web/data/words.ts";
-import { Action, withLossPreview } from "#web/parts/action.tsx";
-import { TimeSeriesChart } from "#web/parts/curve.tsx";
-import { Field, type FormValues } from "#web/parts/field.tsx";
-import { Card, Item, Loaded, Page } from "#web/parts/frame.tsx";
-import { Badge } from "#web/parts/marks.tsx";
+import { NATIVE, path } from "#web/data/api-client.ts";
+import { linkTo } from "#web/data/hash-route.ts";
+import { useQuery, useWatched } from "#web/data/query-hooks.ts";
+import { capitalize, count, type Tone } from "#web/data/formatting.ts";
+import { Action, withLossPreview } from "#web/parts/action-button.tsx";
+import { TimeSeriesChart } from "#web/parts/time-series-chart.tsx";
+import { Field, type FormValues } from "#web/parts/form-fields.tsx";
+import { Card, Item, Loaded, Page } from "#web/parts/page-layout.tsx";
+import { Badge } from "#web/parts/widgets.tsx";
 
 export const ELASTIC_TOPICS = ["elasticClusters", "elasticNodes", "policies"];
 const API = "/clustering/v1";

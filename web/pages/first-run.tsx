@@ -1,10 +1,10 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 
 import type { BootstrapResponse, BootstrapStep, RecoveryOutline } from "#shared/contract/bootstrap.ts";
-import { call, detectAppStage, logIn, messageOf, ApiError } from "#web/data/api.ts";
-import { capitalize, formatList } from "#web/data/words.ts";
-import { Field, readForm, type FormValues } from "#web/parts/field.tsx";
-import { CopyableText } from "#web/parts/marks.tsx";
+import { call, detectAppStage, logIn, messageOf, ApiError } from "#web/data/api-client.ts";
+import { capitalize, formatList } from "#web/data/formatting.ts";
+import { Field, readForm, type FormValues } from "#web/parts/form-fields.tsx";
+import { CopyableText } from "#web/parts/widgets.tsx";
 
 import { PreLoginLayout } from "./login.tsx";
 

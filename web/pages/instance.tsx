@@ -1,13 +1,13 @@
 import type { GanetiInstance, UsageOfInstance } from "#shared/contract/instances.ts";
-import { call, NATIVE, path } from "#web/data/api.ts";
-import { useSnapshot } from "#web/data/live.ts";
-import { useWatched } from "#web/data/read.ts";
-import { bytes, capitalize, count, UNKNOWN, type Tone } from "#web/data/words.ts";
-import { Action, withLossPreview } from "#web/parts/action.tsx";
-import { Console } from "#web/parts/console.tsx";
-import { Card, DefinitionList, Loaded, Page } from "#web/parts/frame.tsx";
-import { Issues } from "#web/parts/issues.tsx";
-import { Badge, HostLink, Stat, RelativeTime } from "#web/parts/marks.tsx";
+import { call, NATIVE, path } from "#web/data/api-client.ts";
+import { useSnapshot } from "#web/data/live-state.ts";
+import { useWatched } from "#web/data/query-hooks.ts";
+import { bytes, capitalize, count, UNKNOWN, type Tone } from "#web/data/formatting.ts";
+import { Action, withLossPreview } from "#web/parts/action-button.tsx";
+import { Console } from "#web/parts/instance-console.tsx";
+import { Card, DefinitionList, Loaded, Page } from "#web/parts/page-layout.tsx";
+import { Issues } from "#web/parts/issue-list.tsx";
+import { Badge, HostLink, Stat, RelativeTime } from "#web/parts/widgets.tsx";
 
 const MIB = 2 ** 20;
 

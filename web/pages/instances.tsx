@@ -1,9 +1,9 @@
 import type { GanetiInstance } from "#shared/contract/instances.ts";
-import { linkTo } from "#web/data/place.ts";
-import { useQuery, useWatched } from "#web/data/read.ts";
-import { bytes, count } from "#web/data/words.ts";
-import { Card, Empty, Item, Loaded, Page } from "#web/parts/frame.tsx";
-import { HostLink, Meter } from "#web/parts/marks.tsx";
+import { linkTo } from "#web/data/hash-route.ts";
+import { useQuery, useWatched } from "#web/data/query-hooks.ts";
+import { bytes, count } from "#web/data/formatting.ts";
+import { Card, Empty, Item, Loaded, Page } from "#web/parts/page-layout.tsx";
+import { HostLink, Meter } from "#web/parts/widgets.tsx";
 
 import { ELASTIC_TOPICS, ElasticBadge, limitsOf, type Elastic } from "./elastic-cluster.tsx";
 import { InstanceBadge } from "./instance.tsx";

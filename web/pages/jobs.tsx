@@ -1,14 +1,14 @@
 import type { ComponentChildren } from "preact";
 
 import type { Job as JobResponse, JobHead } from "#shared/contract/jobs.ts";
-import { call, NATIVE, path } from "#web/data/api.ts";
-import { linkTo } from "#web/data/place.ts";
-import { useQuery } from "#web/data/read.ts";
-import { capitalize, duration, percent, type Tone } from "#web/data/words.ts";
-import { hasEnded } from "#web/data/work.ts";
-import { Action } from "#web/parts/action.tsx";
-import { Card, Empty, Loaded, Page } from "#web/parts/frame.tsx";
-import { Badge, Output, RelativeTime } from "#web/parts/marks.tsx";
+import { call, NATIVE, path } from "#web/data/api-client.ts";
+import { linkTo } from "#web/data/hash-route.ts";
+import { useQuery } from "#web/data/query-hooks.ts";
+import { capitalize, duration, percent, type Tone } from "#web/data/formatting.ts";
+import { hasEnded } from "#web/data/notifications.ts";
+import { Action } from "#web/parts/action-button.tsx";
+import { Card, Empty, Loaded, Page } from "#web/parts/page-layout.tsx";
+import { Badge, Output, RelativeTime } from "#web/parts/widgets.tsx";
 
 const SHOWN_MAX = 50;
 const STATES: Readonly<Record<JobHead["status"], readonly [Tone, string]>> = {

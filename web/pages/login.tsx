@@ -1,10 +1,10 @@
 import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
 
-import { logIn, messageOf, ApiError } from "#web/data/api.ts";
-import { capitalize } from "#web/data/words.ts";
+import { logIn, messageOf, ApiError } from "#web/data/api-client.ts";
+import { capitalize } from "#web/data/formatting.ts";
 import logo from "#web/icon.svg";
-import { Field, readForm } from "#web/parts/field.tsx";
+import { Field, readForm } from "#web/parts/form-fields.tsx";
 
 /**
  * Layout of all screens shown before login. Over plain HTTP it hides the form, because the browser would not store the

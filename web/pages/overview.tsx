@@ -1,8 +1,8 @@
 import { useEffect, useState } from "preact/hooks";
 
 import type { LiveHost, LiveSnapshot } from "#shared/contract/dashboard.ts";
-import { useSnapshot } from "#web/data/live.ts";
-import { linkTo } from "#web/data/place.ts";
+import { useSnapshot } from "#web/data/live-state.ts";
+import { linkTo } from "#web/data/hash-route.ts";
 import {
   bytes,
   capitalize,
@@ -12,12 +12,12 @@ import {
   hostStateOf,
   UNKNOWN,
   summarizeHealth,
-} from "#web/data/words.ts";
-import { useHasRole } from "#web/parts/action.tsx";
+} from "#web/data/formatting.ts";
+import { useHasRole } from "#web/parts/action-button.tsx";
 import { HostMap, MapLegend } from "#web/parts/host-map.tsx";
 import { Icon } from "#web/parts/icon.tsx";
-import { Issues } from "#web/parts/issues.tsx";
-import { Badge, Meter, Stat } from "#web/parts/marks.tsx";
+import { Issues } from "#web/parts/issue-list.tsx";
+import { Badge, Meter, Stat } from "#web/parts/widgets.tsx";
 
 /** Above this many hosts, the overview shows a compact grid of squares instead of tiles. */
 const TILES_MAX = 24;

@@ -1,10 +1,10 @@
 import type { Service, ServiceCluster } from "#shared/contract/services.ts";
-import { call, NATIVE } from "#web/data/api.ts";
-import { useWatched } from "#web/data/read.ts";
-import { Action } from "#web/parts/action.tsx";
-import { Field } from "#web/parts/field.tsx";
-import { Card, Empty, Item, Loaded, Page } from "#web/parts/frame.tsx";
-import { Badge, HostLink } from "#web/parts/marks.tsx";
+import { call, NATIVE } from "#web/data/api-client.ts";
+import { useWatched } from "#web/data/query-hooks.ts";
+import { Action } from "#web/parts/action-button.tsx";
+import { Field } from "#web/parts/form-fields.tsx";
+import { Card, Empty, Item, Loaded, Page } from "#web/parts/page-layout.tsx";
+import { Badge, HostLink } from "#web/parts/widgets.tsx";
 
 export function Services() {
   const read = useWatched<{ services: Service[] }>(`${NATIVE}/services`);

@@ -1,12 +1,12 @@
 import type { LoginTokenList } from "#shared/contract/login-tokens.ts";
 import type { User } from "#shared/contract/users.ts";
-import { call, NATIVE, path } from "#web/data/api.ts";
-import { useSnapshot } from "#web/data/live.ts";
-import { useQuery } from "#web/data/read.ts";
-import { Action } from "#web/parts/action.tsx";
-import { SelectField, Field, type FormValues } from "#web/parts/field.tsx";
-import { Card, Item, Loaded, Page } from "#web/parts/frame.tsx";
-import { Badge, RelativeTime } from "#web/parts/marks.tsx";
+import { call, NATIVE, path } from "#web/data/api-client.ts";
+import { useSnapshot } from "#web/data/live-state.ts";
+import { useQuery } from "#web/data/query-hooks.ts";
+import { Action } from "#web/parts/action-button.tsx";
+import { SelectField, Field, type FormValues } from "#web/parts/form-fields.tsx";
+import { Card, Item, Loaded, Page } from "#web/parts/page-layout.tsx";
+import { Badge, RelativeTime } from "#web/parts/widgets.tsx";
 
 const USERS = "/v1/users";
 const TOKENS = `${NATIVE}/login-tokens`;

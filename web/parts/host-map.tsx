@@ -1,10 +1,10 @@
 import { useState } from "preact/hooks";
 
 import type { LiveHost } from "#shared/contract/dashboard.ts";
-import { linkTo } from "#web/data/place.ts";
-import { count, memoryUsed, percent, hostStateOf, type Tone } from "#web/data/words.ts";
+import { linkTo } from "#web/data/hash-route.ts";
+import { count, memoryUsed, percent, hostStateOf, type Tone } from "#web/data/formatting.ts";
 
-import { Badge } from "./marks.tsx";
+import { Badge } from "./widgets.tsx";
 
 /** Maximum unhealthy hosts per zone that are listed by name below the host grid. */
 const NAMED_MAX = 3;

@@ -3,17 +3,17 @@ import type { ServerResponse } from "node:http";
 
 import type { FastifyRequest } from "fastify";
 
-import { Debouncer } from "#agent/clock/gathering.ts";
+import { Debouncer } from "#agent/lib/clock/debounce.ts";
 import type { Issues } from "#agent/ports/issues.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { Watching } from "#shared/contract/dashboard.ts";
 import { TOPICS, type Topic } from "#shared/registry/tables.ts";
 
-import { clusterOverviewOf } from "./picture.ts";
-import { StreamClient } from "./reader.ts";
-import { nextVersion, type Version } from "./version.ts";
-import type { WatchDeps } from "./watch.ts";
-import { WatchSubscriptions } from "./watches.ts";
+import { clusterOverviewOf } from "./cluster-overview.ts";
+import { StreamClient } from "./stream-client.ts";
+import { nextVersion, type Version } from "./versioned-value.ts";
+import type { WatchDeps } from "./url-watch.ts";
+import { WatchSubscriptions } from "./watch-subscriptions.ts";
 
 /** Leader changes and timeouts emit no event, so they are polled at this interval. */
 const POLL_INTERVAL_MS = 1000;

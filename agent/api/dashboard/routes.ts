@@ -2,14 +2,14 @@ import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import type { FastifyReply, FastifyRequest } from "fastify";
 import { Type } from "typebox";
 
-import { quotaKeyOf } from "#agent/api/callers.ts";
-import { OPEN, READ_CLUSTER } from "#agent/api/native/gates.ts";
+import { quotaKeyOf } from "#agent/api/auth/callers.ts";
+import { OPEN, READ_CLUSTER } from "#agent/api/native/route-access.ts";
 import { Watching, WatchRequest } from "#shared/contract/dashboard.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { EVENT_STREAMS_MAX } from "#shared/lib/limits.ts";
-import { FairShareLimiter } from "#shared/lib/shares.ts";
+import { FairShareLimiter } from "#shared/lib/fair-share-limiter.ts";
 
-import type { ServedFile } from "./files.ts";
+import type { ServedFile } from "./static-files.ts";
 import type { LiveDeps, LiveStreams } from "./live-streams.ts";
 
 const ACCEPTS_GZIP = /\bgzip\b(?!\s*;\s*q=0(?:\.0*)?\s*(?:,|$))/;
@@ -18,7 +18,7 @@ const ACCEPTS_GZIP = /\bgzip\b(?!\s*;\s*q=0(?:\.0*)?\s*(?:,|$))/;
 export const dashboardRoutes: FastifyPluginAsyncTypebox<LiveDeps> = async (app, deps) => {
   let files: Promise<ReadonlyMap<string, ServedFile>> | null = null;
   const send = async (request: FastifyRequest, reply: FastifyReply, name: string): Promise<FastifyReply> => {
-    files ??= import("./files.ts")
+    files ??= import("./static-files.ts")
       .then(({ loadFiles }) => loadFiles())
       .catch((error: unknown) => {
         files = null;

@@ -1,7 +1,7 @@
 import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import type { FastifyContextConfig } from "fastify";
 
-import { READS_REGISTRY } from "#agent/api/gate.ts";
+import { READS_REGISTRY } from "#agent/api/http/access-control.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import { AuditList, AuditQuery, type AuditEntry } from "#shared/contract/audit.ts";
 import type { AuditEntry as AuditRecord } from "#shared/registry/records/audit.ts";

@@ -1,14 +1,14 @@
 import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 
-import { DryRunEnded, isDryRun } from "#agent/api/dry-run.ts";
+import { DryRunEnded, isDryRun } from "#agent/api/http/dry-run.ts";
 import type { Commands, Queries } from "#agent/api/ports.ts";
-import { writeContext } from "#agent/api/wire.ts";
-import { yieldLosses } from "#shared/bootstrap/yield-losses.ts";
+import { writeContext } from "#agent/api/http/route-helpers.ts";
+import { yieldLosses } from "#shared/cluster/bootstrap/split-brain-losses.ts";
 import { Cluster, ClusterPatch, YieldedCluster } from "#shared/contract/native.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { COPY_AFTER_MS_DEFAULT } from "#shared/registry/records/cluster.ts";
 
-import { READ_SETTINGS, ADMIN_RECOVERY, WRITE } from "./gates.ts";
+import { READ_SETTINGS, ADMIN_RECOVERY, WRITE } from "./route-access.ts";
 import { clusterSummary } from "./views.ts";
 
 /** Routes for the cluster's identity and settings. */

@@ -4,11 +4,11 @@ import { Type } from "typebox";
 
 import type { Jobs, Queries } from "#agent/api/ports.ts";
 import type { FoundBackup } from "#agent/ports/database-backups.ts";
-import type { JobSpec } from "#shared/jobs/wish.ts";
+import type { JobSpec } from "#shared/jobs/job-spec.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { formatNameList } from "#shared/lib/wording.ts";
-import type { EngineStatus } from "#shared/model/engines.ts";
-import { writeContext } from "#agent/api/wire.ts";
+import { formatNameList } from "#shared/lib/format.ts";
+import type { EngineStatus } from "#shared/model/engine-status.ts";
+import { writeContext } from "#agent/api/http/route-helpers.ts";
 import {
   BackupList,
   DatabaseList,
@@ -19,13 +19,17 @@ import {
 import { AppError } from "#shared/errors/app-error.ts";
 import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
 import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
-import { requireRulesLevelFor } from "#shared/registry/requirements.ts";
+import { requireRulesLevelFor } from "#shared/registry/level-requirements.ts";
 import { isOwnBackup } from "#shared/databases/backup-ids.ts";
-import { mergeBackupStatuses } from "#shared/databases/backups.ts";
-import { backupJobSpec, reinitializeJobSpec, restoreJobSpec } from "#shared/databases/orders.ts";
-import { nodeLocationsOf } from "#shared/databases/seats.ts";
+import { mergeBackupStatuses } from "#shared/databases/backup-policy.ts";
+import {
+  backupJobSpec,
+  reinitializeJobSpec,
+  restoreJobSpec,
+} from "#shared/databases/plans/data-copy-jobs.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/set-members.ts";
 
-import { READ_CLUSTER, WRITE } from "./gates.ts";
+import { READ_CLUSTER, WRITE } from "./route-access.ts";
 
 /** Data reported by hosts is not in the registry. */
 const READ_LIVE: FastifyContextConfig = {

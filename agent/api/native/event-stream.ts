@@ -1,10 +1,10 @@
 import type { ServerResponse } from "node:http";
 
-import type { IndexStamps } from "#agent/api/history.ts";
+import type { IndexStamps } from "#agent/api/index-stamps.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { ChangesEvent, PositionEvent } from "#shared/contract/native.ts";
 
-import type { ChangeFeed } from "./feed.ts";
+import type { ChangeFeed } from "./change-feed.ts";
 
 /** Reconnect delay sent to clients. */
 const RETRY_MS = 1000;

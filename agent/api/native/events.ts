@@ -2,19 +2,19 @@ import type { FastifyRequest } from "fastify";
 import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type } from "typebox";
 
-import { quotaKeyOf } from "#agent/api/callers.ts";
-import type { IndexStamps } from "#agent/api/history.ts";
+import { quotaKeyOf } from "#agent/api/auth/callers.ts";
+import type { IndexStamps } from "#agent/api/index-stamps.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { RecentEvents } from "#shared/contract/issues.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import { EVENT_QUEUE_MAX, EVENT_STREAMS_MAX } from "#shared/lib/limits.ts";
-import { FairShareLimiter } from "#shared/lib/shares.ts";
+import { FairShareLimiter } from "#shared/lib/fair-share-limiter.ts";
 
 import { EventStream } from "./event-stream.ts";
-import { ChangeFeed } from "./feed.ts";
-import { READ_CLUSTER } from "./gates.ts";
-import { recordName } from "./names.ts";
+import { ChangeFeed } from "./change-feed.ts";
+import { READ_CLUSTER } from "./route-access.ts";
+import { recordName } from "./name-lookup.ts";
 
 const KEEP_ALIVE_MS = 15_000;
 

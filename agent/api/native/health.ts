@@ -7,7 +7,7 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { durationMs } from "#shared/lib/duration.ts";
 import { Health } from "#shared/contract/native.ts";
 
-import { PROBE } from "./gates.ts";
+import { PROBE } from "./route-access.ts";
 
 const live = { response: { 200: Health } };
 /** Extra readiness conditions. `writes`: writes can succeed. `max_age`: maximum staleness, such as `10s`. */

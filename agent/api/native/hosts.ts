@@ -1,17 +1,17 @@
 import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type } from "typebox";
 
-import type { IndexStamps } from "#agent/api/history.ts";
+import type { IndexStamps } from "#agent/api/index-stamps.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import { Host, HostList, type HostSummary } from "#shared/contract/native.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { Member as MemberRecord } from "#shared/registry/records/member.ts";
 
-import { READ_HOSTS } from "./gates.ts";
+import { READ_HOSTS } from "./route-access.ts";
 import { toMember } from "./members.ts";
-import { findMember } from "./names.ts";
-import { currentMemberRoles } from "./roles.ts";
+import { findMember } from "./name-lookup.ts";
+import { currentMemberRoles } from "./member-roles.ts";
 import { hostViewOf } from "./views.ts";
 
 const Params = Type.Object({ name: Type.String({ minLength: 1, maxLength: 253 }) });

@@ -10,8 +10,8 @@ import { appliedConfiguration } from "#shared/registry/queries/configuration.ts"
 import { hostLoads } from "#shared/registry/queries/instances.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 
-import { DIAGNOSTICS, READ } from "./gates.ts";
-import { currentMemberRoles } from "./roles.ts";
+import { DIAGNOSTICS, READ } from "./route-access.ts";
+import { currentMemberRoles } from "./member-roles.ts";
 import { hostViewOf } from "./views.ts";
 
 interface Deps {

@@ -3,17 +3,17 @@ import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type } from "typebox";
 
 import type { Jobs, Queries } from "#agent/api/ports.ts";
-import { writeContext } from "#agent/api/wire.ts";
+import { writeContext } from "#agent/api/http/route-helpers.ts";
 import { Job, type JobHead, JobList } from "#shared/contract/jobs.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { classOf } from "#shared/errors/classes.ts";
 import type { Refusal } from "#shared/errors/kinds.ts";
-import { jobOf, listedJobs } from "#shared/jobs/listed.ts";
-import { timelineOf, type TimelineEntry } from "#shared/jobs/times.ts";
+import { jobOf, listedJobs } from "#shared/jobs/job-list.ts";
+import { timelineOf, type TimelineEntry } from "#shared/jobs/timeline.ts";
 import type { Job as JobRecord, JobOp } from "#shared/registry/records/job.ts";
-import { versionOf } from "#shared/registry/versions.ts";
+import { versionOf } from "#shared/registry/record-versions.ts";
 
-import { READ_CLUSTER, WRITE } from "./gates.ts";
+import { READ_CLUSTER, WRITE } from "./route-access.ts";
 
 const READ_JOBS: FastifyContextConfig = { ...READ_CLUSTER, shows: { topics: ["jobs"] } };
 const READ_JOB: FastifyContextConfig = { ...READ_CLUSTER, shows: { record: { topic: "jobs", param: "id" } } };

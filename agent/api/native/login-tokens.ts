@@ -2,17 +2,17 @@ import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import type { FastifyContextConfig, FastifyRequest } from "fastify";
 import { Type } from "typebox";
 
-import { callerOf } from "#agent/api/callers.ts";
-import { CHANGES_CLUSTER, CHANGES_REGISTRY } from "#agent/api/gate.ts";
+import { callerOf } from "#agent/api/auth/callers.ts";
+import { CHANGES_CLUSTER, CHANGES_REGISTRY } from "#agent/api/http/access-control.ts";
 import type { ApiDeps, Principal, Queries } from "#agent/api/ports.ts";
-import { writeContext } from "#agent/api/wire.ts";
+import { writeContext } from "#agent/api/http/route-helpers.ts";
 import { LoginTokenList, LoginTokenRequest, NewLoginToken } from "#shared/contract/login-tokens.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { byText } from "#shared/lib/order.ts";
+import { byText } from "#shared/lib/canonical-order.ts";
 import type { LoginToken } from "#shared/registry/records/login-token.ts";
-import { isLoginValid, loginOf } from "#shared/registry/rights.ts";
+import { isLoginValid, loginOf } from "#shared/registry/permissions.ts";
 
-import { READ_CLUSTER } from "./gates.ts";
+import { READ_CLUSTER } from "./route-access.ts";
 
 const TTL_S_DEFAULT = 90 * 86_400;
 

@@ -10,8 +10,8 @@ import { resolveInstance, assignedHostOf } from "#shared/registry/queries/instan
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
-import { DIAGNOSTICS } from "./gates.ts";
-import { findMember } from "./names.ts";
+import { DIAGNOSTICS } from "./route-access.ts";
+import { findMember } from "./name-lookup.ts";
 
 const LINES_DEFAULT = 50;
 const Params = Type.Object({ name: Type.String({ minLength: 1, maxLength: 256 }) });

@@ -1,22 +1,22 @@
 import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type } from "typebox";
 
-import type { IndexStamps } from "#agent/api/history.ts";
+import type { IndexStamps } from "#agent/api/index-stamps.ts";
 import type { Commands, Queries } from "#agent/api/ports.ts";
-import { entityTag } from "#agent/api/preconditions.ts";
-import { writeContext } from "#agent/api/wire.ts";
+import { entityTag } from "#agent/api/http/conditional-requests.ts";
+import { writeContext } from "#agent/api/http/route-helpers.ts";
 import { Member, MemberList, MemberPatch } from "#shared/contract/native.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import type { MemberRole } from "#shared/placement/roles.ts";
+import type { MemberRole } from "#shared/cluster/voters/roles.ts";
 import { groupOf } from "#shared/registry/queries/groups.ts";
 import type { Member as MemberRecord } from "#shared/registry/records/member.ts";
-import { versionOf } from "#shared/registry/versions.ts";
+import { versionOf } from "#shared/registry/record-versions.ts";
 
-import { READ_MEMBERS, WRITE, WRITE_CLUSTER } from "./gates.ts";
-import { requireGroup } from "./groups.ts";
-import { findMember } from "./names.ts";
-import { currentMemberRoles } from "./roles.ts";
+import { READ_MEMBERS, WRITE, WRITE_CLUSTER } from "./route-access.ts";
+import { requireGroup } from "./host-groups.ts";
+import { findMember } from "./name-lookup.ts";
+import { currentMemberRoles } from "./member-roles.ts";
 import { hostViewOf } from "./views.ts";
 
 const Params = Type.Object({ name: Type.String({ minLength: 1, maxLength: 253 }) });

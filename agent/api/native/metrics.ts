@@ -2,7 +2,7 @@ import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 
 import type { Metrics } from "#agent/ports/metrics.ts";
 
-import { READ } from "./gates.ts";
+import { READ } from "./route-access.ts";
 
 /** `GET metrics` returns this agent's metrics in the Prometheus text format. */
 export const metricsRoutes: FastifyPluginAsyncTypebox<{ metrics: Metrics }> = async (app, { metrics }) => {

@@ -1,10 +1,10 @@
 import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type } from "typebox";
 
-import type { IndexStamps } from "#agent/api/history.ts";
+import type { IndexStamps } from "#agent/api/index-stamps.ts";
 import type { Commands, Queries } from "#agent/api/ports.ts";
-import { entityTag } from "#agent/api/preconditions.ts";
-import { writeContext } from "#agent/api/wire.ts";
+import { entityTag } from "#agent/api/http/conditional-requests.ts";
+import { writeContext } from "#agent/api/http/route-helpers.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { LocalServices } from "#agent/ports/services.ts";
 import {
@@ -20,12 +20,12 @@ import {
 import { AppError } from "#shared/errors/app-error.ts";
 import type { ServiceReport } from "#shared/model/services.ts";
 import type { CommandOf } from "#shared/registry/commands.ts";
-import { versionOf } from "#shared/registry/versions.ts";
-import { serviceClusters, type ServiceClusterView } from "#shared/services/clusters.ts";
-import { schedulableServices } from "#shared/services/in-use.ts";
-import { hostServices } from "#shared/services/services.ts";
+import { versionOf } from "#shared/registry/record-versions.ts";
+import { serviceClusters, type ServiceClusterView } from "#shared/services/cluster-views.ts";
+import { schedulableServices } from "#shared/services/schedulable.ts";
+import { hostServices } from "#shared/services/host-services.ts";
 
-import { ON_SOCKET, READ_SERVICES, WRITE } from "./gates.ts";
+import { ON_SOCKET, READ_SERVICES, WRITE } from "./route-access.ts";
 
 interface Deps {
   readonly commands: Commands;

@@ -5,7 +5,7 @@ import { Type } from "typebox";
 import { NewSession, Session, SessionRequest } from "#shared/contract/dashboard.ts";
 import { LOGIN_BODY_BYTES_MAX } from "#shared/lib/limits.ts";
 
-import { READ_CLUSTER } from "./gates.ts";
+import { READ_CLUSTER } from "./route-access.ts";
 
 const LOG_IN: FastifyContextConfig = {
   dialect: "native",

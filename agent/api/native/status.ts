@@ -3,18 +3,18 @@ import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import type { Queries } from "#agent/api/ports.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import { AgentStatus } from "#shared/contract/native.ts";
-import type { BootstrapFailure, BootstrapState } from "#shared/bootstrap/machine.ts";
+import type { BootstrapFailure, BootstrapState } from "#shared/cluster/bootstrap/state-machine.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { clocksOff } from "#shared/issues/hosts.ts";
-import { byText } from "#shared/lib/order.ts";
+import { byText } from "#shared/lib/canonical-order.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
-import type { MemberRole } from "#shared/placement/roles.ts";
+import type { MemberRole } from "#shared/cluster/voters/roles.ts";
 
-import { READ_STATUS } from "./gates.ts";
-import { SUPPORTED_LEVEL } from "#shared/registry/level.ts";
-import { membersBlockingLevel } from "#shared/registry/queries/level.ts";
+import { READ_STATUS } from "./route-access.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
+import { membersBlockingLevel } from "#shared/registry/queries/level-blockers.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
-import { currentMemberRoles } from "./roles.ts";
+import { currentMemberRoles } from "./member-roles.ts";
 import { clusterSummary } from "./views.ts";
 
 type Roles = ReturnType<typeof currentMemberRoles>;

@@ -1,7 +1,7 @@
-import { acceptsAuthToken, type Gate } from "#agent/api/gate.ts";
-import type { Route } from "#agent/api/routes.ts";
+import { acceptsAuthToken, type Gate } from "#agent/api/http/access-control.ts";
+import type { Route } from "#agent/api/http/route-table.ts";
 
-import type { Json } from "./schemas.ts";
+import type { Json } from "./schema-converter.ts";
 
 // OpenAPI components shared by all APIs. A route's `gate` and `shows` config determine which apply.
 

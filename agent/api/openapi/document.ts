@@ -1,4 +1,4 @@
-import type { Route } from "#agent/api/routes.ts";
+import type { Route } from "#agent/api/http/route-table.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 
 import {
@@ -14,8 +14,8 @@ import {
   ERROR_RESPONSES,
   errorStatusesOf,
 } from "./common.ts";
-import type { ResponseDoc, ApiDescription, OperationDetails, Operation } from "./description.ts";
-import { isJson, mapValues, SchemaConverter, type Json } from "./schemas.ts";
+import type { ResponseDoc, ApiDescription, OperationDetails, Operation } from "./api-description.ts";
+import { isJson, mapValues, SchemaConverter, type Json } from "./schema-converter.ts";
 
 const JSON_MEDIA = "application/json";
 /** The OpenAPI tag for routes that the API description does not list. */

@@ -1,11 +1,11 @@
 import type { FastifyPluginAsync, FastifyReply } from "fastify";
 
 import type { ServerName } from "#agent/api/dialect-servers.ts";
-import { OPEN } from "#agent/api/native/gates.ts";
-import type { Route } from "#agent/api/routes.ts";
+import { OPEN } from "#agent/api/native/route-access.ts";
+import type { Route } from "#agent/api/http/route-table.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 
-import type { Published } from "./published.ts";
+import type { Published } from "./publish.ts";
 
 const BASE_PATH = "/muster/v1/openapi";
 
@@ -21,7 +21,7 @@ export interface OpenApiDeps {
 export const openApiRoutes: FastifyPluginAsync<OpenApiDeps> = async (app, { names, routesOf }) => {
   const cache = new Map<ServerName, Promise<Published>>();
   const build = async (name: ServerName): Promise<Published> => {
-    const { publish } = await import("./published.ts");
+    const { publish } = await import("./publish.ts");
     return publish(name, await routesOf(name), BASE_PATH);
   };
   const send = async (reply: FastifyReply, requested: string): Promise<FastifyReply> => {

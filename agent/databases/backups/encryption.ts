@@ -2,12 +2,12 @@
 import { readFile, rm } from "node:fs/promises";
 import { dirname, join } from "node:path";
 
-import { makeDirectory } from "#agent/files/make-folder.ts";
-import { runTool, toolErrorMessage } from "#agent/programs/tool.ts";
+import { makeDirectory } from "#agent/lib/files/make-directory.ts";
+import { runTool, toolErrorMessage } from "#agent/host/programs/run-tool.ts";
 import { parseBackupKeys } from "#shared/lib/backup-keys.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 import { ENCRYPTED_VERSION, type DatabaseBackup } from "#shared/model/database-backups.ts";
-import type { NewBackup } from "./store.ts";
+import type { NewBackup } from "./store-interface.ts";
 
 // Each data file is encrypted by age (https://age-encryption.org), so that an operator can decrypt it without muster. backup.json stays readable:
 // listing and retention need no key.

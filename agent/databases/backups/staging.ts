@@ -1,10 +1,10 @@
 import { dirname, join } from "node:path";
 
-import type { EngineDump } from "#agent/databases/engines/engine.ts";
-import type { Locate } from "#agent/databases/engines/locate.ts";
-import { makeDirectory } from "#agent/files/make-folder.ts";
-import { readDiskSpace } from "#agent/files/space.ts";
-import { WorkloadPath } from "#agent/files/workload-path.ts";
+import type { EngineDump } from "#agent/databases/engines/engine-interface.ts";
+import type { Locate } from "#agent/databases/engines/untrusted-paths.ts";
+import { makeDirectory } from "#agent/lib/files/make-directory.ts";
+import { readDiskSpace } from "#agent/lib/files/disk-space.ts";
+import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 
 const STAGE = "muster-backup";
 /** Disk space that must stay free after a backup has been staged. */

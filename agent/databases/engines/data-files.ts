@@ -1,4 +1,4 @@
-import type { WorkloadPath } from "#agent/files/workload-path.ts";
+import type { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 
 /** The files from which a database loads its data at startup. */
 export interface DataFiles {

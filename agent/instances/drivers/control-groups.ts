@@ -1,7 +1,7 @@
 import { access, constants, mkdir, readdir, readFile, rmdir, writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
 
-import { AGENT_LEAF_CGROUP, delegateControllers } from "./delegation.ts";
+import { AGENT_LEAF_CGROUP, delegateControllers } from "./cgroup-delegation.ts";
 import type { Limits } from "./driver.ts";
 
 const MIB = 1024 * 1024;

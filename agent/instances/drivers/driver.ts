@@ -1,7 +1,7 @@
 import type { InstanceUsage } from "#agent/ports/instances.ts";
 import type { Container } from "#agent/ports/privileged.ts";
-import type { ResolvedNic } from "#shared/instances/cards.ts";
-import type { MigrationRole } from "#shared/instances/migration.ts";
+import type { ResolvedNic } from "#shared/instances/nics.ts";
+import type { MigrationRole } from "#shared/instances/migration-outcome.ts";
 import type { DiskForm, InstanceKind } from "#shared/model/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 

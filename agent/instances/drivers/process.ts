@@ -13,19 +13,19 @@ import { Value } from "typebox/value";
 
 import type { Log } from "#agent/ports/log.ts";
 import type { InstanceUsage, SystemSetting } from "#agent/ports/instances.ts";
-import { containerLaunchCommand } from "#agent/privileged/containers.ts";
-import { OUTPUT_BYTES_MAX, childEnvironment } from "#agent/programs/surroundings.ts";
-import { runTool } from "#agent/programs/tool.ts";
+import { containerLaunchCommand } from "#agent/privileged/container-config.ts";
+import { OUTPUT_BYTES_MAX, childEnvironment } from "#agent/host/programs/child-environment.ts";
+import { runTool } from "#agent/host/programs/run-tool.ts";
 import {
   currentBoot,
   identify,
   isAlive,
   isThisBoot,
   type ProcessIdentity,
-} from "#agent/supervision/identity.ts";
-import { rotateOutput, readOutputTail, openOutput } from "#agent/supervision/output.ts";
-import { readPidFile, writePidFile } from "#agent/supervision/pid-file.ts";
-import { asUser, userOf, type SystemUser } from "#agent/supervision/users.ts";
+} from "#agent/host/supervision/process-identity.ts";
+import { rotateOutput, readOutputTail, openOutput } from "#agent/host/supervision/output-log.ts";
+import { readPidFile, writePidFile } from "#agent/host/supervision/pid-file.ts";
+import { asUser, userOf, type SystemUser } from "#agent/host/supervision/system-users.ts";
 import { fnv1a52 } from "#shared/registry/digest.ts";
 import { hasOomKill, joinGroups, removeGroups, type ControlGroups } from "./control-groups.ts";
 import type {
@@ -37,13 +37,13 @@ import type {
   DriverStatus,
   RunningStatus,
 } from "./driver.ts";
-import { writeStopMarker } from "./mark.ts";
-import { findOverMemoryLimit } from "./memory.ts";
-import { InstancePortAllocator } from "./ports.ts";
-import { readOutputLog } from "./printed.ts";
-import { resolveProgram, instanceEnvironment, requestedPort } from "./program.ts";
-import { directorySizeBytes } from "./taken.ts";
-import { usageOf } from "./usage.ts";
+import { writeStopMarker } from "./stop-marker.ts";
+import { findOverMemoryLimit } from "./process-stats.ts";
+import { InstancePortAllocator } from "./port-allocator.ts";
+import { readOutputLog } from "./output-reader.ts";
+import { resolveProgram, instanceEnvironment, requestedPort } from "./program-environment.ts";
+import { directorySizeBytes } from "./directory-size.ts";
+import { usageOf } from "./resource-usage.ts";
 
 const LAUNCH_FILE = fileURLToPath(new URL("./launch.sh", import.meta.url));
 const OUTPUT_SCRIPT = "keep-output.sh";

@@ -1,4 +1,4 @@
-import type { RunContext } from "#agent/services/commands/commands.ts";
+import type { RunContext } from "#agent/services/commands/command-runner.ts";
 import type { Verdict } from "#shared/services/health.ts";
 
 /** Runs one health check. A rejection becomes the failure reason. Must finish promptly on abort. */

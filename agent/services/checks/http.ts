@@ -2,7 +2,7 @@ import { request as httpRequest, type IncomingMessage } from "node:http";
 import { request as httpsRequest } from "node:https";
 
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
-import type { HttpCheckSetting } from "#shared/services/setting.ts";
+import type { HttpCheckSetting } from "#shared/services/service-config.ts";
 import { fail, pass, type Check } from "./check.ts";
 
 const TOO_MANY_REQUESTS = 429;

@@ -1,5 +1,5 @@
-import type { CommandRunner } from "#agent/services/commands/commands.ts";
-import type { CommandLine } from "#shared/services/setting.ts";
+import type { CommandRunner } from "#agent/services/commands/command-runner.ts";
+import type { CommandLine } from "#shared/services/service-config.ts";
 import { fail, type Check } from "./check.ts";
 
 interface Script {

@@ -1,5 +1,5 @@
 import type { Clock } from "#agent/ports/clock.ts";
-import type { CommandRunner } from "#agent/services/commands/commands.ts";
+import type { CommandRunner } from "#agent/services/commands/command-runner.ts";
 import type { ServiceState } from "#shared/services/health.ts";
 import { fail, type Check } from "./check.ts";
 

@@ -1,9 +1,9 @@
-import type { StepSpec } from "#shared/jobs/wish.ts";
-import { effectivePolicies } from "#shared/elastic/acting.ts";
+import type { StepSpec } from "#shared/jobs/job-spec.ts";
+import { effectivePolicies } from "#shared/elastic/effective-policies.ts";
 import type { Command } from "#shared/registry/commands.ts";
 import { nodesOfCluster } from "#shared/registry/queries/elastic.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
-import { commands, type PlanContext } from "./action.ts";
+import { commands, type PlanContext } from "./action-steps.ts";
 
 /** Time that load-balanced nodes get to finish in-flight requests before they are stopped. */
 export const DRAIN_S = 2;

@@ -1,6 +1,6 @@
-import type { Fields } from "#shared/elastic/fields.ts";
-import { ADJUSTMENTS } from "#shared/elastic/sizes.ts";
-import { LOADBALANCE } from "./loadbalance.ts";
+import type { Fields } from "#shared/elastic/spec-schema.ts";
+import { ADJUSTMENTS } from "#shared/elastic/size-limits.ts";
+import { LOADBALANCE } from "./load-balancing-policy.ts";
 
 /** A policy type or profile type. */
 export interface SpecType {

@@ -1,4 +1,4 @@
-import type { Fields } from "#shared/elastic/fields.ts";
+import type { Fields } from "#shared/elastic/spec-schema.ts";
 import type { CommandOf } from "#shared/registry/commands.ts";
 import type { SpecType } from "./policy-types.ts";
 

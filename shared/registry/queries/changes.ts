@@ -1,6 +1,6 @@
 import type { RegistryState } from "#shared/registry/state.ts";
 import { COLLECTIONS, recordsOf } from "#shared/registry/tables.ts";
-import { versionOf } from "#shared/registry/versions.ts";
+import { versionOf } from "#shared/registry/record-versions.ts";
 
 /** Changed records beyond this many are only counted. */
 const LISTED_RECORDS_MAX = 50;

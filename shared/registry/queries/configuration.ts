@@ -1,4 +1,4 @@
-import { byText, canonicalJson } from "#shared/lib/order.ts";
+import { byText, canonicalJson } from "#shared/lib/canonical-order.ts";
 import { nodesByUuid } from "#shared/registry/queries/nodes.ts";
 import { replicaSetsByUuid, routersByUuid } from "#shared/registry/queries/replica-sets.ts";
 import { zonesById } from "#shared/registry/queries/zones.ts";

@@ -1,5 +1,5 @@
 import type { MemberId } from "#shared/lib/ids.ts";
-import { byText } from "#shared/lib/order.ts";
+import { byText } from "#shared/lib/canonical-order.ts";
 import { DISK_TEMPLATES } from "#shared/model/instances.ts";
 import { volumeGroupUsageOf } from "#shared/registry/queries/disks.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";

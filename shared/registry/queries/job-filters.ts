@@ -1,4 +1,4 @@
-import { byText } from "#shared/lib/order.ts";
+import { byText } from "#shared/lib/canonical-order.ts";
 import { FilterError, matcherOf } from "#shared/lib/record-filter.ts";
 import type { JobFilter, JobPredicate } from "#shared/registry/records/job-filter.ts";
 import type { Job } from "#shared/registry/records/job.ts";

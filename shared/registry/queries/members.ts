@@ -1,5 +1,5 @@
 import type { MemberId } from "#shared/lib/ids.ts";
-import { hasEquivalentName } from "#shared/lib/same-name.ts";
+import { hasEquivalentName } from "#shared/lib/name-matching.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 

@@ -1,5 +1,5 @@
 import { addressNumber, addressText, offsetInSubnet, subnetOf, type Subnet } from "#shared/lib/ipv4.ts";
-import { byText } from "#shared/lib/order.ts";
+import { byText } from "#shared/lib/canonical-order.ts";
 import { instancesByName } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Network } from "#shared/registry/records/network.ts";

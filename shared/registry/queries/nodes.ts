@@ -1,6 +1,6 @@
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { byText } from "#shared/lib/order.ts";
+import { byText } from "#shared/lib/canonical-order.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import type { RegisteredNode } from "#shared/registry/records/node.ts";

@@ -1,4 +1,4 @@
-import { byText } from "#shared/lib/order.ts";
+import { byText } from "#shared/lib/canonical-order.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { Router } from "#shared/registry/records/router.ts";
 import type { RegistryState } from "#shared/registry/state.ts";

@@ -1,4 +1,4 @@
-import { byText } from "#shared/lib/order.ts";
+import { byText } from "#shared/lib/canonical-order.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import type { JoinToken } from "#shared/registry/records/token.ts";
 import type { RegistryState } from "#shared/registry/state.ts";

@@ -1,4 +1,4 @@
-import { areEquivalentNames } from "#shared/lib/same-name.ts";
+import { areEquivalentNames } from "#shared/lib/name-matching.ts";
 import type { User } from "#shared/registry/records/user.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 

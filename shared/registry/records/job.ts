@@ -8,7 +8,7 @@ import {
   MEMBERS_MAX,
 } from "#shared/registry/limits.ts";
 import { Timestamp, Count, Id, Peer } from "#shared/registry/records/fields.ts";
-import { valuesSince } from "#shared/registry/reducers/later-values.ts";
+import { valuesSince } from "#shared/registry/reducers/level-gated-values.ts";
 
 /** A stored error; its `facts` are not validated. */
 const RefusalRecord = Type.Unsafe<Refusal>(

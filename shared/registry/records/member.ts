@@ -3,7 +3,7 @@ import { Type, type Static } from "typebox";
 import { EngineKind } from "#shared/model/engine-kinds.ts";
 import { MEMBER_ADDRESSES_MAX } from "#shared/registry/limits.ts";
 import { Address, Timestamp, Count, Peer, Uuid } from "#shared/registry/records/fields.ts";
-import { Provenance } from "#shared/registry/records/origin.ts";
+import { Provenance } from "#shared/registry/records/provenance.ts";
 import { HostParameterOverrides } from "#shared/registry/records/instance-policy.ts";
 
 /** The details that a host reports when it joins; the cluster adds the uid. */

@@ -1,6 +1,6 @@
 import { Type } from "typebox";
 
-import { canonicalJson } from "#shared/lib/order.ts";
+import { canonicalJson } from "#shared/lib/canonical-order.ts";
 import {
   CERTIFICATE_CHARS_MAX,
   DNS_SUFFIXES_MAX,
@@ -28,7 +28,7 @@ import {
 import { NewMember, pickMemberFields } from "#shared/registry/records/member.ts";
 import { PasswordVerifier } from "#shared/registry/records/user.ts";
 import { done, refuse } from "#shared/registry/reducers/outcome.ts";
-import { newSince, rule } from "#shared/registry/reducers/rule.ts";
+import { newSince, rule } from "#shared/registry/reducers/command-rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const DnsSuffixes = Type.Array(DnsSuffix, { maxItems: DNS_SUFFIXES_MAX });

@@ -1,8 +1,8 @@
 import { Type } from "typebox";
 
-import { byText, canonicalJson } from "#shared/lib/order.ts";
+import { byText, canonicalJson } from "#shared/lib/canonical-order.ts";
 import { BUCKETS_MAX, CONFIG_BYTES_MAX, CONFIG_VERSIONS_MAX, NODES_MAX } from "#shared/registry/limits.ts";
-import { validateConfiguration } from "#shared/registry/queries/configuration-fault.ts";
+import { validateConfiguration } from "#shared/registry/queries/validate-configuration.ts";
 import {
   appliedConfiguration,
   changesBetween,
@@ -23,8 +23,8 @@ import { Count, Uuid } from "#shared/registry/records/fields.ts";
 import type { ConfigVersion, Configuration } from "#shared/registry/records/config-version.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { done, refuse, type Refused, type Touched } from "#shared/registry/reducers/outcome.ts";
-import { newSince, ruleSince } from "#shared/registry/reducers/rule.ts";
-import { withUids } from "#shared/registry/reducers/set-uids.ts";
+import { newSince, ruleSince } from "#shared/registry/reducers/command-rule.ts";
+import { withUids } from "#shared/registry/reducers/replica-set-uids.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { recordsOf, type AnyKey, type AnyRecord } from "#shared/registry/tables.ts";
 

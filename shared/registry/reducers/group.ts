@@ -1,6 +1,6 @@
 import { Type } from "typebox";
 
-import { byText, canonicalJson } from "#shared/lib/order.ts";
+import { byText, canonicalJson } from "#shared/lib/canonical-order.ts";
 import {
   GROUP_NAME_CHARS_MAX,
   GROUPS_MAX,
@@ -21,7 +21,7 @@ import {
 } from "#shared/registry/records/instance-policy.ts";
 import { disconnectGroup } from "#shared/registry/reducers/network.ts";
 import { done, refuse, type Refused, type Touched } from "#shared/registry/reducers/outcome.ts";
-import { ruleSince } from "#shared/registry/reducers/rule.ts";
+import { ruleSince } from "#shared/registry/reducers/command-rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /** Tags follow Ganeti's rules. Group names are stricter because they appear in URL paths. */

@@ -1,7 +1,7 @@
 import { Type } from "typebox";
 
 import type { MemberId } from "#shared/lib/ids.ts";
-import { byText, canonicalJson } from "#shared/lib/order.ts";
+import { byText, canonicalJson } from "#shared/lib/canonical-order.ts";
 import { DISK_TEMPLATES, DiskFormat, INSTANCE_KINDS } from "#shared/model/instances.ts";
 import {
   INSTANCE_GRACE_S_MAX,
@@ -30,7 +30,7 @@ import {
   type Replica,
 } from "#shared/registry/records/instance.ts";
 import { done, refuse, type Refused, type Touched } from "#shared/registry/reducers/outcome.ts";
-import { newSince, ruleSince, type EntryContext } from "#shared/registry/reducers/rule.ts";
+import { newSince, ruleSince, type EntryContext } from "#shared/registry/reducers/command-rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const Name = Type.String({ pattern: `^[\\w-][\\w.-]{0,${INSTANCE_NAME_CHARS_MAX - 1}}$` });

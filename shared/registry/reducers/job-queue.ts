@@ -1,4 +1,4 @@
-import { canonicalJson } from "#shared/lib/order.ts";
+import { canonicalJson } from "#shared/lib/canonical-order.ts";
 import { dropJob, jobIndex, setJob } from "#shared/registry/job-index.ts";
 import { JOBS_CHARS_MAX, JOBS_MAX } from "#shared/registry/limits.ts";
 import { nextJobTransition, type JobTransition } from "#shared/registry/queries/jobs.ts";
@@ -11,7 +11,7 @@ import {
   advanceJob,
   type JobContext,
 } from "#shared/registry/reducers/job-run.ts";
-import { startPhase, endPhase } from "#shared/registry/reducers/job-times.ts";
+import { startPhase, endPhase } from "#shared/registry/reducers/job-timeline.ts";
 
 /** Advances all jobs in queue order, as far as one log entry's budget allows. */
 export function advanceJobs(context: JobContext): void {

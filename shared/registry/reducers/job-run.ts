@@ -1,5 +1,5 @@
 import type { Refusal } from "#shared/errors/kinds.ts";
-import { canonicalJson } from "#shared/lib/order.ts";
+import { canonicalJson } from "#shared/lib/canonical-order.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import { JOB_LOG_CHARS_MAX, JOB_LOG_LINES_MAX, JOB_RESULT_CHARS_MAX } from "#shared/registry/limits.ts";
 import { isConditionMet, isAwaited, unsatisfiableReason } from "#shared/registry/queries/jobs.ts";
@@ -17,12 +17,12 @@ import {
   endPhase,
   recordStepDone,
   recordNodeWaits,
-} from "#shared/registry/reducers/job-times.ts";
+} from "#shared/registry/reducers/job-timeline.ts";
 import type { Touched } from "#shared/registry/reducers/outcome.ts";
-import type { EntryContext, Rule } from "#shared/registry/reducers/rule.ts";
-import { maySubmit } from "#shared/registry/rights.ts";
+import type { EntryContext, Rule } from "#shared/registry/reducers/command-rule.ts";
+import { maySubmit } from "#shared/registry/permissions.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { beginTransaction } from "#shared/registry/trial.ts";
+import { beginTransaction } from "#shared/registry/state-transaction.ts";
 
 /** Context for advancing jobs within one log entry. */
 export interface JobContext {

@@ -54,7 +54,7 @@ import {
   endPhase,
   recordTakeover,
   recordNodeWaits,
-} from "#shared/registry/reducers/job-times.ts";
+} from "#shared/registry/reducers/job-timeline.ts";
 import {
   done,
   refuse,
@@ -63,9 +63,9 @@ import {
   type Refused,
   type Touched,
 } from "#shared/registry/reducers/outcome.ts";
-import { newSince, ruleSince, type EntryContext } from "#shared/registry/reducers/rule.ts";
+import { newSince, ruleSince, type EntryContext } from "#shared/registry/reducers/command-rule.ts";
 import { versionKey, type ResultValue, type RegistryState } from "#shared/registry/state.ts";
-import { versionOf } from "#shared/registry/versions.ts";
+import { versionOf } from "#shared/registry/record-versions.ts";
 
 const NewStep = Type.Union([CommandsStep, UntilStep, HostsStep, PauseStep, PlanStep, ResultStep, FailStep]);
 const NewSteps = Type.Array(NewStep, { maxItems: JOB_STEPS_MAX });

@@ -1,6 +1,6 @@
 import { Type } from "typebox";
 
-import { byText } from "#shared/lib/order.ts";
+import { byText } from "#shared/lib/canonical-order.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import {
   LOGIN_TOKEN_RETENTION_MS,
@@ -13,10 +13,10 @@ import { UserName } from "#shared/registry/records/fields.ts";
 import { TokenKeys } from "#shared/registry/records/token.ts";
 import type { LoginToken } from "#shared/registry/records/login-token.ts";
 import { done, refuse, type Touched } from "#shared/registry/reducers/outcome.ts";
-import { newSince, ruleSince } from "#shared/registry/reducers/rule.ts";
+import { newSince, ruleSince } from "#shared/registry/reducers/command-rule.ts";
 import { TokenId } from "#shared/registry/reducers/token.ts";
 import { Login } from "#shared/registry/records/user.ts";
-import { isLoginValid } from "#shared/registry/rights.ts";
+import { isLoginValid } from "#shared/registry/permissions.ts";
 
 /**
  * Creates a login token. Evicts long-expired tokens and, at the limit, the user's oldest, whose holders must log in

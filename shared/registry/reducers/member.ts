@@ -1,8 +1,8 @@
 import { Type } from "typebox";
 
-import { canonicalJson } from "#shared/lib/order.ts";
+import { canonicalJson } from "#shared/lib/canonical-order.ts";
 import { ENGINES_PER_HOST_MAX, MEMBER_ADDRESSES_MAX } from "#shared/registry/limits.ts";
-import { originOf, ORIGINS_SINCE } from "#shared/registry/queries/made-by.ts";
+import { originOf, ORIGINS_SINCE } from "#shared/registry/queries/created-by.ts";
 import { ownsMemberSlot, findNameConflict } from "#shared/registry/queries/members.ts";
 import { isSameRack, spellingInUse } from "#shared/registry/queries/racks.ts";
 import { Address, Peer } from "#shared/registry/records/fields.ts";
@@ -12,10 +12,10 @@ import {
   pickMemberFields,
   type Member,
 } from "#shared/registry/records/member.ts";
-import { checkAdmission, Candidate } from "#shared/registry/reducers/admission.ts";
+import { checkAdmission, Candidate } from "#shared/registry/reducers/join-admission.ts";
 import { done, refuse, type Refused, type Touched } from "#shared/registry/reducers/outcome.ts";
-import { vacateMemberSlot, renameNodes } from "#shared/registry/reducers/replacement.ts";
-import { newSince, rule } from "#shared/registry/reducers/rule.ts";
+import { vacateMemberSlot, renameNodes } from "#shared/registry/reducers/member-replacement.ts";
+import { newSince, rule } from "#shared/registry/reducers/command-rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /** Changed addresses, URLs or version, submitted by the member itself after a restart. */
@@ -51,7 +51,7 @@ const Configuration = {
 
 /**
  * Adds a member. A peer that rejoins after an aborted join or a lost store keeps its uid and is `joining` again. A host
- * that requests a failed member's uid replaces it; see admission.ts.
+ * that requests a failed member's uid replaces it; see join-admission.ts.
  */
 const addMember = rule(Candidate, (state, command, { index, at, by }) => {
   const { peer } = command.member;

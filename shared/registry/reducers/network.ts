@@ -1,7 +1,7 @@
 import { Type } from "typebox";
 
 import { addressNumber } from "#shared/lib/ipv4.ts";
-import { byText, canonicalJson } from "#shared/lib/order.ts";
+import { byText, canonicalJson } from "#shared/lib/canonical-order.ts";
 import {
   GROUP_NAME_CHARS_MAX,
   NETWORK_ADDRESSES_MAX,
@@ -16,7 +16,7 @@ import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import { Address, Uuid } from "#shared/registry/records/fields.ts";
 import { LinkMode, type Network } from "#shared/registry/records/network.ts";
 import { done, refuse, type Touched } from "#shared/registry/reducers/outcome.ts";
-import { ruleSince } from "#shared/registry/reducers/rule.ts";
+import { ruleSince } from "#shared/registry/reducers/command-rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /** Network names appear in URL paths. */

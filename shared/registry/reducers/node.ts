@@ -1,14 +1,14 @@
 import { Type } from "typebox";
 
 import type { Refusal } from "#shared/errors/kinds.ts";
-import { canonicalJson } from "#shared/lib/order.ts";
+import { canonicalJson } from "#shared/lib/canonical-order.ts";
 import { LOGIN_CHARS_MAX, NODES_MAX, NODE_CFG_BYTES_MAX } from "#shared/registry/limits.ts";
 import { detectedNode } from "#shared/registry/queries/nodes.ts";
 import { setOfNode } from "#shared/registry/queries/replica-sets.ts";
 import { Uuid } from "#shared/registry/records/fields.ts";
 import { EncryptedLogin, type RegisteredNode } from "#shared/registry/records/node.ts";
 import { done, refuse, type Touched } from "#shared/registry/reducers/outcome.ts";
-import { newSince, rule } from "#shared/registry/reducers/rule.ts";
+import { newSince, rule } from "#shared/registry/reducers/command-rule.ts";
 
 type Cfg = RegisteredNode["cfg"];
 

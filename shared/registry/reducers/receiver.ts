@@ -6,7 +6,7 @@ import { FreeForm } from "#shared/registry/records/profile.ts";
 import { ReceiverKind } from "#shared/registry/records/receiver.ts";
 import { done, refuse } from "#shared/registry/reducers/outcome.ts";
 import { ElasticName, checkFreeFormSize } from "#shared/registry/reducers/profile.ts";
-import { ruleSince } from "#shared/registry/reducers/rule.ts";
+import { ruleSince } from "#shared/registry/reducers/command-rule.ts";
 
 const ActionName = Type.String({ pattern: "^CLUSTER_[A-Z_]{1,64}$" });
 

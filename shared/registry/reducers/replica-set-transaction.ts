@@ -14,9 +14,9 @@ import {
   type Touched,
 } from "#shared/registry/reducers/outcome.ts";
 import { replicaSetRules } from "#shared/registry/reducers/replica-set.ts";
-import { ruleSince, type EntryContext, type Rule } from "#shared/registry/reducers/rule.ts";
+import { ruleSince, type EntryContext, type Rule } from "#shared/registry/reducers/command-rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { beginTransaction } from "#shared/registry/trial.ts";
+import { beginTransaction } from "#shared/registry/state-transaction.ts";
 
 const RULES = { ...nodeRules, ...replicaSetRules, ...configurationRules };
 const TYPES = [

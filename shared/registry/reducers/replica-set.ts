@@ -13,8 +13,8 @@ import {
   type Refused,
   type Touched,
 } from "#shared/registry/reducers/outcome.ts";
-import { newSince, ruleSince } from "#shared/registry/reducers/rule.ts";
-import { nextUid } from "#shared/registry/reducers/set-uids.ts";
+import { newSince, ruleSince } from "#shared/registry/reducers/command-rule.ts";
+import { nextUid } from "#shared/registry/reducers/replica-set-uids.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const Role = { master: Type.Optional(Type.Boolean()), off: Type.Optional(Type.Boolean()) };

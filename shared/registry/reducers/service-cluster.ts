@@ -1,6 +1,6 @@
 import { Type } from "typebox";
 
-import { canonicalJson } from "#shared/lib/order.ts";
+import { canonicalJson } from "#shared/lib/canonical-order.ts";
 import {
   MEMBERS_MAX,
   SERVICE_CLUSTER_TEXT_CHARS_MAX,
@@ -21,7 +21,7 @@ import {
   type Outcome,
   type Touched,
 } from "#shared/registry/reducers/outcome.ts";
-import { ruleSince } from "#shared/registry/reducers/rule.ts";
+import { ruleSince } from "#shared/registry/reducers/command-rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const Name = Type.String({ minLength: 1, maxLength: SERVICE_CLUSTER_TEXT_CHARS_MAX });

@@ -11,7 +11,7 @@ import { tokensById } from "#shared/registry/queries/tokens.ts";
 import { UserName } from "#shared/registry/records/fields.ts";
 import { TokenKeys, type JoinToken } from "#shared/registry/records/token.ts";
 import { done, refuse, type Touched } from "#shared/registry/reducers/outcome.ts";
-import { rule } from "#shared/registry/reducers/rule.ts";
+import { rule } from "#shared/registry/reducers/command-rule.ts";
 
 export const TokenId = Type.String({ minLength: 1, maxLength: 64 });
 

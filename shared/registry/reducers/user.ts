@@ -1,15 +1,15 @@
 import { Type } from "typebox";
 
-import { canonicalJson } from "#shared/lib/order.ts";
-import { areEquivalentNames } from "#shared/lib/same-name.ts";
+import { canonicalJson } from "#shared/lib/canonical-order.ts";
+import { areEquivalentNames } from "#shared/lib/name-matching.ts";
 import { USER_NAME_CHARS_MAX, USERS_MAX } from "#shared/registry/limits.ts";
-import { originOf, ORIGINS_SINCE } from "#shared/registry/queries/made-by.ts";
+import { originOf, ORIGINS_SINCE } from "#shared/registry/queries/created-by.ts";
 import { tokensById } from "#shared/registry/queries/tokens.ts";
 import { UserName } from "#shared/registry/records/fields.ts";
 import { OPERATORS_SINCE, PasswordVerifier, UserRole, type User } from "#shared/registry/records/user.ts";
-import { valuesSince } from "#shared/registry/reducers/later-values.ts";
+import { valuesSince } from "#shared/registry/reducers/level-gated-values.ts";
 import { done, refuse, type Touched } from "#shared/registry/reducers/outcome.ts";
-import { rule } from "#shared/registry/reducers/rule.ts";
+import { rule } from "#shared/registry/reducers/command-rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const DisplayName = Type.String({ maxLength: USER_NAME_CHARS_MAX });

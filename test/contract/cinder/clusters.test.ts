@@ -1,8 +1,8 @@
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
-import { ADMIN, FakeApi, VIEWER } from "#test/support/fake-api.ts";
+import { ADMIN, FakeApi, VIEWER } from "#test/support/fakes/fake-api.ts";
 
-import { CinderFixture } from "./volume.ts";
+import { CinderFixture } from "./cinder-fixture.ts";
 
 // Cinder API cases that the recordings lack: permissions, other clients' tokens, ambiguous cluster names and malformed
 // filters.

@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
 import recorded from "./recorded.json" with { type: "json" };
-import { CinderFixture } from "./volume.ts";
+import { CinderFixture } from "./cinder-fixture.ts";
 
 // Checks that responses match a real cinder-api 21.3.1, except as listed in docs/api/cinder.md. Recorded requests are
 // replayed in order, since some are writes, against an agent with the same clusters. Whole responses are compared, with

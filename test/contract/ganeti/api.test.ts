@@ -2,10 +2,10 @@ import { writeFileSync } from "node:fs";
 
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { jobCommand } from "#shared/jobs/wish.ts";
-import { basic } from "#test/support/fake-api.ts";
+import { jobCommand } from "#shared/jobs/job-spec.ts";
+import { basic } from "#test/support/fakes/fake-api.ts";
 
-import { GanetiCluster, type Recording, type GanetiResponse } from "./recorded.ts";
+import { GanetiCluster, type Recording, type GanetiResponse } from "./ganeti-fixture.ts";
 
 // Ganeti API behaviour that the recordings do not cover. See docs/api/ganeti.md.
 

@@ -3,9 +3,9 @@ import { join } from "node:path";
 
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { ADMIN, FakeApi } from "#test/support/fake-api.ts";
+import { ADMIN, FakeApi } from "#test/support/fakes/fake-api.ts";
 
-import { GanetiCluster, type Recording, type GanetiResponse } from "./recorded.ts";
+import { GanetiCluster, type Recording, type GanetiResponse } from "./ganeti-fixture.ts";
 
 // Tests adding and removing hosts, and their LVM volumes. See docs/api/ganeti.md.
 

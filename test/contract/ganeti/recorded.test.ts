@@ -2,7 +2,7 @@ import { readFileSync } from "node:fs";
 
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
-import { GanetiCluster, matchesRecording, RECORDINGS, type Recording } from "./recorded.ts";
+import { GanetiCluster, matchesRecording, RECORDINGS, type Recording } from "./ganeti-fixture.ts";
 
 // Replays requests recorded from Ganeti 3.0.2 and expects the same responses, except for the differences listed in
 // docs/api/ganeti.md.

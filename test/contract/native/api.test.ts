@@ -2,7 +2,7 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { Value } from "typebox/value";
 
-import { statusTable } from "#agent/cli/status.ts";
+import { statusTable } from "#agent/cli/agent-status.ts";
 import {
   AgentStatus,
   Host,
@@ -12,7 +12,7 @@ import {
   NativeError,
 } from "#shared/contract/native.ts";
 import { MESH_PROTOCOL_VERSION, SOFTWARE_VERSION } from "#shared/lib/version.ts";
-import { ADMIN, FakeApi, seedFacts, SEED_TIME, SELF_PEER } from "#test/support/fake-api.ts";
+import { ADMIN, FakeApi, seedFacts, SEED_TIME, SELF_PEER } from "#test/support/fakes/fake-api.ts";
 
 let api: FakeApi;
 beforeEach(() => {

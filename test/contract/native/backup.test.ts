@@ -8,11 +8,11 @@ import { join } from "node:path";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { Listeners } from "#agent/api/listeners.ts";
-import { statusTable } from "#agent/cli/status.ts";
-import { unpackBackup } from "#agent/backup/form.ts";
-import { SystemClock } from "#agent/clock/system-clock.ts";
+import { statusTable } from "#agent/cli/agent-status.ts";
+import { unpackBackup } from "#agent/cluster/backup/serialization.ts";
+import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { encodeState } from "#shared/registry/snapshot.ts";
-import { ADMIN, basic, FakeApi } from "#test/support/fake-api.ts";
+import { ADMIN, basic, FakeApi } from "#test/support/fakes/fake-api.ts";
 
 let api: FakeApi;
 beforeEach(() => {

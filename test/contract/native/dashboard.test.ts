@@ -3,7 +3,7 @@ import { gunzipSync } from "node:zlib";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { QUEUED_LOGINS_MAX, SESSIONS_MAX } from "#shared/lib/limits.ts";
-import { ADMIN, FakeApi } from "#test/support/fake-api.ts";
+import { ADMIN, FakeApi } from "#test/support/fakes/fake-api.ts";
 
 const SESSION = "/muster/v1/session";
 const TOKEN = "x-muster-session";

@@ -1,11 +1,11 @@
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import type { FoundBackup } from "#agent/ports/database-backups.ts";
-import type { EngineReport } from "#shared/model/engines.ts";
+import type { EngineReport } from "#shared/model/engine-status.ts";
 import type { Command } from "#shared/registry/commands.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 import type { TaskOutcome } from "#shared/registry/records/job.ts";
-import { OrchestratorCli } from "#test/contract/orchestrator/muster.ts";
+import { OrchestratorCli } from "#test/contract/orchestrator/cli-fixture.ts";
 
 let cli: OrchestratorCli;
 

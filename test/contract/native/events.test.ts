@@ -5,9 +5,9 @@ import { type IncomingMessage, request, type ServerResponse } from "node:http";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { Listeners } from "#agent/api/listeners.ts";
-import { SystemClock } from "#agent/clock/system-clock.ts";
+import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { EVENT_QUEUE_MAX, EVENT_STREAMS_MAX } from "#shared/lib/limits.ts";
-import { ADMIN, basic, FakeApi, VIEWER } from "#test/support/fake-api.ts";
+import { ADMIN, basic, FakeApi, VIEWER } from "#test/support/fakes/fake-api.ts";
 
 let api: FakeApi;
 let listeners: Listeners;

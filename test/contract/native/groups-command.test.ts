@@ -1,8 +1,8 @@
 import { afterEach, beforeEach, expect, test } from "vitest";
 
-import { groupCommands } from "#agent/cli/groups.ts";
-import { CliRunner } from "#test/support/command-line.ts";
-import { FakeApi } from "#test/support/fake-api.ts";
+import { groupCommands } from "#agent/cli/host-groups.ts";
+import { CliRunner } from "#test/support/clients/cli-runner.ts";
+import { FakeApi } from "#test/support/fakes/fake-api.ts";
 
 let api: FakeApi;
 let cli: CliRunner;

@@ -1,10 +1,10 @@
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
-import { SUPPORTED_LEVEL } from "#shared/registry/level.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import type { Group, MemberList } from "#shared/contract/native.ts";
 import type { Member } from "#shared/registry/records/member.ts";
-import { ADMIN, FakeApi } from "#test/support/fake-api.ts";
+import { ADMIN, FakeApi } from "#test/support/fakes/fake-api.ts";
 
 // Node groups over the native API: docs/api/native.md.
 

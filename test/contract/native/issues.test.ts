@@ -4,20 +4,20 @@ import type { Command } from "commander";
 import { Value } from "typebox/value";
 import { afterEach, beforeEach, expect, test } from "vitest";
 
-import { CommandTimeoutError } from "#agent/cli/client.ts";
-import { bashCompletion } from "#agent/cli/completion.ts";
-import { eventAndLogCommands } from "#agent/cli/follow.ts";
+import { CommandTimeoutError } from "#agent/cli/api-client.ts";
+import { bashCompletion } from "#agent/cli/shell-completion.ts";
+import { eventAndLogCommands } from "#agent/cli/events-and-logs.ts";
 import { hostCommands } from "#agent/cli/hosts.ts";
 import { jobCommands } from "#agent/cli/jobs.ts";
 import { networkCommands } from "#agent/cli/networks.ts";
-import { musterCommand } from "#agent/cli/program.ts";
-import { statusCommands } from "#agent/cli/screen.ts";
+import { musterCommand } from "#agent/cli/root-command.ts";
+import { statusCommands } from "#agent/cli/status-commands.ts";
 import { tagCommands } from "#agent/cli/tags.ts";
 import { IssueList } from "#shared/contract/issues.ts";
-import { SUPPORTED_LEVEL } from "#shared/registry/level.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import type { Member } from "#shared/registry/records/member.ts";
-import { CliRunner } from "#test/support/command-line.ts";
-import { ADMIN, FakeApi, seedFacts, SELF_PEER, VIEWER } from "#test/support/fake-api.ts";
+import { CliRunner } from "#test/support/clients/cli-runner.ts";
+import { ADMIN, FakeApi, seedFacts, SELF_PEER, VIEWER } from "#test/support/fakes/fake-api.ts";
 
 let api: FakeApi;
 let muster: CliRunner;

@@ -3,8 +3,8 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 import { userCommands } from "#agent/cli/users.ts";
 import { LOGIN_TOKENS_MAX, SCRIPT_TOKENS_MAX } from "#shared/registry/limits.ts";
 import { encodeState } from "#shared/registry/snapshot.ts";
-import { CliRunner } from "#test/support/command-line.ts";
-import { ADMIN, FakeApi, VIEWER } from "#test/support/fake-api.ts";
+import { CliRunner } from "#test/support/clients/cli-runner.ts";
+import { ADMIN, FakeApi, VIEWER } from "#test/support/fakes/fake-api.ts";
 
 const PATH = "/muster/v1/login-tokens";
 type Headers = Record<string, string>;

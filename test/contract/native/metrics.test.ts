@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, expect, test } from "vitest";
 
-import { ADMIN, FakeApi } from "#test/support/fake-api.ts";
+import { ADMIN, FakeApi } from "#test/support/fakes/fake-api.ts";
 
 let api: FakeApi;
 beforeEach(async () => {

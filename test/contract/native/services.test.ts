@@ -5,13 +5,13 @@ import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { Listeners } from "#agent/api/listeners.ts";
-import { Services } from "#agent/services/services.ts";
+import { Services } from "#agent/services/service-manager.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
-import { ADMIN, FakeApi, seedFacts, SELF_PEER, VIEWER } from "#test/support/fake-api.ts";
-import { FakeClock } from "#test/support/fake-clock.ts";
-import { call, type CallOptions } from "#test/support/http.ts";
-import { LocalRegistry } from "#test/support/local-registry.ts";
-import { RecordingLog } from "#test/support/recording-log.ts";
+import { ADMIN, FakeApi, seedFacts, SELF_PEER, VIEWER } from "#test/support/fakes/fake-api.ts";
+import { FakeClock } from "#test/support/fakes/fake-clock.ts";
+import { call, type CallOptions } from "#test/support/clients/http-client.ts";
+import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
+import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 
 // Services over the native API: docs/api/native.md.
 

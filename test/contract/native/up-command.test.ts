@@ -1,8 +1,8 @@
 import { expect, test } from "vitest";
 
-import { upCommand } from "#agent/cli/up.ts";
-import { CliRunner } from "#test/support/command-line.ts";
-import { FakeApi } from "#test/support/fake-api.ts";
+import { upCommand } from "#agent/cli/cluster-up.ts";
+import { CliRunner } from "#test/support/clients/cli-runner.ts";
+import { FakeApi } from "#test/support/fakes/fake-api.ts";
 
 test("muster up on a member prints the join command and rejects another cluster name", async () => {
   await using api = new FakeApi();

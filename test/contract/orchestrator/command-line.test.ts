@@ -4,8 +4,8 @@ import { join } from "node:path";
 
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { OrchestratorCli } from "./muster.ts";
-import type { OrchestratorFixture } from "./orchestrator.ts";
+import { OrchestratorCli } from "./cli-fixture.ts";
+import type { OrchestratorFixture } from "./orchestrator-fixture.ts";
 
 // Runs CLI commands against the real orchestrator API, to check that both agree on the wire format.
 

@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { OrchestratorFixture, type OrchestratorResponse } from "./orchestrator.ts";
+import { OrchestratorFixture, type OrchestratorResponse } from "./orchestrator-fixture.ts";
 
 // Covers every example and error in the Orchestrator API reference for routers, replica sets, versions and sharding.
 // Misprints in the samples are noted in the tests.

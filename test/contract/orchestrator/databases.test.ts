@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import type { EngineReport, EngineStatus } from "#shared/model/engines.ts";
-import { OrchestratorFixture, type OrchestratorResponse } from "./orchestrator.ts";
+import type { EngineReport, EngineStatus } from "#shared/model/engine-status.ts";
+import { OrchestratorFixture, type OrchestratorResponse } from "./orchestrator-fixture.ts";
 
 // Tests how the orchestrator API reports nodes that are databases, including during failures.
 

@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { OrchestratorFixture, type OrchestratorResponse } from "./orchestrator.ts";
+import { OrchestratorFixture, type OrchestratorResponse } from "./orchestrator-fixture.ts";
 
 // Covers every error in the supported part of the Orchestrator API reference, and generic request errors. The reference
 // defines only the names; their place in the body, status and code are defined in docs/api/COMMON.md.

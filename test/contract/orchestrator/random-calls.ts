@@ -4,7 +4,7 @@ import { expect } from "vitest";
 
 import type { Prng } from "#shared/lib/prng.ts";
 
-import type { OrchestratorResponse } from "./orchestrator.ts";
+import type { OrchestratorResponse } from "./orchestrator-fixture.ts";
 
 // Random orchestrator API calls, and the invariants of the state that clients can read.
 

@@ -1,9 +1,9 @@
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 
 import type { Refusal } from "#shared/errors/kinds.ts";
-import type { EngineReport } from "#shared/model/engines.ts";
+import type { EngineReport } from "#shared/model/engine-status.ts";
 import type { Command } from "#shared/registry/commands.ts";
-import { ADMIN, FakeApi, seedFacts, SELF_PEER, VIEWER } from "#test/support/fake-api.ts";
+import { ADMIN, FakeApi, seedFacts, SELF_PEER, VIEWER } from "#test/support/fakes/fake-api.ts";
 
 // Tests creating and reading databases as Redis Enterprise clients do. Sources: the vendor's reference and "Redis
 // Enterprise databases" in the `databases` fact sheet.

@@ -1,9 +1,9 @@
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { POLICY_DEFAULT } from "#shared/registry/records/cluster.ts";
-import { ADMIN, FakeApi, VIEWER } from "#test/support/fake-api.ts";
+import { ADMIN, FakeApi, VIEWER } from "#test/support/fakes/fake-api.ts";
 
-import { CREATE_REQUEST } from "./requests.ts";
+import { CREATE_REQUEST } from "./bootstrap-examples.ts";
 
 // Tests the Redis Enterprise cluster, policy, license and schema routes that clients use after bootstrap.
 

@@ -2,8 +2,8 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 import type { Command } from "#shared/registry/commands.ts";
-import { ADMIN, FakeApi, seedFacts, VIEWER } from "#test/support/fake-api.ts";
-import { makeInstanceSpec } from "#test/support/instances.ts";
+import { ADMIN, FakeApi, seedFacts, VIEWER } from "#test/support/fakes/fake-api.ts";
+import { makeInstanceSpec } from "#test/support/instances/instance-builders.ts";
 
 // Tests members as Redis Enterprise nodes, which clients query after bootstrap. Source: "calls that clients make next"
 // in the `redis-bootstrap` fact sheet.

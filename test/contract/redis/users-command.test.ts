@@ -4,8 +4,8 @@ import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { userCommands } from "#agent/cli/users.ts";
-import { CliRunner } from "#test/support/command-line.ts";
-import { basic, FakeApi } from "#test/support/fake-api.ts";
+import { CliRunner } from "#test/support/clients/cli-runner.ts";
+import { basic, FakeApi } from "#test/support/fakes/fake-api.ts";
 
 let api: FakeApi;
 let cli: CliRunner;

@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { ADMIN, basic, FakeApi, VIEWER } from "#test/support/fake-api.ts";
+import { ADMIN, basic, FakeApi, VIEWER } from "#test/support/fakes/fake-api.ts";
 
 // Tests user management in the Redis Enterprise API. Password data must never be returned or logged.
 

@@ -4,10 +4,10 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 
 import type { Command } from "#shared/registry/commands.ts";
 import { encodeState } from "#shared/registry/snapshot.ts";
-import { VIEWER } from "#test/support/fake-api.ts";
-import { FakePasswords } from "#test/support/fake-passwords.ts";
+import { VIEWER } from "#test/support/fakes/fake-api.ts";
+import { FakePasswords } from "#test/support/fakes/fake-passwords.ts";
 
-import { SenlinFixture, PROFILE } from "./clustering.ts";
+import { SenlinFixture, PROFILE } from "./senlin-fixture.ts";
 
 let api: SenlinFixture;
 beforeEach(async () => {

@@ -1,8 +1,8 @@
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { ElasticClusterController } from "#agent/duties/elastic-clusters.ts";
+import { ElasticClusterController } from "#agent/controllers/elastic-clusters.ts";
 
-import { SenlinFixture, PROFILE } from "./clustering.ts";
+import { SenlinFixture, PROFILE } from "./senlin-fixture.ts";
 import recorded from "./recorded.json" with { type: "json" };
 
 // Checks that elastic cluster requests take effect on instances and are reported as in Senlin's API. The server,

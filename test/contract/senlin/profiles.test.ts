@@ -1,8 +1,8 @@
 import { afterEach, beforeEach, expect, test } from "vitest";
 
-import { seedFacts, SELF_PEER } from "#test/support/fake-api.ts";
+import { seedFacts, SELF_PEER } from "#test/support/fakes/fake-api.ts";
 
-import { SenlinFixture } from "./clustering.ts";
+import { SenlinFixture } from "./senlin-fixture.ts";
 
 let api: SenlinFixture;
 beforeEach(async () => {

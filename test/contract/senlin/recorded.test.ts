@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
-import { SenlinFixture, PROFILE } from "./clustering.ts";
+import { SenlinFixture, PROFILE } from "./senlin-fixture.ts";
 import recorded from "./recorded.json" with { type: "json" };
 
 // Checks that errors match a real Senlin 14.0.0 in format and wording, except as listed in docs/api/senlin.md. Recorded

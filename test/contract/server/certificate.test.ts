@@ -7,14 +7,14 @@ import { join } from "node:path";
 
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { configuredApiNames, CertificateRenewer } from "#agent/api/certificate-keeper.ts";
-import { type CertificateOptions, ensureCertificate, type TlsIdentity } from "#agent/api/certificate.ts";
-import { makeCertificate } from "#agent/api/x509.ts";
+import { configuredApiNames, CertificateRenewer } from "#agent/api/tls/certificate-renewer.ts";
+import { type CertificateOptions, ensureCertificate, type TlsIdentity } from "#agent/api/tls/certificate.ts";
+import { makeCertificate } from "#agent/api/tls/x509.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import { issueTestCertificate } from "#test/support/certificates.ts";
-import { FakeClock } from "#test/support/fake-clock.ts";
-import { RecordingLog } from "#test/support/recording-log.ts";
-import { syncsDuring } from "#test/support/watched-syncs.ts";
+import { FakeClock } from "#test/support/fakes/fake-clock.ts";
+import { RecordingLog } from "#test/support/fakes/recording-log.ts";
+import { syncsDuring } from "#test/support/fsync-recorder.ts";
 
 const DAY_MS = 86_400_000;
 const NAMES = { certificate: "api-certificate.pem", key: "api-key.pem" } as const;
@@ -222,7 +222,7 @@ describe("certificate reloading", () => {
     expect(log.lines).toEqual([]);
     await clock.advance(DAY_MS);
     await expect.poll(() => log.lines).toHaveLength(1);
-    expect(log.matching("the api's certificate is expired")).toMatchObject([
+    expect(log.matching("api certificate is expired")).toMatchObject([
       { level: "warn", fields: { path: pathOf("certificate") } },
     ]);
   });

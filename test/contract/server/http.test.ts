@@ -1,9 +1,9 @@
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { READS_REGISTRY } from "#agent/api/gate.ts";
+import { READS_REGISTRY } from "#agent/api/http/access-control.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { HTTP_BODY_BYTES_MAX, HTTP_URL_BYTES_MAX } from "#shared/lib/limits.ts";
-import { ADMIN, FakeApi, SELF_PEER } from "#test/support/fake-api.ts";
+import { ADMIN, FakeApi, SELF_PEER } from "#test/support/fakes/fake-api.ts";
 
 let api: FakeApi;
 beforeEach(async () => {

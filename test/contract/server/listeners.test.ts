@@ -17,14 +17,14 @@ import { connect as tlsConnect, type TLSSocket } from "node:tls";
 
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 
-import { ensureCertificate, type TlsIdentity } from "#agent/api/certificate.ts";
+import { ensureCertificate, type TlsIdentity } from "#agent/api/tls/certificate.ts";
 import { Listeners } from "#agent/api/listeners.ts";
-import { SystemClock } from "#agent/clock/system-clock.ts";
-import type { ApiListener } from "#agent/ports/listen.ts";
+import { SystemClock } from "#agent/lib/clock/system-clock.ts";
+import type { ApiListener } from "#agent/ports/listen-address.ts";
 import { HTTP_CONNECTIONS_MAX } from "#shared/lib/limits.ts";
 import { epochMs } from "#shared/lib/time.ts";
-import { ADMIN, basic, FakeApi, VIEWER } from "#test/support/fake-api.ts";
-import { freePort } from "#test/support/free-port.ts";
+import { ADMIN, basic, FakeApi, VIEWER } from "#test/support/fakes/fake-api.ts";
+import { freePort } from "#test/support/fleet/free-port.ts";
 
 const HTTP: ApiListener = { type: "tcp", scheme: "http", address: "127.0.0.1", port: 0 };
 const HTTPS: ApiListener = { type: "tcp", scheme: "https", address: "127.0.0.1", port: 0 };

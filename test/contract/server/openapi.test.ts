@@ -5,12 +5,12 @@ import { Type } from "typebox";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
 import type { ServerName } from "#agent/api/dialect-servers.ts";
-import { READ_CLUSTER, WRITE } from "#agent/api/native/gates.ts";
+import { READ_CLUSTER, WRITE } from "#agent/api/native/route-access.ts";
 import { templated, type Document } from "#agent/api/openapi/document.ts";
-import { DESCRIPTIONS } from "#agent/api/openapi/published.ts";
-import { FakeApi } from "#test/support/fake-api.ts";
+import { DESCRIPTIONS } from "#agent/api/openapi/publish.ts";
+import { FakeApi } from "#test/support/fakes/fake-api.ts";
 
-// All API tests validate responses against the OpenAPI documents; see test/support/described.ts.
+// All API tests validate responses against the OpenAPI documents; see test/support/openapi-validator.ts.
 
 const OPENAPI_PATH = "/muster/v1/openapi";
 

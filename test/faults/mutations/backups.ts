@@ -4,15 +4,15 @@ export const BACKUPS: MutationGroup = {
   area: "backups",
   tests: [
     "test/unit/agent/config/read.test.ts",
-    "test/unit/agent/databases/backup-schedule.test.ts",
-    "test/unit/shared/databases/backups.test.ts",
+    "test/unit/agent/databases/backups/schedule-and-retention.test.ts",
+    "test/unit/shared/databases/backup-policy.test.ts",
   ],
   mutations: [
     {
       name: "retention runs over all databases together",
       edits: [
         {
-          file: "agent/databases/backups/keeper.ts",
+          file: "agent/databases/backups/scheduler.ts",
           find: "this.#ownBackups(await this.list(), replicaset)",
           put: "(await this.list()).filter((one) => isOwnBackup(this.#deps.registry.state, one))",
         },
@@ -22,7 +22,7 @@ export const BACKUPS: MutationGroup = {
       name: "retention deletes the backups of another cluster",
       edits: [
         {
-          file: "agent/databases/backups/keeper.ts",
+          file: "agent/databases/backups/scheduler.ts",
           find: "isOwnBackup(this.#deps.registry.state, one)",
           put: "true",
         },
@@ -32,7 +32,7 @@ export const BACKUPS: MutationGroup = {
       name: "retention keeps backups for one interval only",
       edits: [
         {
-          file: "agent/databases/backups/keeper.ts",
+          file: "agent/databases/backups/scheduler.ts",
           find: "this.#options.keepMs",
           put: "this.#options.intervalMs",
         },
@@ -40,13 +40,13 @@ export const BACKUPS: MutationGroup = {
     },
     {
       name: "retention deletes the newest backup",
-      edits: [{ file: "shared/databases/backups.ts", find: ".slice(0, -1)", put: "" }],
+      edits: [{ file: "shared/databases/backup-policy.ts", find: ".slice(0, -1)", put: "" }],
     },
     {
       name: "daily backups come weekly",
       edits: [
         {
-          file: "agent/databases/backups/keeper.ts",
+          file: "agent/databases/backups/scheduler.ts",
           find: "newestMs + intervalMs",
           put: "newestMs + 7 * intervalMs",
         },
@@ -56,7 +56,7 @@ export const BACKUPS: MutationGroup = {
       name: "the configured interval is seven times too long",
       edits: [
         {
-          file: "agent/config/decide.ts",
+          file: "agent/config/resolve-config.ts",
           find: 'integer("database.backup_interval_h")',
           put: '7 * integer("database.backup_interval_h")',
         },
@@ -66,7 +66,7 @@ export const BACKUPS: MutationGroup = {
       name: "the backup of one database postpones that of another",
       edits: [
         {
-          file: "agent/databases/backups/keeper.ts",
+          file: "agent/databases/backups/scheduler.ts",
           find: "this.#ownBackups(this.#cachedBackups, set.uuid)",
           put: "this.#cachedBackups",
         },
@@ -76,7 +76,7 @@ export const BACKUPS: MutationGroup = {
       name: "a failed backup is retried only after a whole interval",
       edits: [
         {
-          file: "agent/databases/backups/keeper.ts",
+          file: "agent/databases/backups/scheduler.ts",
           find: "failedMs < RETRY_MS",
           put: "failedMs < intervalMs",
         },
@@ -85,13 +85,17 @@ export const BACKUPS: MutationGroup = {
     {
       name: "the primary takes a backup without waiting for its replicas",
       edits: [
-        { file: "agent/databases/backups/keeper.ts", find: "backupDelayMs(setMembers, uuid)", put: "0" },
+        { file: "agent/databases/backups/scheduler.ts", find: "backupDelayMs(setMembers, uuid)", put: "0" },
       ],
     },
     {
       name: "a missing backup is reported only after a week",
       edits: [
-        { file: "shared/databases/backups.ts", find: "OVERDUE_INTERVALS = 2", put: "OVERDUE_INTERVALS = 7" },
+        {
+          file: "shared/databases/backup-policy.ts",
+          find: "OVERDUE_INTERVALS = 2",
+          put: "OVERDUE_INTERVALS = 7",
+        },
       ],
     },
   ],

@@ -1,7 +1,7 @@
 import type { Mutation, MutationGroup } from "./mutation.ts";
 
 function edit(file: string, find: string, put: string): Mutation["edits"][number] {
-  return { file: `shared/consensus/${file}`, find, put };
+  return { file: `shared/cluster/consensus/${file}`, find, put };
 }
 
 /** Known mistakes of Raft implementations. */
@@ -18,13 +18,13 @@ const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: "forgets its vote at a restart",
-    edits: [edit("core-state.ts", "known === hardState.term ? hardState.vote : null;", "null;")],
+    edits: [edit("raft-state.ts", "known === hardState.term ? hardState.vote : null;", "null;")],
   },
   {
     name: "votes for a log that is behind",
     edits: [
       edit(
-        "log.ts",
+        "raft-log.ts",
         "return lastTerm > this.lastTerm || (lastTerm === this.lastTerm && lastIndex >= this.last);",
         "return lastTerm + lastIndex >= 0;",
       ),
@@ -44,7 +44,7 @@ const MUTATIONS: readonly Mutation[] = [
     name: "promises before the disk has it (skips the fsync)",
     edits: [
       edit(
-        "core.ts",
+        "raft-core.ts",
         "const { sendNow, sendAfter, reads, incoming: snapshot } = state;",
         "const { reads, incoming: snapshot } = state;\n    const sendNow = [...state.sendNow, ...state.sendAfter];\n    const sendAfter: Message[] = [];",
       ),
@@ -73,18 +73,18 @@ const MUTATIONS: readonly Mutation[] = [
     name: "truncates what is committed",
     edits: [
       edit("follower.ts", "if (first.index <= log.commit) return false;", ""),
-      edit("log.ts", 'assert(from > this.#commit, "a committed entry is never removed");', ""),
+      edit("raft-log.ts", 'assert(from > this.#commit, "a committed entry is never removed");', ""),
     ],
   },
   {
     name: "a truncation forgets that older entries are still being saved",
-    edits: [edit("log.ts", "this.#saving = Math.min(this.#saving, from - 1);", "")],
+    edits: [edit("raft-log.ts", "this.#saving = Math.min(this.#saving, from - 1);", "")],
   },
   {
     name: "a truncation does not reach the disk",
     edits: [
       edit(
-        "log.ts",
+        "raft-log.ts",
         "this.#truncateFrom = Math.min(this.#truncateFrom ?? from, from);",
         "this.#truncateFrom = null;",
       ),
@@ -114,7 +114,11 @@ const MUTATIONS: readonly Mutation[] = [
     name: "a feed lowers the commit index",
     edits: [
       edit("follower.ts", 'if (last.index <= log.commit) return "nothing_new";', ""),
-      edit("log.ts", "if (next <= this.#commit) return false;", "if (next === this.#commit) return false;"),
+      edit(
+        "raft-log.ts",
+        "if (next <= this.#commit) return false;",
+        "if (next === this.#commit) return false;",
+      ),
     ],
   },
   {
@@ -175,7 +179,7 @@ const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: "changes many voters in one step",
-    edits: [edit("config-change.ts", "added + removed > 1 ?", "added + removed > 100 ?")],
+    edits: [edit("voter-config-change.ts", "added + removed > 1 ?", "added + removed > 100 ?")],
   },
   {
     name: "a joint configuration commits with the new majority alone",
@@ -203,13 +207,13 @@ const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: "keeps a configuration whose entry was truncated",
-    edits: [edit("core-state.ts", "this.configs.truncated(from);", "")],
+    edits: [edit("raft-state.ts", "this.configs.truncated(from);", "")],
   },
   {
     name: "a leaving voter does not campaign though it is still needed",
     edits: [
       edit(
-        "core-state.ts",
+        "raft-state.ts",
         "const voter = isVoter(this.config, this.id) ||",
         "const voter = isVoter(this.config, this.id) &&",
       ),
@@ -219,7 +223,7 @@ const MUTATIONS: readonly Mutation[] = [
     name: "a candidate does not learn the term of a refused pre-vote (dead-lock)",
     edits: [
       edit(
-        "core.ts",
+        "raft-core.ts",
         'message.type === "pre_vote_answer" && message.granted) return;',
         'message.type === "pre_vote_answer") return;',
       ),
@@ -228,7 +232,11 @@ const MUTATIONS: readonly Mutation[] = [
   {
     name: "votes against a live leader",
     edits: [
-      edit("core.ts", 'if (message.type === "vote" && !message.transfer && state.hasLiveLeader) return;', ""),
+      edit(
+        "raft-core.ts",
+        'if (message.type === "vote" && !message.transfer && state.hasLiveLeader) return;',
+        "",
+      ),
       edit("follower.ts", "asked > term && !state.hasLiveLeader &&", "asked > term &&"),
     ],
   },
@@ -238,7 +246,7 @@ const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: "lost appends are not sent again",
-    edits: [edit("progress.ts", "if (this.match < last) this.forceAppend = true;", "")],
+    edits: [edit("follower-progress.ts", "if (this.match < last) this.forceAppend = true;", "")],
   },
   {
     name: "a lost snapshot message is not sent again",
@@ -290,7 +298,7 @@ const MUTATIONS: readonly Mutation[] = [
     name: "a non-voter campaigns on request",
     edits: [
       edit(
-        "core.ts",
+        "raft-core.ts",
         'if (state.role.name !== "leader" && state.electable) campaign(state, true);',
         'if (state.role.name !== "leader") campaign(state, true);',
       ),
@@ -339,9 +347,9 @@ const MUTATIONS: readonly Mutation[] = [
   {
     name: "applies what is committed but not on its own disk",
     edits: [
-      edit("log.ts", "const to = Math.min(this.#commit, this.#durable);", "const to = this.#commit;"),
+      edit("raft-log.ts", "const to = Math.min(this.#commit, this.#durable);", "const to = this.#commit;"),
       edit(
-        "log.ts",
+        "raft-log.ts",
         "return Math.min(this.#commit, this.#durable) > this.#delivered;",
         "return this.#commit > this.#delivered;",
       ),
@@ -349,19 +357,23 @@ const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: "acknowledges to a new leader what an earlier one offered",
-    edits: [edit("core-state.ts", "if (leader !== this.leader || leader === null) this.offered = 0;", "")],
+    edits: [edit("raft-state.ts", "if (leader !== this.leader || leader === null) this.offered = 0;", "")],
   },
   {
     name: "a full window never gives way",
     edits: [
-      edit("progress.ts", 'if (this.#state === "replicate" && this.paused) this.#releaseInFlight(1);', ""),
+      edit(
+        "follower-progress.ts",
+        'if (this.#state === "replicate" && this.paused) this.#releaseInFlight(1);',
+        "",
+      ),
     ],
   },
   {
     name: "one that cannot be reached is sent more at once",
     edits: [
       edit(
-        "progress.ts",
+        "follower-progress.ts",
         "unreachable(): void {",
         'unreachable(): void { if (this.#state !== "probe") this.probe(this.match + 1);',
       ),
@@ -370,22 +382,26 @@ const MUTATIONS: readonly Mutation[] = [
   {
     name: "an old refusal takes back what is acknowledged",
     edits: [
-      edit("progress.ts", " || (lastCandidate < this.match && !this.#reconnected)) return;", ") return;"),
-      edit("progress.ts", "this.probe(Math.max(this.match + 1, next));", "this.probe(next);"),
+      edit(
+        "follower-progress.ts",
+        " || (lastCandidate < this.match && !this.#reconnected)) return;",
+        ") return;",
+      ),
+      edit("follower-progress.ts", "this.probe(Math.max(this.match + 1, next));", "this.probe(next);"),
     ],
   },
   {
     name: "what is committed counts as uncommitted for ever",
-    edits: [edit("log.ts", "this.#uncommittedBytes -= this.#bytes(this.#commit + 1, next);", "")],
+    edits: [edit("raft-log.ts", "this.#uncommittedBytes -= this.#bytes(this.#commit + 1, next);", "")],
   },
   {
     name: "what was replaced counts as uncommitted for ever",
-    edits: [edit("log.ts", "this.#uncommittedBytes -= this.#bytes(from, this.last);", "")],
+    edits: [edit("raft-log.ts", "this.#uncommittedBytes -= this.#bytes(from, this.last);", "")],
   },
 ];
 
 export const CONSENSUS: MutationGroup = {
   area: "consensus",
-  tests: ["test/unit/shared/consensus", "test/sim/consensus.test.ts"],
+  tests: ["test/unit/shared/cluster/consensus", "test/sim/consensus/consensus.test.ts"],
   mutations: MUTATIONS,
 };

@@ -3,30 +3,34 @@ import type { MutationGroup } from "./mutation.ts";
 export const DURABILITY: MutationGroup = {
   area: "durability",
   tests: [
-    "test/unit/agent/duties/masters.test.ts",
-    "test/unit/agent/forwarding/confirmer.test.ts",
-    "test/unit/agent/instances/replica-primary.test.ts",
-    "test/unit/shared/databases/masters.test.ts",
-    "test/unit/shared/forwarding",
+    "test/unit/agent/controllers/primary-election.test.ts",
+    "test/unit/agent/databases/proxy/write-confirmer.test.ts",
+    "test/unit/agent/instances/replication/primary.test.ts",
+    "test/unit/shared/databases/ha/primary-decisions.test.ts",
+    "test/unit/shared/databases/proxy",
   ],
   mutations: [
     {
       name: "EXEC is acknowledged without confirmation",
-      edits: [{ file: "shared/forwarding/writing-commands.ts", find: "known.set(EXEC, true);", put: "" }],
+      edits: [
+        { file: "shared/databases/proxy/redis-write-commands.ts", find: "known.set(EXEC, true);", put: "" },
+      ],
     },
     {
       name: "a script is acknowledged without confirmation",
-      edits: [{ file: "shared/forwarding/writing-commands.ts", find: 'has("movablekeys")', put: "false" }],
+      edits: [
+        { file: "shared/databases/proxy/redis-write-commands.ts", find: 'has("movablekeys")', put: "false" },
+      ],
     },
     {
       name: "an unknown command is acknowledged without confirmation",
-      edits: [{ file: "shared/forwarding/writing-commands.ts", find: "?? true", put: "?? false" }],
+      edits: [{ file: "shared/databases/proxy/redis-write-commands.ts", find: "?? true", put: "?? false" }],
     },
     {
       name: "a safe set of five waits for one replica",
       edits: [
         {
-          file: "shared/forwarding/routes.ts",
+          file: "shared/databases/proxy/routes.ts",
           find: "const replicas = majorityOf(",
           put: "const replicas = 1 || majorityOf(",
         },
@@ -34,13 +38,13 @@ export const DURABILITY: MutationGroup = {
     },
     {
       name: "disabled nodes count towards the write quorum",
-      edits: [{ file: "shared/forwarding/routes.ts", find: ".filter(({ off }) => !off)", put: "" }],
+      edits: [{ file: "shared/databases/proxy/routes.ts", find: ".filter(({ off }) => !off)", put: "" }],
     },
     {
       name: "one replica confirms a write that needs two",
       edits: [
         {
-          file: "agent/forwarding/confirmer.ts",
+          file: "agent/databases/proxy/write-confirmer.ts",
           find: "Number(replicas) >= this.#replicas",
           put: "Number(replicas) >= 1",
         },
@@ -48,13 +52,13 @@ export const DURABILITY: MutationGroup = {
     },
     {
       name: "a WAIT confirms writes that came after it",
-      edits: [{ file: "agent/forwarding/confirmer.ts", find: "batch.has(write)", put: "true" }],
+      edits: [{ file: "agent/databases/proxy/write-confirmer.ts", find: "batch.has(write)", put: "true" }],
     },
     {
       name: "a write is acknowledged when its confirmation times out",
       edits: [
         {
-          file: "agent/forwarding/confirmer.ts",
+          file: "agent/databases/proxy/write-confirmer.ts",
           find: 'else this.#settle("lost"',
           put: 'else this.#settle("open"',
         },
@@ -62,17 +66,25 @@ export const DURABILITY: MutationGroup = {
     },
     {
       name: "WAIT is sent without a write on its own connection",
-      edits: [{ file: "agent/forwarding/confirmer.ts", find: '["PUBLISH", CHANNEL, ""]', put: '["PING"]' }],
+      edits: [
+        {
+          file: "agent/databases/proxy/write-confirmer.ts",
+          find: '["PUBLISH", CHANNEL, ""]',
+          put: '["PING"]',
+        },
+      ],
     },
     {
       name: "a replica without an append-only file counts as durable",
-      edits: [{ file: "shared/forwarding/durability.ts", find: "follows && hasAof", put: "follows" }],
+      edits: [
+        { file: "shared/databases/proxy/replica-durability.ts", find: "follows && hasAof", put: "follows" },
+      ],
     },
     {
       name: "a replica stays durable across another sync",
       edits: [
         {
-          file: "shared/forwarding/durability.ts",
+          file: "shared/databases/proxy/replica-durability.ts",
           find: "before?.syncs === primary.syncs",
           put: "before !== null",
         },
@@ -80,17 +92,19 @@ export const DURABILITY: MutationGroup = {
     },
     {
       name: "a primary without an append-only file counts as durable",
-      edits: [{ file: "agent/forwarding/confirmer.ts", find: "? 0 : 1", put: "? 0 : 0" }],
+      edits: [{ file: "agent/databases/proxy/write-confirmer.ts", find: "? 0 : 1", put: "? 0 : 0" }],
     },
     {
       name: "a lagging replica confirms a write",
-      edits: [{ file: "agent/forwarding/replica-probes.ts", find: "durable.offset >= offset", put: "true" }],
+      edits: [
+        { file: "agent/databases/proxy/replica-probes.ts", find: "durable.offset >= offset", put: "true" },
+      ],
     },
     {
       name: "a guest writes alone before instance.behind is committed",
       edits: [
         {
-          file: "agent/instances/replicas/primary.ts",
+          file: "agent/instances/replication/primary.ts",
           find: 'await this.#submit({ type: "instance.behind"',
           put: 'void this.#submit({ type: "instance.behind"',
         },
@@ -98,13 +112,13 @@ export const DURABILITY: MutationGroup = {
     },
     {
       name: "a guest writes alone although instance.behind was refused",
-      edits: [{ file: "agent/instances/replicas/primary.ts", find: "if (!result.ok)", put: "if (false)" }],
+      edits: [{ file: "agent/instances/replication/primary.ts", find: "if (!result.ok)", put: "if (false)" }],
     },
     {
       name: "a guest that a migration has paused is resumed",
       edits: [
         {
-          file: "agent/instances/replicas/primary.ts",
+          file: "agent/instances/replication/primary.ts",
           find: "instance.migration !== undefined",
           put: "false",
         },
@@ -114,7 +128,7 @@ export const DURABILITY: MutationGroup = {
       name: "a successor is chosen while the former primary holds its lease",
       edits: [
         {
-          file: "shared/databases/masters.ts",
+          file: "shared/databases/ha/primary-decisions.ts",
           find: "view.vacantMs < 0 ? null : electPrimary(view)",
           put: "electPrimary(view)",
         },
@@ -124,7 +138,7 @@ export const DURABILITY: MutationGroup = {
       name: "a successor is chosen while the former primary holds a failsafe lease",
       edits: [
         {
-          file: "shared/databases/succession.ts",
+          file: "shared/databases/ha/election.ts",
           find: "if (hasActiveFailsafeLease(view))",
           put: "if (false)",
         },
@@ -132,21 +146,39 @@ export const DURABILITY: MutationGroup = {
     },
     {
       name: "the wait for a lease has no margin for clock drift",
-      edits: [{ file: "shared/databases/masters.ts", find: "ENGINE_LEASE_MS + 100", put: "ENGINE_LEASE_MS" }],
+      edits: [
+        {
+          file: "shared/databases/ha/primary-decisions.ts",
+          find: "ENGINE_LEASE_MS + 100",
+          put: "ENGINE_LEASE_MS",
+        },
+      ],
     },
     {
       name: "a primary counts as stopped before it has confirmed that",
-      edits: [{ file: "agent/duties/masters.ts", find: "isNew : primary.released", put: "isNew : true" }],
+      edits: [
+        {
+          file: "agent/controllers/primary-election.ts",
+          find: "isNew : primary.released",
+          put: "isNew : true",
+        },
+      ],
     },
     {
       name: "the leader ignores an extended lease",
-      edits: [{ file: "agent/duties/masters.ts", find: "releaseMsOf(master)", put: "releaseMsOf(null)" }],
+      edits: [
+        {
+          file: "agent/controllers/primary-election.ts",
+          find: "releaseMsOf(master)",
+          put: "releaseMsOf(null)",
+        },
+      ],
     },
     {
       name: "the leader takes the last lease request for the end of the lease",
       edits: [
         {
-          file: "agent/duties/watched-set.ts",
+          file: "agent/controllers/failover-tracker.ts",
           find: "lastBarrierMs(host) + leaseMs",
           put: "lastBarrierMs(host)",
         },
@@ -154,17 +186,19 @@ export const DURABILITY: MutationGroup = {
     },
     {
       name: "the leader overlooks leases granted in another term",
-      edits: [{ file: "agent/duties/watched-set.ts", find: "release.term === term", put: "true" }],
+      edits: [{ file: "agent/controllers/failover-tracker.ts", find: "release.term === term", put: "true" }],
     },
     {
       name: "the leader reuses the lease end of an earlier failover",
-      edits: [{ file: "agent/duties/watched-set.ts", find: "release.mark !== this.#mark", put: "false" }],
+      edits: [
+        { file: "agent/controllers/failover-tracker.ts", find: "release.mark !== this.#mark", put: "false" },
+      ],
     },
     {
       name: "a successor is chosen by positions from before the lease ended",
       edits: [
         {
-          file: "agent/duties/masters.ts",
+          file: "agent/controllers/primary-election.ts",
           find: "isVacant ? freeFromMs : Math.max(",
           put: "isVacant ? -Infinity : Math.max(",
         },

@@ -4,8 +4,8 @@ export const PERMISSIONS: MutationGroup = {
   area: "permissions",
   tests: [
     "test/unit/agent/privileged",
-    "test/contract/server/operators.test.ts",
-    "test/contract/server/secrets.test.ts",
+    "test/contract/server/operator-role.test.ts",
+    "test/contract/server/secret-masking.test.ts",
   ],
   mutations: [
     {
@@ -16,25 +16,35 @@ export const PERMISSIONS: MutationGroup = {
     },
     {
       name: "operators see secret options and parameters",
-      edits: [{ file: "agent/api/wire.ts", find: '?.role === "admin"', put: '?.role !== "viewer"' }],
+      edits: [
+        { file: "agent/api/http/route-helpers.ts", find: '?.role === "admin"', put: '?.role !== "viewer"' },
+      ],
     },
     {
       name: "operators may restore a database",
       edits: [
-        { file: "agent/api/operators.ts", find: '"POST /backup"', put: '"POST /backup", "POST /restore"' },
+        {
+          file: "agent/api/auth/operator-permissions.ts",
+          find: '"POST /backup"',
+          put: '"POST /backup", "POST /restore"',
+        },
       ],
     },
     {
       name: "operators may reinstall an instance",
       edits: [
-        { file: "agent/api/operators.ts", find: '"POST /reboot"', put: '"POST /reboot", "POST /reinstall"' },
+        {
+          file: "agent/api/auth/operator-permissions.ts",
+          find: '"POST /reboot"',
+          put: '"POST /reboot", "POST /reinstall"',
+        },
       ],
     },
     {
       name: "viewers may delete a database",
       edits: [
         {
-          file: "agent/api/native/database-sets.ts",
+          file: "agent/api/native/database-replica-sets.ts",
           find: '"/databases/sets/:set", drop',
           put: '"/databases/sets/:set", { ...drop, config: READ_SET }',
         },
@@ -42,13 +52,13 @@ export const PERMISSIONS: MutationGroup = {
     },
     {
       name: "the log accepts an operator's change of a user",
-      edits: [{ file: "shared/registry/rights.ts", find: "user|token|", put: "token|" }],
+      edits: [{ file: "shared/registry/permissions.ts", find: "user|token|", put: "token|" }],
     },
     {
       name: "workload units lose NoNewPrivileges",
       edits: [
         {
-          file: "agent/privileged/units.ts",
+          file: "agent/privileged/systemd-units.ts",
           find: "...COMMON_PROPERTIES,",
           put: '...COMMON_PROPERTIES.filter((one) => one !== "NoNewPrivileges=yes"),',
         },
@@ -56,13 +66,13 @@ export const PERMISSIONS: MutationGroup = {
     },
     {
       name: "the unit that pins directories loses NoNewPrivileges",
-      edits: [{ file: "agent/privileged/units.ts", find: '["NoNewPrivileges=yes", ', put: "[" }],
+      edits: [{ file: "agent/privileged/systemd-units.ts", find: '["NoNewPrivileges=yes", ', put: "[" }],
     },
     {
       name: "container processes may gain privileges",
       edits: [
         {
-          file: "agent/privileged/containers.ts",
+          file: "agent/privileged/container-config.ts",
           find: "noNewPrivileges: true",
           put: "noNewPrivileges: false",
         },
@@ -70,13 +80,15 @@ export const PERMISSIONS: MutationGroup = {
     },
     {
       name: "workloads can read the agent's settings",
-      edits: [{ file: "agent/privileged/units.ts", find: '"InaccessiblePaths=-/etc/muster",', put: "" }],
+      edits: [
+        { file: "agent/privileged/systemd-units.ts", find: '"InaccessiblePaths=-/etc/muster",', put: "" },
+      ],
     },
     {
       name: "sandboxes have network access",
       edits: [
         {
-          file: "agent/privileged/units.ts",
+          file: "agent/privileged/systemd-units.ts",
           find: "? SANDBOX_PROPERTIES :",
           put: '? SANDBOX_PROPERTIES.filter((one) => one !== "PrivateNetwork=yes") :',
         },
@@ -84,19 +96,25 @@ export const PERMISSIONS: MutationGroup = {
     },
     {
       name: "the root helper accepts another instance's volume",
-      edits: [{ file: "agent/privileged/volumes.ts", find: " && unit === `instance-${instance}`", put: "" }],
+      edits: [
+        { file: "agent/privileged/lvm-volumes.ts", find: " && unit === `instance-${instance}`", put: "" },
+      ],
     },
     {
       name: "the root helper accepts a foreign volume next to the instance's own",
       edits: [
-        { file: "agent/privileged/orders.ts", find: "volumes.every(", put: "volumes.slice(0, 1).every(" },
+        {
+          file: "agent/privileged/request-validation.ts",
+          find: "volumes.every(",
+          put: "volumes.slice(0, 1).every(",
+        },
       ],
     },
     {
       name: "the root helper matches a volume's instance by prefix",
       edits: [
         {
-          file: "agent/privileged/volumes.ts",
+          file: "agent/privileged/lvm-volumes.ts",
           find: "unit === `instance-${instance}`",
           put: "unit.startsWith(`instance-${instance}`)",
         },
@@ -105,18 +123,32 @@ export const PERMISSIONS: MutationGroup = {
     {
       name: "the root helper takes /srv/cache2 to be inside /srv/cache",
       edits: [
-        { file: "agent/privileged/orders.ts", find: ".startsWith(`${path}/`)", put: ".startsWith(path)" },
+        {
+          file: "agent/privileged/request-validation.ts",
+          find: ".startsWith(`${path}/`)",
+          put: ".startsWith(path)",
+        },
       ],
     },
     {
       name: "the root helper matches a container disk's directory by prefix",
       edits: [
-        { file: "agent/privileged/orders.ts", find: "path === dirname(disk)", put: "disk.startsWith(path)" },
+        {
+          file: "agent/privileged/request-validation.ts",
+          find: "path === dirname(disk)",
+          put: "disk.startsWith(path)",
+        },
       ],
     },
     {
       name: "the root helper checks only one of a container's disks",
-      edits: [{ file: "agent/privileged/orders.ts", find: "disks.every(isOwn)", put: "disks.some(isOwn)" }],
+      edits: [
+        {
+          file: "agent/privileged/request-validation.ts",
+          find: "disks.every(isOwn)",
+          put: "disks.some(isOwn)",
+        },
+      ],
     },
   ],
 };

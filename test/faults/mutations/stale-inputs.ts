@@ -4,9 +4,9 @@ export const STALE_INPUTS: MutationGroup = {
   area: "stale inputs",
   tests: [
     "test/unit/shared/instances/stale-commands.test.ts",
-    "test/unit/shared/orders/planner.test.ts",
-    "test/unit/agent/instances/migrations.test.ts",
-    "test/unit/agent/duties/planner.test.ts",
+    "test/unit/shared/planner/planner.test.ts",
+    "test/unit/agent/instances/live-migration.test.ts",
+    "test/unit/agent/controllers/job-planner.test.ts",
     "test/unit/agent/api/jobs.test.ts",
   ],
   mutations: [
@@ -32,17 +32,17 @@ export const STALE_INPUTS: MutationGroup = {
     },
     {
       name: "the destination accepts a request of an earlier migration",
-      edits: [{ file: "agent/instances/migrations.ts", find: "migration.index === index", put: "true" }],
+      edits: [{ file: "agent/instances/live-migration.ts", find: "migration.index === index", put: "true" }],
     },
     {
       name: "the destination accepts a request from a host that is not the source",
-      edits: [{ file: "agent/instances/migrations.ts", find: "host === from", put: "true" }],
+      edits: [{ file: "agent/instances/live-migration.ts", find: "host === from", put: "true" }],
     },
     {
       name: "a host takes a newer migration for the one it recorded",
       edits: [
         {
-          file: "shared/instances/migration.ts",
+          file: "shared/instances/migration-outcome.ts",
           find: "?.migration?.index === index",
           put: "?.migration !== undefined",
         },
@@ -72,7 +72,7 @@ export const STALE_INPUTS: MutationGroup = {
       name: "a plan ignores its elastic cluster's version",
       edits: [
         {
-          file: "shared/orders/planner.ts",
+          file: "shared/planner/planner.ts",
           find: 'expectUnchanged("elasticClusters", cluster)',
           put: "void 0",
         },
@@ -80,7 +80,7 @@ export const STALE_INPUTS: MutationGroup = {
     },
     {
       name: "a plan ignores changes of instances",
-      edits: [{ file: "shared/orders/planner.ts", find: 'expectUnchanged("instances", "");', put: "" }],
+      edits: [{ file: "shared/planner/planner.ts", find: 'expectUnchanged("instances", "");', put: "" }],
     },
     {
       name: "the log checks only the first precondition of a plan",
@@ -100,11 +100,11 @@ export const STALE_INPUTS: MutationGroup = {
     },
     {
       name: "the leader submits plans without preconditions",
-      edits: [{ file: "agent/duties/planner.ts", find: "? found.expect :", put: "? [] :" }],
+      edits: [{ file: "agent/controllers/job-planner.ts", find: "? found.expect :", put: "? [] :" }],
     },
     {
       name: "the leader submits a single plan without its precondition",
-      edits: [{ file: "agent/duties/planner.ts", find: ", unchanged)", put: ")" }],
+      edits: [{ file: "agent/controllers/job-planner.ts", find: ", unchanged)", put: ")" }],
     },
     {
       name: "a plan made by the API ignores its elastic cluster's version",

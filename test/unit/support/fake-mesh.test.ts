@@ -1,6 +1,6 @@
-import { SystemClock } from "#agent/clock/system-clock.ts";
-import { transportSuite } from "#test/suites/transport.ts";
-import { FakeMesh } from "#test/support/fake-mesh.ts";
+import { SystemClock } from "#agent/lib/clock/system-clock.ts";
+import { transportSuite } from "#test/support/suites/mesh-transport.ts";
+import { FakeMesh } from "#test/support/fakes/fake-mesh.ts";
 
 transportSuite("FakeMesh", async () => {
   const mesh = new FakeMesh({ clock: new SystemClock() });

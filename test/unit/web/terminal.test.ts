@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 
-import { keySequenceFor } from "#web/terminal/keys.ts";
-import { TerminalEmulator } from "#web/terminal/screen.ts";
+import { keySequenceFor } from "#web/terminal/key-sequences.ts";
+import { TerminalEmulator } from "#web/terminal/emulator.ts";
 
 /** Writes text to a new terminal screen one character at a time, like a slow serial line. `^` stands for ESC. */
 function screenAfter(printed: string, isSerial = true): TerminalEmulator {

@@ -1,7 +1,7 @@
 import type { FastifyError } from "fastify";
 
-import { STATUS_MESSAGES } from "#agent/api/openstack/phrases.ts";
-import { repr, str } from "#agent/api/openstack/python.ts";
+import { STATUS_MESSAGES } from "#agent/api/openstack/status-messages.ts";
+import { repr, str } from "#agent/api/openstack/python-repr.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 
 type Violation = NonNullable<FastifyError["validation"]>[number];

@@ -3,21 +3,21 @@ import type { FastifyError } from "fastify";
 import { Type } from "typebox";
 
 import { isAtLeast } from "#agent/api/openstack/microversions.ts";
-import { STATUS_MESSAGES } from "#agent/api/openstack/phrases.ts";
-import { sendError, writeContext } from "#agent/api/wire.ts";
+import { STATUS_MESSAGES } from "#agent/api/openstack/status-messages.ts";
+import { sendError, writeContext } from "#agent/api/http/route-helpers.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { type ServiceClusterView, serviceClusters } from "#shared/services/clusters.ts";
+import { type ServiceClusterView, serviceClusters } from "#shared/services/cluster-views.ts";
 
 import { bodyError } from "./body-errors.ts";
 import type { CinderDeps } from "./deps.ts";
 import { toCinderError } from "./errors.ts";
 import { filterClusters, type Query } from "./filters.ts";
-import { findCluster } from "./find.ts";
-import { READ, READ_CLUSTERS, WRITE } from "./gates.ts";
-import { parseDisabledReason } from "./reason.ts";
+import { findCluster } from "./find-cluster.ts";
+import { READ, READ_CLUSTERS, WRITE } from "./route-access.ts";
+import { parseDisabledReason } from "./disabled-reason.ts";
 import { DisableBody, EnableBody } from "./schemas.ts";
-import { CLUSTERS_SINCE, versionOf } from "./service.ts";
-import { toDetail, toSummary } from "./translate.ts";
+import { CLUSTERS_SINCE, versionOf } from "./microversions.ts";
+import { toDetail, toSummary } from "./cluster-view.ts";
 
 const ClusterPath = Type.Object({ name: Type.String() });
 const BinaryQuery = Type.Object({ binary: Type.Optional(Type.String()) });

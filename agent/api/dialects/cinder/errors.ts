@@ -1,10 +1,10 @@
-import { STATUS_MESSAGES } from "#agent/api/openstack/phrases.ts";
+import { STATUS_MESSAGES } from "#agent/api/openstack/status-messages.ts";
 import { MicroversionError, versionText } from "#agent/api/openstack/microversions.ts";
-import { HTTP_STATUS, type WireError } from "#agent/api/wire.ts";
+import { HTTP_STATUS, type WireError } from "#agent/api/http/route-helpers.ts";
 import { type AppError, isKind } from "#shared/errors/app-error.ts";
 import { classOf } from "#shared/errors/classes.ts";
 
-import { VOLUME } from "./service.ts";
+import { VOLUME } from "./microversions.ts";
 
 /** Top-level key of the error body, by HTTP status. Other statuses use `computeFault`. */
 const FAULTS: Readonly<Record<number, string>> = {

@@ -1,8 +1,8 @@
 import { type Microversion, isAtLeast } from "#agent/api/openstack/microversions.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import type { ServiceClusterView } from "#shared/services/clusters.ts";
+import type { ServiceClusterView } from "#shared/services/cluster-views.ts";
 
-import { REPLICATION_SINCE } from "./service.ts";
+import { REPLICATION_SINCE } from "./microversions.ts";
 
 type Predicate = (cluster: ServiceClusterView) => boolean;
 /** A parsed query string. */

@@ -1,16 +1,16 @@
 import type { FastifyPluginAsync } from "fastify";
 
 import { addOpenStackHeaders, negotiateVersions } from "#agent/api/openstack/microversions.ts";
-import { registerErrorFormat, trimBodies } from "#agent/api/wire.ts";
+import { registerErrorFormat, trimBodies } from "#agent/api/http/route-helpers.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 
 import { clusterRoutes, pathNotFound } from "./clusters.ts";
 import type { CinderDeps } from "./deps.ts";
 import { toCinderError } from "./errors.ts";
-import { READ } from "./gates.ts";
-import { VOLUME } from "./service.ts";
+import { READ } from "./route-access.ts";
+import { VOLUME } from "./microversions.ts";
 import { serviceRoutes } from "./services.ts";
-import { versionRoutes } from "./versions.ts";
+import { versionRoutes } from "./version-discovery.ts";
 
 /** Mount points: with or without the `/volume` service prefix, and with or without a project id. */
 const PREFIXES = ["/v3", "/v3/:project", "/volume/v3", "/volume/v3/:project"];

@@ -4,16 +4,16 @@ import { isAtLeast, type Microversion } from "#agent/api/openstack/microversions
 import { AppError } from "#shared/errors/app-error.ts";
 import { groupOf } from "#shared/registry/queries/groups.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { type ServiceClusterView, serviceClusters } from "#shared/services/clusters.ts";
-import { serviceClusterKey } from "#shared/services/in-use.ts";
-import { hostServices, type HostService } from "#shared/services/services.ts";
+import { type ServiceClusterView, serviceClusters } from "#shared/services/cluster-views.ts";
+import { serviceClusterKey } from "#shared/services/schedulable.ts";
+import { hostServices, type HostService } from "#shared/services/host-services.ts";
 
 import type { CinderDeps } from "./deps.ts";
 import { matchesClusterName, type Query } from "./filters.ts";
-import { DEFAULT_BINARY } from "./find.ts";
-import { READ_CLUSTERS, WRITE } from "./gates.ts";
-import { BACKEND_STATES_SINCE, CLUSTERS_SINCE, versionOf } from "./service.ts";
-import { toTime } from "./translate.ts";
+import { DEFAULT_BINARY } from "./find-cluster.ts";
+import { READ_CLUSTERS, WRITE } from "./route-access.ts";
+import { BACKEND_STATES_SINCE, CLUSTERS_SINCE, versionOf } from "./microversions.ts";
+import { toTime } from "./cluster-view.ts";
 
 /** Lists individual services, to show which host of a cluster is down (Block Storage API v3, "Services"). */
 export const serviceRoutes: FastifyPluginAsync<CinderDeps> = async (app, { queries, clock }) => {

@@ -3,15 +3,15 @@ import type { FastifyPluginAsync } from "fastify";
 import type { Jobs, Queries } from "#agent/api/ports.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 
-import { isUnchanged } from "./as-shown.ts";
+import { isUnchanged } from "./unchanged-values.ts";
 import { badRequest } from "./errors.ts";
-import { WRITE } from "./gates.ts";
-import { toInfo } from "./info.ts";
+import { WRITE } from "./route-access.ts";
+import { toInfo } from "./cluster-info.ts";
 import { GANETI_ONLY_CLUSTER_PARAMS } from "./opcodes.ts";
-import { parseOpcodeParams, type OpcodeParams } from "./parameters.ts";
-import { mergeIpolicy, mergeNdparams } from "./policy.ts";
-import { serve } from "./serve.ts";
-import { submit } from "./submit.ts";
+import { parseOpcodeParams, type OpcodeParams } from "./opcode-params.ts";
+import { mergeIpolicy, mergeNdparams } from "./policy-overrides.ts";
+import { serve } from "./register-route.ts";
+import { submit } from "./submit-job.ts";
 
 /** Time allowed for all hosts to verify their registry replicas. */
 const CHECK_TIMEOUT_MS = 60_000;

@@ -1,5 +1,5 @@
-import { liveReportOf, type ClusterView } from "#shared/instances/scene.ts";
-import { isRunning, type InstanceView } from "#shared/instances/views.ts";
+import { liveReportOf, type ClusterView } from "#shared/instances/cluster-view.ts";
+import { isRunning, type InstanceView } from "#shared/instances/status-views.ts";
 import { INSTANCE_KINDS } from "#shared/model/instances.ts";
 
 import { HYPERVISORS } from "./hypervisors.ts";

@@ -1,8 +1,8 @@
-import { HTTP_STATUS, NOT_JSON, type RequestLine, type WireError } from "#agent/api/wire.ts";
+import { HTTP_STATUS, NOT_JSON, type RequestLine, type WireError } from "#agent/api/http/route-helpers.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import { classOf } from "#shared/errors/classes.ts";
 
-import { escapeHtml, toPythonJson } from "./text.ts";
+import { escapeHtml, toPythonJson } from "./python-json.ts";
 
 const REALM = "Ganeti Remote API";
 

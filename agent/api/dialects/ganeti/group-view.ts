@@ -4,10 +4,10 @@ import { hostParametersOf, policyOf } from "#shared/registry/queries/instance-po
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import type { NodeGroup } from "#shared/registry/records/group.ts";
 import type { Member } from "#shared/registry/records/member.ts";
-import { versionOf } from "#shared/registry/versions.ts";
+import { versionOf } from "#shared/registry/record-versions.ts";
 
 import { toNdparams } from "./node-view.ts";
-import { toSeconds } from "./text.ts";
+import { toSeconds } from "./python-json.ts";
 
 export function toGroups(queries: Pick<Queries, "registry">, groups: readonly NodeGroup[]) {
   const { registry } = queries;

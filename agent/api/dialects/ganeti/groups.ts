@@ -1,20 +1,20 @@
 import type { FastifyPluginAsync, FastifyRequest } from "fastify";
 
-import type { ResponseCache } from "#agent/api/kept-answers.ts";
+import type { ResponseCache } from "#agent/api/http/response-cache.ts";
 import type { Jobs, Queries } from "#agent/api/ports.ts";
 import { allGroups } from "#shared/registry/queries/groups.ts";
 import type { NodeGroup } from "#shared/registry/records/group.ts";
 
-import { queryFlag } from "./arguments.ts";
-import { isUnchanged } from "./as-shown.ts";
+import { queryFlag } from "./query-params.ts";
+import { isUnchanged } from "./unchanged-values.ts";
 import { badRequest } from "./errors.ts";
-import { READ_GROUPS, WRITE } from "./gates.ts";
+import { READ_GROUPS, WRITE } from "./route-access.ts";
 import { DISK_PARAMETERS, toGroups } from "./group-view.ts";
-import { requireGroup, requireName, findGroup, findNode } from "./names.ts";
-import { parseOpcodeParams, type OpcodeParams } from "./parameters.ts";
-import { mergeIpolicy, mergeNdparams } from "./policy.ts";
-import { serve } from "./serve.ts";
-import { submit } from "./submit.ts";
+import { requireGroup, requireName, findGroup, findNode } from "./name-lookup.ts";
+import { parseOpcodeParams, type OpcodeParams } from "./opcode-params.ts";
+import { mergeIpolicy, mergeNdparams } from "./policy-overrides.ts";
+import { serve } from "./register-route.ts";
+import { submit } from "./submit-job.ts";
 import { registerTagWrites } from "./tags.ts";
 
 interface Deps {

@@ -1,5 +1,5 @@
 import type { Queries } from "#agent/api/ports.ts";
-import { liveReportOf } from "#shared/instances/scene.ts";
+import { liveReportOf } from "#shared/instances/cluster-view.ts";
 import {
   normalizeParameter,
   parameterError,

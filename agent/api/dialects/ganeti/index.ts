@@ -1,27 +1,27 @@
 import type { FastifyPluginAsync } from "fastify";
 
 import type { Commands, Jobs, Queries } from "#agent/api/ports.ts";
-import { registerErrorFormat, trimBodies } from "#agent/api/wire.ts";
+import { registerErrorFormat, trimBodies } from "#agent/api/http/route-helpers.ts";
 
-import { createResponseCache } from "./answers.ts";
+import { createResponseCache } from "./response-cache.ts";
 import { clusterRoutes } from "./cluster.ts";
 import { toGanetiError } from "./errors.ts";
-import { filterRoutes } from "./filters.ts";
+import { filterRoutes } from "./job-filters.ts";
 import { groupRoutes } from "./groups.ts";
-import { infoRoutes } from "./info.ts";
-import { instanceExportRoutes } from "./instance-copies.ts";
-import { instanceOperationRoutes } from "./instance-orders.ts";
+import { infoRoutes } from "./cluster-info.ts";
+import { instanceExportRoutes } from "./instance-export.ts";
+import { instanceOperationRoutes } from "./instance-operations.ts";
 import { instanceRoutes } from "./instances.ts";
 import { jobRoutes } from "./jobs.ts";
 import { networkRoutes } from "./networks.ts";
 import { nodeChangeRoutes } from "./node-changes.ts";
 import { nodeMembershipRoutes } from "./node-membership.ts";
-import { nodeMoveRoutes } from "./node-moves.ts";
+import { nodeMoveRoutes } from "./node-evacuation.ts";
 import { nodeRoutes } from "./nodes.ts";
 import { queryRoutes } from "./query.ts";
-import { rootRoutes } from "./root.ts";
-import { requireJsonContentType } from "./serve.ts";
-import { storageRoutes } from "./storage.ts";
+import { rootRoutes } from "./discovery.ts";
+import { requireJsonContentType } from "./register-route.ts";
+import { storageRoutes } from "./node-storage.ts";
 import { tagRoutes } from "./tags.ts";
 
 /** Body fields that hold names or addresses; surrounding whitespace is trimmed. */

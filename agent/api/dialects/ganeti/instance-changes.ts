@@ -1,8 +1,8 @@
 import type { Queries } from "#agent/api/ports.ts";
-import { withAddresses, withMacs, type NicRequest } from "#shared/instances/cards.ts";
-import type { changeInstance } from "#shared/instances/work.ts";
-import type { StepSpec } from "#shared/jobs/wish.ts";
-import { withoutSecrets, restoreMaskedSecrets } from "#shared/lib/secrets.ts";
+import { withAddresses, withMacs, type NicRequest } from "#shared/instances/nics.ts";
+import type { changeInstance } from "#shared/instances/operation-plans.ts";
+import type { StepSpec } from "#shared/jobs/job-spec.ts";
+import { withoutSecrets, restoreMaskedSecrets } from "#shared/lib/mask-secrets.ts";
 import { DISK_TEMPLATES, INSTANCE_KINDS } from "#shared/model/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 
@@ -15,9 +15,9 @@ import {
   memoryOf,
   parseNic,
   parseStringMap,
-} from "./instance-wish.ts";
-import { withoutNulls, type OpcodeParams } from "./parameters.ts";
-import { wrongInput, wrongState } from "./sentences.ts";
+} from "./instance-spec.ts";
+import { withoutNulls, type OpcodeParams } from "./opcode-params.ts";
+import { wrongInput, wrongState } from "./failure-steps.ts";
 
 type Changes = Parameters<typeof changeInstance>[2];
 

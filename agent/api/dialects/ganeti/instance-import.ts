@@ -1,15 +1,15 @@
 import type { Queries } from "#agent/api/ports.ts";
 import { findExport } from "#shared/instances/exports.ts";
-import type { StepSpec } from "#shared/jobs/wish.ts";
+import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { InstanceExport } from "#shared/model/instances.ts";
 import type { JobOp } from "#shared/registry/records/job.ts";
 
 import { HYPERVISORS } from "./hypervisors.ts";
-import { parseDiskSize } from "./instance-wish.ts";
-import { findNode } from "./names.ts";
-import type { OpcodeParams } from "./parameters.ts";
-import { wrongInput } from "./sentences.ts";
+import { parseDiskSize } from "./instance-spec.ts";
+import { findNode } from "./name-lookup.ts";
+import type { OpcodeParams } from "./opcode-params.ts";
+import { wrongInput } from "./failure-steps.ts";
 
 /** The export to import from, and the request parameters with the export's defaults applied. */
 interface Source {

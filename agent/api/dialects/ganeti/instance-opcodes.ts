@@ -2,7 +2,7 @@ import { Type } from "typebox";
 
 import { INSTANCE_DISKS_MAX, INSTANCE_GRACE_S_MAX, INSTANCE_NICS_MAX } from "#shared/registry/limits.ts";
 
-import { AnyObject, Flag, Text, Texts, type Opcode } from "./opcode.ts";
+import { AnyObject, Flag, Text, Texts, type Opcode } from "./opcode-schema.ts";
 
 const Seconds = Type.Integer({ minimum: 0, maximum: INSTANCE_GRACE_S_MAX });
 /** A number of MiB, or a string with a unit; see `sizeIn`. */

@@ -1,14 +1,19 @@
 import type { Queries } from "#agent/api/ports.ts";
-import { resolveNic } from "#shared/instances/cards.ts";
+import { resolveNic } from "#shared/instances/nics.ts";
 import { whyNoFailover } from "#shared/instances/failover.ts";
-import { instanceView, isRunning, visibleParamsOf, type InstanceView } from "#shared/instances/views.ts";
+import {
+  instanceView,
+  isRunning,
+  visibleParamsOf,
+  type InstanceView,
+} from "#shared/instances/status-views.ts";
 import { typedParameters } from "#shared/model/hypervisor-parameters.ts";
 import { groupOf } from "#shared/registry/queries/groups.ts";
 import type { Instance, InstanceNic } from "#shared/registry/records/instance.ts";
-import { versionOf } from "#shared/registry/versions.ts";
+import { versionOf } from "#shared/registry/record-versions.ts";
 
 import { hvparamsOf, HYPERVISORS } from "./hypervisors.ts";
-import { toSeconds } from "./text.ts";
+import { toSeconds } from "./python-json.ts";
 
 type ClusterQueries = Pick<Queries, "registry" | "membership">;
 

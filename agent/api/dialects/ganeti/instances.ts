@@ -1,29 +1,29 @@
 import type { FastifyPluginAsync, FastifyRequest } from "fastify";
 
-import type { ResponseCache } from "#agent/api/kept-answers.ts";
+import type { ResponseCache } from "#agent/api/http/response-cache.ts";
 import type { Jobs, Queries } from "#agent/api/ports.ts";
-import { canSeeSecrets } from "#agent/api/wire.ts";
+import { canSeeSecrets } from "#agent/api/http/route-helpers.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { planOnLeader, type InstanceOrder } from "#shared/instances/orders.ts";
-import { instanceView } from "#shared/instances/views.ts";
-import { placeNewInstances, deleteInstance } from "#shared/instances/work.ts";
-import type { StepSpec } from "#shared/jobs/wish.ts";
+import { planOnLeader, type InstanceOrder } from "#shared/instances/placement-orders.ts";
+import { instanceView } from "#shared/instances/status-views.ts";
+import { placeNewInstances, deleteInstance } from "#shared/instances/operation-plans.ts";
+import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import { resolveInstance, instancesByName } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 
-import { queryFlag } from "./arguments.ts";
+import { queryFlag } from "./query-params.ts";
 import { consoleOf } from "./console.ts";
 import { badRequest } from "./errors.ts";
-import { READ_PRIVILEGED, READ, READ_INSTANCES, WRITE } from "./gates.ts";
+import { READ_PRIVILEGED, READ, READ_INSTANCES, WRITE } from "./route-access.ts";
 import { availableSystems } from "./hypervisors.ts";
 import { resolveImportSource, waitForExportReport } from "./instance-import.ts";
-import { InstanceJsonCache } from "./instance-texts.ts";
+import { InstanceJsonCache } from "./instance-json-cache.ts";
 import { toInstanceDetail, toInstanceInfo } from "./instance-view.ts";
-import { parseInstanceSpec } from "./instance-wish.ts";
-import { parseOpcodeParams, wrongType, type OpcodeParams } from "./parameters.ts";
-import { serve } from "./serve.ts";
-import { wrongInput } from "./sentences.ts";
-import { submit } from "./submit.ts";
+import { parseInstanceSpec } from "./instance-spec.ts";
+import { parseOpcodeParams, wrongType, type OpcodeParams } from "./opcode-params.ts";
+import { serve } from "./register-route.ts";
+import { wrongInput } from "./failure-steps.ts";
+import { submit } from "./submit-job.ts";
 import { registerTagWrites } from "./tags.ts";
 
 interface Deps {
@@ -32,7 +32,7 @@ interface Deps {
   readonly responses: ResponseCache;
 }
 
-/** Routes that list, create and delete instances. Other operations are in instance-orders.ts. */
+/** Routes that list, create and delete instances. Other operations are in instance-operations.ts. */
 export const instanceRoutes: FastifyPluginAsync<Deps> = async (app, { queries, jobs, responses }) => {
   const url = "/2/instances/:instance";
   const existing = (request: FastifyRequest): Instance => {

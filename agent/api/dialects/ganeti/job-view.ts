@@ -1,5 +1,5 @@
-import { REMOTE_IMPORT_LOG_PREFIX } from "#shared/instances/remote.ts";
-import { timingLogLines } from "#shared/jobs/times.ts";
+import { REMOTE_IMPORT_LOG_PREFIX } from "#shared/instances/cross-cluster-moves.ts";
+import { timingLogLines } from "#shared/jobs/timeline.ts";
 import type { Job, JobOp } from "#shared/registry/records/job.ts";
 
 import { toJobError } from "./job-errors.ts";

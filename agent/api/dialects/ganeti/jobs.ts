@@ -1,19 +1,19 @@
 import type { FastifyPluginAsync, FastifyRequest } from "fastify";
 
 import type { Jobs, Queries } from "#agent/api/ports.ts";
-import { writeContext } from "#agent/api/wire.ts";
+import { writeContext } from "#agent/api/http/route-helpers.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
-import { jobOf, listedJobs } from "#shared/jobs/listed.ts";
-import { canonicalJson } from "#shared/lib/order.ts";
+import { jobOf, listedJobs } from "#shared/jobs/job-list.ts";
+import { canonicalJson } from "#shared/lib/canonical-order.ts";
 import { hasEnded, type Job } from "#shared/registry/records/job.ts";
 
-import { queryFlag } from "./arguments.ts";
-import { readGetBody } from "./body.ts";
+import { queryFlag } from "./query-params.ts";
+import { readGetBody } from "./get-request-body.ts";
 import { badRequest } from "./errors.ts";
-import { READ_JOB, READ_JOBS, WAIT, WRITE } from "./gates.ts";
+import { READ_JOB, READ_JOBS, WAIT, WRITE } from "./route-access.ts";
 import { logOf, toFullJob, toJob } from "./job-view.ts";
-import type { OpcodeParams } from "./parameters.ts";
-import { serve } from "./serve.ts";
+import type { OpcodeParams } from "./opcode-params.ts";
+import { serve } from "./register-route.ts";
 
 /** Long-poll timeout, the same as Ganeti's. */
 const WAIT_MS = 10_000;

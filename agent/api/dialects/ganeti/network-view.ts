@@ -9,9 +9,9 @@ import {
   addressOwners,
 } from "#shared/registry/queries/networks.ts";
 import type { Network } from "#shared/registry/records/network.ts";
-import { versionOf } from "#shared/registry/versions.ts";
+import { versionOf } from "#shared/registry/record-versions.ts";
 
-import { toSeconds } from "./text.ts";
+import { toSeconds } from "./python-json.ts";
 
 type Registry = Pick<Queries, "registry">;
 

@@ -1,6 +1,6 @@
 import type { FastifyPluginAsync, FastifyRequest } from "fastify";
 
-import type { ResponseCache } from "#agent/api/kept-answers.ts";
+import type { ResponseCache } from "#agent/api/http/response-cache.ts";
 import type { Jobs, Queries } from "#agent/api/ports.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { offsetInSubnet, subnetOf } from "#shared/lib/ipv4.ts";
@@ -9,13 +9,13 @@ import { groupByUuid } from "#shared/registry/queries/groups.ts";
 import { networksByName } from "#shared/registry/queries/networks.ts";
 import type { Network } from "#shared/registry/records/network.ts";
 
-import { queryFlag } from "./arguments.ts";
-import { READ_NETWORKS, WRITE } from "./gates.ts";
-import { requireName, findGroup, findNetwork } from "./names.ts";
+import { queryFlag } from "./query-params.ts";
+import { READ_NETWORKS, WRITE } from "./route-access.ts";
+import { requireName, findGroup, findNetwork } from "./name-lookup.ts";
 import { allNetworks, toNetwork } from "./network-view.ts";
-import { parseOpcodeParams, type OpcodeParams } from "./parameters.ts";
-import { serve } from "./serve.ts";
-import { submit } from "./submit.ts";
+import { parseOpcodeParams, type OpcodeParams } from "./opcode-params.ts";
+import { serve } from "./register-route.ts";
+import { submit } from "./submit-job.ts";
 import { registerTagWrites } from "./tags.ts";
 
 interface Deps {

@@ -1,20 +1,20 @@
 import type { FastifyPluginAsync } from "fastify";
 
 import type { Commands, Jobs, Queries } from "#agent/api/ports.ts";
-import type { StepSpec } from "#shared/jobs/wish.ts";
+import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import type { Command, CommandOf } from "#shared/registry/commands.ts";
 
-import { queryFlag, queryValue } from "./arguments.ts";
-import { isUnchanged } from "./as-shown.ts";
+import { queryFlag, queryValue } from "./query-params.ts";
+import { isUnchanged } from "./unchanged-values.ts";
 import { badRequest } from "./errors.ts";
-import { WRITE, WRITE_CLUSTER } from "./gates.ts";
-import { findNode, nodeNameIn } from "./names.ts";
-import { parseOpcodeParams, wrongType, type OpcodeParams } from "./parameters.ts";
-import { mergeNdparams } from "./policy.ts";
-import { currentNodeRoles } from "./roles.ts";
-import { wrongState } from "./sentences.ts";
-import { serve } from "./serve.ts";
-import { submit } from "./submit.ts";
+import { WRITE, WRITE_CLUSTER } from "./route-access.ts";
+import { findNode, nodeNameIn } from "./name-lookup.ts";
+import { parseOpcodeParams, wrongType, type OpcodeParams } from "./opcode-params.ts";
+import { mergeNdparams } from "./policy-overrides.ts";
+import { currentNodeRoles } from "./node-roles.ts";
+import { wrongState } from "./failure-steps.ts";
+import { serve } from "./register-route.ts";
+import { submit } from "./submit-job.ts";
 
 interface Deps {
   readonly queries: Queries;

@@ -1,18 +1,18 @@
 import type { FastifyPluginAsync } from "fastify";
 
 import type { Commands, Jobs, Queries } from "#agent/api/ports.ts";
-import { writeContext } from "#agent/api/wire.ts";
+import { writeContext } from "#agent/api/http/route-helpers.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { TOKEN_TTL_MS_DEFAULT } from "#shared/lib/limits.ts";
 import { REFUSAL_NAMES_MAX } from "#shared/registry/limits.ts";
 import { hostLoads } from "#shared/registry/queries/instances.ts";
 
-import { queryFlag } from "./arguments.ts";
-import { ADD_NODE, WRITE_CLUSTER } from "./gates.ts";
-import { requireNode, nodeNameIn } from "./names.ts";
-import { parseOpcodeParams } from "./parameters.ts";
-import { serve } from "./serve.ts";
-import { submit } from "./submit.ts";
+import { queryFlag } from "./query-params.ts";
+import { ADD_NODE, WRITE_CLUSTER } from "./route-access.ts";
+import { requireNode, nodeNameIn } from "./name-lookup.ts";
+import { parseOpcodeParams } from "./opcode-params.ts";
+import { serve } from "./register-route.ts";
+import { submit } from "./submit-job.ts";
 
 interface Deps {
   readonly queries: Queries;

@@ -1,16 +1,16 @@
 import type { Queries } from "#agent/api/ports.ts";
-import { liveReportOf } from "#shared/instances/scene.ts";
-import { isRunning } from "#shared/instances/views.ts";
+import { liveReportOf } from "#shared/instances/cluster-view.ts";
+import { isRunning } from "#shared/instances/status-views.ts";
 import type { HostFacts, StoragePath } from "#shared/model/hardware.ts";
 import { groupOf } from "#shared/registry/queries/groups.ts";
 import { hostParametersOf } from "#shared/registry/queries/instance-policy.ts";
 import { NO_LOAD, type HostLoad } from "#shared/registry/queries/instances.ts";
 import type { HostParameters } from "#shared/registry/records/instance-policy.ts";
 import type { Member } from "#shared/registry/records/member.ts";
-import { versionOf } from "#shared/registry/versions.ts";
+import { versionOf } from "#shared/registry/record-versions.ts";
 
-import { ROLE_LETTERS, type NodeRole } from "./roles.ts";
-import { toSeconds } from "./text.ts";
+import { ROLE_LETTERS, type NodeRole } from "./node-roles.ts";
+import { toSeconds } from "./python-json.ts";
 
 const MIB = 1024 * 1024;
 

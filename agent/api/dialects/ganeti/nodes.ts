@@ -1,17 +1,17 @@
 import type { FastifyPluginAsync, FastifyRequest } from "fastify";
 
-import type { ResponseCache } from "#agent/api/kept-answers.ts";
+import type { ResponseCache } from "#agent/api/http/response-cache.ts";
 import type { Jobs, Queries } from "#agent/api/ports.ts";
-import { byText } from "#shared/lib/order.ts";
+import { byText } from "#shared/lib/canonical-order.ts";
 import { hostLoads } from "#shared/registry/queries/instances.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
-import { queryFlag } from "./arguments.ts";
-import { READ_NODES } from "./gates.ts";
-import { requireNode, findNode, nodeNameIn } from "./names.ts";
+import { queryFlag } from "./query-params.ts";
+import { READ_NODES } from "./route-access.ts";
+import { requireNode, findNode, nodeNameIn } from "./name-lookup.ts";
 import { toNode } from "./node-view.ts";
-import { currentNodeRoles, type NodeRole } from "./roles.ts";
-import { serve } from "./serve.ts";
+import { currentNodeRoles, type NodeRole } from "./node-roles.ts";
+import { serve } from "./register-route.ts";
 import { registerTagWrites } from "./tags.ts";
 
 interface Deps {

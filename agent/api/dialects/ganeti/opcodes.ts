@@ -4,7 +4,7 @@ import { TOKEN_NOTE_CHARS_MAX, TOKEN_TTL_MS_MAX } from "#shared/registry/limits.
 import { AllocPolicy } from "#shared/registry/records/group.ts";
 
 import { INSTANCE_OPCODES } from "./instance-opcodes.ts";
-import { AnyObject, Flag, Text, Texts, type Opcode } from "./opcode.ts";
+import { AnyObject, Flag, Text, Texts, type Opcode } from "./opcode-schema.ts";
 
 const Count = Type.Integer({ minimum: 1 });
 const StorageType = Type.Enum([

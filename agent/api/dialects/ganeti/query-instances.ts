@@ -1,12 +1,12 @@
 import type { Queries } from "#agent/api/ports.ts";
-import { instanceViews } from "#shared/instances/views.ts";
+import { instanceViews } from "#shared/instances/status-views.ts";
 import { groupOf } from "#shared/registry/queries/groups.ts";
 import { INSTANCE_DISKS_MAX } from "#shared/registry/limits.ts";
 
 import { consoleOf } from "./console.ts";
 import { HYPERVISORS } from "./hypervisors.ts";
 import { secondariesOf, toInstance } from "./instance-view.ts";
-import { fields, type Field, type Kind, type Row } from "./query-field.ts";
+import { fields, type Field, type Kind, type Row } from "./query-types.ts";
 
 /** Number of NICs that have indexed query fields in Ganeti. */
 const NIC_FIELDS_MAX = 8;

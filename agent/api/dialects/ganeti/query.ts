@@ -1,18 +1,18 @@
 import type { FastifyPluginAsync, FastifyRequest } from "fastify";
 
 import type { Queries } from "#agent/api/ports.ts";
-import { canSeeSecrets } from "#agent/api/wire.ts";
+import { canSeeSecrets } from "#agent/api/http/route-helpers.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { QUERY_COMPARISONS_MAX } from "#shared/lib/limits.ts";
-import { byText } from "#shared/lib/order.ts";
+import { byText } from "#shared/lib/canonical-order.ts";
 import { filterBudget, FilterError, isMalformed, matcherOf } from "#shared/lib/record-filter.ts";
 
-import { splitCommaList, queryValue } from "./arguments.ts";
+import { splitCommaList, queryValue } from "./query-params.ts";
 import { badRequest } from "./errors.ts";
-import { READ_PRIVILEGED, READ } from "./gates.ts";
-import type { Field, Resource, Row } from "./query-field.ts";
-import { RESOURCES } from "./query-fields.ts";
-import { serve } from "./serve.ts";
+import { READ_PRIVILEGED, READ } from "./route-access.ts";
+import type { Field, Resource, Row } from "./query-types.ts";
+import { RESOURCES } from "./query-resources.ts";
+import { serve } from "./register-route.ts";
 
 /** Maximum fields per query. Ganeti has 292 instance fields, and some clients request them all. */
 const FIELDS_MAX = 1024;

@@ -3,12 +3,12 @@ import type { FastifyInstance, FastifyPluginAsync, FastifyRequest } from "fastif
 import type { Jobs, Queries } from "#agent/api/ports.ts";
 import type { Command } from "#shared/registry/commands.ts";
 
-import { queryValues } from "./arguments.ts";
+import { queryValues } from "./query-params.ts";
 import { badRequest } from "./errors.ts";
-import { READ_TAGS, WRITE } from "./gates.ts";
-import { wrongType } from "./parameters.ts";
-import { serve } from "./serve.ts";
-import { submit } from "./submit.ts";
+import { READ_TAGS, WRITE } from "./route-access.ts";
+import { wrongType } from "./opcode-params.ts";
+import { serve } from "./register-route.ts";
+import { submit } from "./submit-job.ts";
 
 /**
  * A taggable object, with its type in Ganeti (`kind`) and in the registry (`of`). For an unknown object, `id` is the

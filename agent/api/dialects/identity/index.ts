@@ -1,7 +1,7 @@
 import type { FastifyPluginAsync } from "fastify";
 
 import type { ApiDeps } from "#agent/api/ports.ts";
-import { registerErrorFormat } from "#agent/api/wire.ts";
+import { registerErrorFormat } from "#agent/api/http/route-helpers.ts";
 
 import { toIdentityError } from "./errors.ts";
 import { projectRoutes } from "./projects.ts";

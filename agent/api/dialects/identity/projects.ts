@@ -2,12 +2,12 @@ import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import type { FastifyRequest } from "fastify";
 import { Type } from "typebox";
 
-import { baseUrl } from "#agent/api/openstack/links.ts";
+import { baseUrl } from "#agent/api/openstack/base-url.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 
-import { catalogAt, toProject } from "./document.ts";
-import { READ } from "./gates.ts";
+import { catalogAt, toProject } from "./token-view.ts";
+import { READ } from "./route-access.ts";
 
 const UserPath = Type.Object({ user: Type.String() });
 

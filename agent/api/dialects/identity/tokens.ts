@@ -2,14 +2,14 @@ import type { FastifyRequest } from "fastify";
 import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type } from "typebox";
 
-import { baseUrl } from "#agent/api/openstack/links.ts";
+import { baseUrl } from "#agent/api/openstack/base-url.ts";
 import type { ApiDeps, ValidToken, Principal, WriteContext } from "#agent/api/ports.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import { LOGIN_BODY_BYTES_MAX, PASSWORD_CHARS_MAX } from "#shared/lib/limits.ts";
 import { USER_NAME_CHARS_MAX } from "#shared/registry/limits.ts";
 
-import { toToken } from "./document.ts";
-import { LOGIN, READ, REVOKE } from "./gates.ts";
+import { toToken } from "./token-view.ts";
+import { LOGIN, READ, REVOKE } from "./route-access.ts";
 
 /** Token lifetime, equal to Keystone's default. */
 const TTL_MS = 3_600_000;

@@ -1,16 +1,16 @@
 import type { FastifyPluginAsync } from "fastify";
 
 import type { Commands, Queries } from "#agent/api/ports.ts";
-import { registerErrorFormat, trimBodies } from "#agent/api/wire.ts";
+import { registerErrorFormat, trimBodies } from "#agent/api/http/route-helpers.ts";
 
 import { toOrchestratorError } from "./errors.ts";
-import { registerStringCoercion } from "./from-text.ts";
-import { READ } from "./gates.ts";
+import { registerStringCoercion } from "./coerce-strings.ts";
+import { READ } from "./route-access.ts";
 import { nodeRoutes } from "./nodes.ts";
 import { replicaSetRoutes } from "./replica-sets.ts";
 import { routerRoutes } from "./routers.ts";
 import { shardingRoutes } from "./sharding.ts";
-import { versionRoutes } from "./versions.ts";
+import { versionRoutes } from "./config-versions.ts";
 import { zoneRoutes } from "./zones.ts";
 
 /** The Orchestrator API under `/api/v1`. See docs/api/orchestrator.md for coverage. */

@@ -1,17 +1,17 @@
 import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 
 import type { Commands, Queries, Target } from "#agent/api/ports.ts";
-import { writeContext } from "#agent/api/wire.ts";
+import { writeContext } from "#agent/api/http/route-helpers.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { restoreMaskedSecrets } from "#shared/lib/secrets.ts";
+import { restoreMaskedSecrets } from "#shared/lib/mask-secrets.ts";
 import { detectedNodes, nodesByUuid } from "#shared/registry/queries/nodes.ts";
 
-import { queryNodeHealth } from "./conditions.ts";
-import { queryConfigProgress, hasDeclaredDatabases } from "./followed.ts";
-import { READ_NODE_HEALTH, READ_DETECTED, READ_NODE, READ_NODES, WRITE } from "./gates.ts";
-import { NodeListCache } from "./node-list.ts";
+import { queryNodeHealth } from "./node-status.ts";
+import { queryConfigProgress, hasDeclaredDatabases } from "./config-progress.ts";
+import { READ_NODE_HEALTH, READ_DETECTED, READ_NODE, READ_NODES, WRITE } from "./route-access.ts";
+import { NodeListCache } from "./node-list-cache.ts";
 import { NodePath, RegisterBody, UpdateBody } from "./schemas.ts";
-import { DONE, maskLogins, ok, nodeViewerFor, toWireNode, type NodeViewer } from "./translate.ts";
+import { DONE, maskLogins, ok, nodeViewerFor, toWireNode, type NodeViewer } from "./wire-format.ts";
 
 // The records that If-Match is checked against.
 const NODES: Target = { topic: "nodes", id: "" };

@@ -2,14 +2,14 @@ import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import type { Static } from "typebox";
 
 import type { Commands, Queries, Target } from "#agent/api/ports.ts";
-import { writeContext } from "#agent/api/wire.ts";
+import { writeContext } from "#agent/api/http/route-helpers.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { replicaSetsByUuid } from "#shared/registry/queries/replica-sets.ts";
 
-import { READ_REPLICA_SETS, READ_STATUS, WRITE } from "./gates.ts";
+import { READ_REPLICA_SETS, READ_STATUS, WRITE } from "./route-access.ts";
 import { PrimaryBody, MemberBody, NewReplicaSetBody, ReplicaSetBody, ReplicaSetPath } from "./schemas.ts";
-import { clusterStatus } from "./status.ts";
-import { DONE, ok, nodeViewerFor, toWireReplicas } from "./translate.ts";
+import { clusterStatus } from "./cluster-status.ts";
+import { DONE, ok, nodeViewerFor, toWireReplicas } from "./wire-format.ts";
 
 const SETS: Target = { topic: "replicaSets", id: "" };
 const set = (uuid: string): Target => ({ topic: "replicaSets", id: uuid });

@@ -1,12 +1,12 @@
 import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 
 import type { Commands, Queries, Target } from "#agent/api/ports.ts";
-import { writeContext } from "#agent/api/wire.ts";
+import { writeContext } from "#agent/api/http/route-helpers.ts";
 import { routersByUuid } from "#shared/registry/queries/replica-sets.ts";
 
-import { READ_ROUTERS, WRITE } from "./gates.ts";
+import { READ_ROUTERS, WRITE } from "./route-access.ts";
 import { NodePath, RouterBody } from "./schemas.ts";
-import { DONE, ok } from "./translate.ts";
+import { DONE, ok } from "./wire-format.ts";
 
 const ROUTERS: Target = { topic: "routers", id: "" };
 

@@ -1,19 +1,19 @@
 import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 
 import type { Commands, Queries, Target } from "#agent/api/ports.ts";
-import { writeContext } from "#agent/api/wire.ts";
+import { writeContext } from "#agent/api/http/route-helpers.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { stagedConfiguration } from "#shared/registry/queries/configuration.ts";
 import { shardingConfig } from "#shared/registry/queries/sharding.ts";
 import type { DecryptedNode } from "#shared/registry/records/node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
-import { nodeLocationsOf } from "#shared/databases/seats.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/set-members.ts";
 
-import { READ_STAGED, WRITE } from "./gates.ts";
+import { READ_STAGED, WRITE } from "./route-access.ts";
 import { ShardingBody, ShardingQuery } from "./schemas.ts";
-import { DONE, ok, nodeViewerFor } from "./translate.ts";
-import { requireVersion } from "./versions.ts";
+import { DONE, ok, nodeViewerFor } from "./wire-format.ts";
+import { requireVersion } from "./config-versions.ts";
 
 const SHARDING: Target = { topic: "shardings", id: "" };
 

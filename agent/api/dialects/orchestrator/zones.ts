@@ -1,14 +1,14 @@
 import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 
 import type { Commands, Queries, Target } from "#agent/api/ports.ts";
-import { writeContext } from "#agent/api/wire.ts";
+import { writeContext } from "#agent/api/http/route-helpers.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { zonesById } from "#shared/registry/queries/zones.ts";
 
-import { coerceNumber } from "./from-text.ts";
-import { READ_WEIGHTS, READ_ZONE, READ_ZONES, WRITE } from "./gates.ts";
+import { coerceNumber } from "./coerce-strings.ts";
+import { READ_WEIGHTS, READ_ZONE, READ_ZONES, WRITE } from "./route-access.ts";
 import { WeightsBody, ZoneBody, ZonePath } from "./schemas.ts";
-import { DONE, ok, toZoneId, warningsOf } from "./translate.ts";
+import { DONE, ok, toZoneId, warningsOf } from "./wire-format.ts";
 
 // The records that If-Match is checked against.
 const ZONES: Target = { topic: "zones", id: "" };

@@ -1,18 +1,18 @@
 import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type } from "typebox";
 
-import { DryRunEnded, isDryRun } from "#agent/api/dry-run.ts";
-import { disconnectSignal } from "#agent/api/hang-up.ts";
+import { DryRunEnded, isDryRun } from "#agent/api/http/dry-run.ts";
+import { disconnectSignal } from "#agent/api/http/client-disconnect.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { BOOTSTRAP_ACTIONS, isMember, type BootstrapState } from "#shared/bootstrap/machine.ts";
-import { requestedLoss } from "#shared/model/losses.ts";
+import { BOOTSTRAP_ACTIONS, isMember, type BootstrapState } from "#shared/cluster/bootstrap/state-machine.ts";
+import { requestedLoss } from "#shared/model/loss-warning.ts";
 
 import type { RedisDeps } from "./deps.ts";
-import { BOOTSTRAP_STATUS, BOOTSTRAP_START } from "./gates.ts";
+import { BOOTSTRAP_STATUS, BOOTSTRAP_START } from "./route-access.ts";
 import { LocalNodeInfo, toLocalNodeInfo } from "./host-facts.ts";
-import { BootstrapBody } from "./schemas.ts";
-import { BootstrapStatus, STATE_NAMES, toStatus, stateNameOf } from "./status.ts";
-import { toBootstrapRequest } from "./translate.ts";
+import { BootstrapBody } from "./bootstrap-schemas.ts";
+import { BootstrapStatus, STATE_NAMES, toStatus, stateNameOf } from "./bootstrap-status.ts";
+import { toBootstrapRequest } from "./bootstrap-request.ts";
 
 /** The Redis Enterprise docs use all three, with `/v1/boostrap` in a table and `/bootstrap` in examples. */
 export const BOOTSTRAP_PATHS = ["/v1/bootstrap", "/v1/boostrap", "/bootstrap"] as const;
@@ -25,7 +25,7 @@ export const BootstrapView = Type.Object({
 
 const Path = Type.Object({ action: Type.String() });
 
-/** `wait` is handled by the hook in agent/api/bootstrap-waits.ts. */
+/** `wait` is handled by the hook in agent/api/bootstrap-long-poll.ts. */
 const WaitQuery = Type.Object({
   wait: Type.Optional(Type.String()),
   state: Type.Optional(Type.Enum([...STATE_NAMES])),

@@ -2,20 +2,20 @@ import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type, type Static } from "typebox";
 
 import type { Queries } from "#agent/api/ports.ts";
-import { writeContext } from "#agent/api/wire.ts";
+import { writeContext } from "#agent/api/http/route-helpers.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { CERTIFICATE_CHARS_MAX, DNS_SUFFIXES_MAX, PASSWORD_MIN_LENGTH_MAX } from "#shared/registry/limits.ts";
 import { isoSeconds } from "#shared/lib/time.ts";
 import { RULES, type CommandOf } from "#shared/registry/commands.ts";
 import type { ClusterInfo } from "#shared/registry/records/cluster.ts";
-import { checkRulesLevel } from "#shared/registry/requirements.ts";
+import { checkRulesLevel } from "#shared/registry/level-requirements.ts";
 
 import type { RedisDeps } from "./deps.ts";
 import { NotAcceptable } from "./errors.ts";
-import { READ_CLUSTER, WRITE } from "./gates.ts";
-import { SECURITY_FIELDS, refuseUnsupported } from "./protection.ts";
-import { DnsSuffixBody } from "./schemas.ts";
-import { omitUnset, toDnsSuffix } from "./translate.ts";
+import { READ_CLUSTER, WRITE } from "./route-access.ts";
+import { SECURITY_FIELDS, refuseUnsupported } from "./security-settings.ts";
+import { DnsSuffixBody } from "./bootstrap-schemas.ts";
+import { omitUnset, toDnsSuffix } from "./bootstrap-request.ts";
 
 export const ClusterView = Type.Object({
   name: Type.String(),

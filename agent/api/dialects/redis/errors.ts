@@ -1,5 +1,5 @@
-import { HTTP_STATUS, type WireError } from "#agent/api/wire.ts";
-import { isBootstrapError } from "#shared/bootstrap/failure.ts";
+import { HTTP_STATUS, type WireError } from "#agent/api/http/route-helpers.ts";
+import { isBootstrapError } from "#shared/cluster/bootstrap/error-codes.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { classOf } from "#shared/errors/classes.ts";
 import type { BadField, ErrorFacts, ErrorKind } from "#shared/errors/kinds.ts";

@@ -1,25 +1,25 @@
 import type { FastifyPluginAsync } from "fastify";
 
-import { registerErrorFormat, trimBodies } from "#agent/api/wire.ts";
+import { registerErrorFormat, trimBodies } from "#agent/api/http/route-helpers.ts";
 
-import { bdbActionRoutes } from "./bdb-action-routes.ts";
-import { bdbChangeRoutes } from "./bdb-change.ts";
-import { bdbStatsRoutes } from "./bdb-stats.ts";
-import { bdbRoutes } from "./bdbs.ts";
+import { bdbActionRoutes } from "./database-action-routes.ts";
+import { bdbChangeRoutes } from "./database-update.ts";
+import { bdbStatsRoutes } from "./database-stats.ts";
+import { bdbRoutes } from "./databases.ts";
 import { bootstrapRoutes } from "./bootstrap.ts";
-import { checkRoutes } from "./checks.ts";
+import { checkRoutes } from "./health-checks.ts";
 import { clusterRoutes } from "./cluster.ts";
 import type { RedisDeps } from "./deps.ts";
 import { toRedisError } from "./errors.ts";
-import { READ } from "./gates.ts";
+import { READ } from "./route-access.ts";
 import { jsonSchemaRoutes } from "./json-schema.ts";
 import { licenseRoutes } from "./license.ts";
 import { nodeStatusRoutes } from "./node-status.ts";
 import { nodeActionRoutes } from "./node-actions.ts";
 import { nodeRoutes } from "./nodes.ts";
-import { policyRoutes } from "./policy.ts";
+import { policyRoutes } from "./cluster-policy.ts";
 import { userRoutes } from "./users.ts";
-import { validateRoutes } from "./validate.ts";
+import { validateRoutes } from "./bootstrap-validation.ts";
 
 /** The Redis Enterprise API: bootstrap (with and without `/v1`) and cluster management. See docs/api/redis.md. */
 export const redisDialect: FastifyPluginAsync<RedisDeps> = async (app, deps) => {

@@ -1,16 +1,16 @@
 import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type, type TSchema } from "typebox";
 
-import { BdbView } from "./bdb-view.ts";
+import { BdbView } from "./database-view.ts";
 import { BootstrapView } from "./bootstrap.ts";
 import { ClusterView } from "./cluster.ts";
 import { NotAcceptable } from "./errors.ts";
-import { READ } from "./gates.ts";
+import { READ } from "./route-access.ts";
 import { LicenseView } from "./license.ts";
 import { NodeStatusView } from "./node-status.ts";
 import { NodeView } from "./nodes.ts";
-import { PolicyView } from "./policy.ts";
-import { BootstrapBody } from "./schemas.ts";
+import { PolicyView } from "./cluster-policy.ts";
+import { BootstrapBody } from "./bootstrap-schemas.ts";
 import { UserView } from "./users.ts";
 
 /** Schemas by Redis Enterprise object name. `bootstrap` is a request body; the others are responses. */

@@ -2,15 +2,15 @@ import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type, type Static } from "typebox";
 
 import type { Queries } from "#agent/api/ports.ts";
-import { writeContext } from "#agent/api/wire.ts";
-import { licenseViolation } from "#shared/bootstrap/license.ts";
+import { writeContext } from "#agent/api/http/route-helpers.ts";
+import { licenseViolation } from "#shared/cluster/bootstrap/license-format.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { LICENSE_CHARS_MAX } from "#shared/registry/limits.ts";
 
 import { clusterOf } from "./cluster.ts";
 import type { RedisDeps } from "./deps.ts";
-import { READ_SETTINGS, WRITE } from "./gates.ts";
-import { CLUSTER } from "./policy.ts";
+import { READ_SETTINGS, WRITE } from "./route-access.ts";
+import { CLUSTER } from "./cluster-policy.ts";
 
 /** Clients read the license text from `license` or `key`. Its limits are not parsed: Muster enforces none. */
 export const LicenseView = Type.Object({

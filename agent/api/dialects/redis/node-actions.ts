@@ -2,7 +2,7 @@ import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type } from "typebox";
 
 import type { Queries } from "#agent/api/ports.ts";
-import { writeContext } from "#agent/api/wire.ts";
+import { writeContext } from "#agent/api/http/route-helpers.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { REFUSAL_NAMES_MAX } from "#shared/registry/limits.ts";
 import { hostLoads } from "#shared/registry/queries/instances.ts";
@@ -10,7 +10,7 @@ import type { Member } from "#shared/registry/records/member.ts";
 
 import type { RedisDeps } from "./deps.ts";
 import { NotAcceptable } from "./errors.ts";
-import { READ_NODES, WRITE_CLUSTER } from "./gates.ts";
+import { READ_NODES, WRITE_CLUSTER } from "./route-access.ts";
 import { memberOf, NodePath } from "./nodes.ts";
 
 /** A Redis Enterprise action object. Node actions complete before the response is sent. */

@@ -6,11 +6,11 @@ import { membersByUid } from "#shared/registry/queries/members.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
 import type { RedisDeps } from "./deps.ts";
-import { READ_NODES } from "./gates.ts";
+import { READ_NODES } from "./route-access.ts";
 import { factsOf } from "./host-facts.ts";
 import { livenessOf, NODE_STATUS } from "./liveness.ts";
 import { memberOf, NodePath } from "./nodes.ts";
-import { omitUnset } from "./translate.ts";
+import { omitUnset } from "./bootstrap-request.ts";
 
 /** A node's current status. Sizes are in bytes; unknown values are omitted. */
 export const NodeStatusView = Type.Object({

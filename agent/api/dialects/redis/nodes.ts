@@ -2,8 +2,8 @@ import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type, type Static } from "typebox";
 
 import type { Queries } from "#agent/api/ports.ts";
-import { writeContext } from "#agent/api/wire.ts";
-import { rackRule } from "#shared/bootstrap/check.ts";
+import { writeContext } from "#agent/api/http/route-helpers.ts";
+import { rackRule } from "#shared/cluster/bootstrap/validate-request.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { HOST_ADDRESSES_MAX } from "#shared/lib/limits.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
@@ -12,11 +12,11 @@ import type { Member } from "#shared/registry/records/member.ts";
 
 import type { RedisDeps } from "./deps.ts";
 import { NotAcceptable } from "./errors.ts";
-import { READ_NODES, WRITE } from "./gates.ts";
+import { READ_NODES, WRITE } from "./route-access.ts";
 import { factsOf, HOST_FIELDS, toHostFields } from "./host-facts.ts";
 import { isIpAddress } from "./ip-address.ts";
 import { livenessOf, NODE_STATUS } from "./liveness.ts";
-import { omitUnset } from "./translate.ts";
+import { omitUnset } from "./bootstrap-request.ts";
 
 /** Redis Enterprise's default for `max_listeners` and `max_redis_servers`. */
 const SERVERS_DEFAULT = 100;

@@ -3,8 +3,8 @@ import type { FastifyRequest } from "fastify";
 import { Type, type Static } from "typebox";
 
 import type { Queries, Target, WriteContext } from "#agent/api/ports.ts";
-import { writeContext } from "#agent/api/wire.ts";
-import { passwordRule, userNameRule } from "#shared/bootstrap/check-credentials.ts";
+import { writeContext } from "#agent/api/http/route-helpers.ts";
+import { passwordRule, userNameRule } from "#shared/cluster/bootstrap/validate-credential-format.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { PASSWORD_CHARS_MAX } from "#shared/lib/limits.ts";
 import { USER_NAME_CHARS_MAX } from "#shared/registry/limits.ts";
@@ -15,8 +15,8 @@ import type { User } from "#shared/registry/records/user.ts";
 import { clusterOf, passwordMinLengthOf } from "./cluster.ts";
 import type { RedisDeps } from "./deps.ts";
 import { NotAcceptable } from "./errors.ts";
-import { READ, READ_USERS, WRITE } from "./gates.ts";
-import { ROLE_UIDS, roleOf, rolesAt, RoleView } from "./roles.ts";
+import { READ, READ_USERS, WRITE } from "./route-access.ts";
+import { ROLE_UIDS, roleOf, rolesAt, RoleView } from "./user-roles.ts";
 
 /** A user, without the password or its hash. */
 export const UserView = Type.Object({

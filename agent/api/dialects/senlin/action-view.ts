@@ -1,8 +1,8 @@
 import { AppError, isKind } from "#shared/errors/app-error.ts";
-import { byText } from "#shared/lib/order.ts";
+import { byText } from "#shared/lib/canonical-order.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import { deterministicId } from "#shared/registry/queries/elastic.ts";
-import type { PendingNodeRemoval } from "#shared/registry/records/departure.ts";
+import type { PendingNodeRemoval } from "#shared/registry/records/pending-node-removal.ts";
 import { hasEnded, type Job } from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 

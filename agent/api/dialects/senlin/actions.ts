@@ -1,6 +1,6 @@
 import type { FastifyPluginAsync, FastifyRequest } from "fastify";
 
-import { writeContext } from "#agent/api/wire.ts";
+import { writeContext } from "#agent/api/http/route-helpers.ts";
 
 import {
   type Action,
@@ -16,11 +16,11 @@ import {
 } from "./action-view.ts";
 import type { SenlinDeps } from "./deps.ts";
 import { senlinError } from "./errors.ts";
-import { findResource, resourceNotFound } from "./find.ts";
-import { requireVersion, readsTopics, WRITE } from "./gates.ts";
-import { applyListQuery, oneOf, type Listing } from "./lists.ts";
-import { hasMicroversion } from "./service.ts";
-import { unwrapBody, stringField } from "./values.ts";
+import { findResource, resourceNotFound } from "./find-resource.ts";
+import { requireVersion, readsTopics, WRITE } from "./route-access.ts";
+import { applyListQuery, oneOf, type Listing } from "./list-query.ts";
+import { hasMicroversion } from "./microversions.ts";
+import { unwrapBody, stringField } from "./body-validation.ts";
 
 interface Path {
   Params: { readonly id: string };

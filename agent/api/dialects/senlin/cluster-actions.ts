@@ -1,15 +1,15 @@
 import type { FastifyRequest } from "fastify";
 
-import { repr, str } from "#agent/api/openstack/python.ts";
-import type { ScalingPolicy } from "#shared/elastic/acting.ts";
-import { cooldown, type ElasticOrder } from "#shared/elastic/orders.ts";
+import { repr, str } from "#agent/api/openstack/python-repr.ts";
+import type { ScalingPolicy } from "#shared/elastic/effective-policies.ts";
+import { cooldown, type ElasticOrder } from "#shared/elastic/action-orders.ts";
 import {
   ADJUSTMENTS,
   checkSizeLimits,
   computeResize,
   type Adjustment,
   type ResizeRequest,
-} from "#shared/elastic/sizes.ts";
+} from "#shared/elastic/size-limits.ts";
 import { RECOVERY_ACTIONS } from "#shared/elastic/types/policy-types.ts";
 import { ELASTIC_CLUSTER_NODES_MAX } from "#shared/registry/limits.ts";
 import { nodesOfCluster } from "#shared/registry/queries/elastic.ts";
@@ -18,11 +18,11 @@ import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 
 import type { SenlinDeps } from "./deps.ts";
 import { malformed, senlinError } from "./errors.ts";
-import { requireReferenced } from "./find.ts";
-import { requireVersion } from "./gates.ts";
-import { addNodes, delNodes, replaceNodes } from "./members.ts";
-import { operationOf } from "./operations.ts";
-import { badRequest, type OrderBuilder, type ActionParser } from "./order-for.ts";
+import { requireReferenced } from "./find-resource.ts";
+import { requireVersion } from "./route-access.ts";
+import { addNodes, delNodes, replaceNodes } from "./cluster-membership.ts";
+import { operationOf } from "./profile-operations.ts";
+import { badRequest, type OrderBuilder, type ActionParser } from "./action-parser-types.ts";
 import {
   enumField,
   countField,
@@ -33,7 +33,7 @@ import {
   sizeField,
   stringField,
   type Values,
-} from "./values.ts";
+} from "./body-validation.ts";
 
 export interface ParsedAction {
   /** For example `CLUSTER_RESIZE`. */

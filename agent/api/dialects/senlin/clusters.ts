@@ -1,29 +1,29 @@
 import type { FastifyPluginAsync } from "fastify";
 
-import { canSeeSecrets, writeContext } from "#agent/api/wire.ts";
+import { canSeeSecrets, writeContext } from "#agent/api/http/route-helpers.ts";
 
-import { clusterSubject, orderJobSpec } from "#shared/elastic/orders.ts";
-import { commands } from "#shared/elastic/plans/action.ts";
-import { checkSizeLimits } from "#shared/elastic/sizes.ts";
+import { clusterSubject, orderJobSpec } from "#shared/elastic/action-orders.ts";
+import { commands } from "#shared/elastic/plans/action-steps.ts";
+import { checkSizeLimits } from "#shared/elastic/size-limits.ts";
 import { ELASTIC_CLUSTER_NODES_MAX } from "#shared/registry/limits.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 import { ElasticClusterStatus, type ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 
-import { attributesOf, parseJsonPath } from "./attributes.ts";
-import { replyAccepted, submitAction, requireClusterUnlocked, previewResult } from "./begin.ts";
+import { attributesOf, parseJsonPath } from "./json-path.ts";
+import { replyAccepted, submitAction, requireClusterUnlocked, previewResult } from "./submit-action.ts";
 import { parseAction, parseClusterOperation } from "./cluster-actions.ts";
 import type { SenlinDeps } from "./deps.ts";
 import { senlinError } from "./errors.ts";
-import { requireResource, requireReferenced } from "./find.ts";
-import { BODY_SCHEMAS } from "./forms.ts";
-import { requireVersion, READ, readsTopics, WRITE } from "./gates.ts";
-import { listCacheKey, createListCache } from "./kept.ts";
-import { completeLifecycle, parseLifecycleToken } from "./lifecycle.ts";
-import { applyListQuery, oneOf, queryFlag, parseBoolean, type Listing } from "./lists.ts";
+import { requireResource, requireReferenced } from "./find-resource.ts";
+import { BODY_SCHEMAS } from "./body-schemas.ts";
+import { requireVersion, READ, readsTopics, WRITE } from "./route-access.ts";
+import { listCacheKey, createListCache } from "./list-cache.ts";
+import { completeLifecycle, parseLifecycleToken } from "./lifecycle-hooks.ts";
+import { applyListQuery, oneOf, queryFlag, parseBoolean, type Listing } from "./list-query.ts";
 import { toDetails } from "./node-view.ts";
-import { authorizeClusterOrder } from "./operators.ts";
-import { userNameOf, requireChanges, requireUnused, inUse } from "./profiles.ts";
-import { hasMicroversion } from "./service.ts";
+import { authorizeClusterOrder } from "./operator-permissions.ts";
+import { userNameOf, requireChanges, requireUnused, inUse } from "./profiles-and-policies.ts";
+import { hasMicroversion } from "./microversions.ts";
 import {
   countField,
   booleanField,
@@ -34,7 +34,7 @@ import {
   unwrapBody,
   sizeField,
   stringField,
-} from "./values.ts";
+} from "./body-validation.ts";
 import { type BoundPolicy, boundPolicies, toBinding, toCluster, toNode, INITIAL_STATE } from "./views.ts";
 
 interface Path {

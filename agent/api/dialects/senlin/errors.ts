@@ -1,10 +1,10 @@
 import { MicroversionError, versionText } from "#agent/api/openstack/microversions.ts";
-import { STATUS_MESSAGES } from "#agent/api/openstack/phrases.ts";
-import { HTTP_STATUS, type WireError } from "#agent/api/wire.ts";
+import { STATUS_MESSAGES } from "#agent/api/openstack/status-messages.ts";
+import { HTTP_STATUS, type WireError } from "#agent/api/http/route-helpers.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import { classOf } from "#shared/errors/classes.ts";
 
-import { CLUSTERING } from "./service.ts";
+import { CLUSTERING } from "./microversions.ts";
 
 /** Maps Senlin error types to Muster error kinds. */
 const TYPES = {

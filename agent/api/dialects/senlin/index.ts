@@ -1,20 +1,20 @@
 import type { FastifyPluginAsync } from "fastify";
 
 import { addOpenStackHeaders, negotiateVersions } from "#agent/api/openstack/microversions.ts";
-import { registerErrorFormat, trimBodies } from "#agent/api/wire.ts";
+import { registerErrorFormat, trimBodies } from "#agent/api/http/route-helpers.ts";
 
-import { aboutRoutes } from "./about.ts";
+import { aboutRoutes } from "./service-info.ts";
 import { actionRoutes } from "./actions.ts";
 import { clusterRoutes } from "./clusters.ts";
 import type { SenlinDeps } from "./deps.ts";
 import { RouteNotFound, toSenlinError } from "./errors.ts";
-import { READ } from "./gates.ts";
+import { READ } from "./route-access.ts";
 import { nodeRoutes } from "./nodes.ts";
-import { profileRoutes } from "./profiles.ts";
+import { profileRoutes } from "./profiles-and-policies.ts";
 import { receiverRoutes, webhookRoutes } from "./receivers.ts";
-import { CLUSTERING } from "./service.ts";
-import { typeRoutes } from "./types.ts";
-import { versionRoutes } from "./versions.ts";
+import { CLUSTERING } from "./microversions.ts";
+import { typeRoutes } from "./spec-type-routes.ts";
+import { versionRoutes } from "./version-discovery.ts";
 
 /** The Senlin clusters API: docs/api/senlin.md. Requests for `/v1` that name the clustering service are routed to `/clustering/v1`. */
 export const senlinDialect: FastifyPluginAsync<SenlinDeps> = async (app, deps) => {

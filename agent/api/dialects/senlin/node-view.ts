@@ -1,5 +1,5 @@
 import type { Queries } from "#agent/api/ports.ts";
-import { instanceView, visibleParamsOf, type InstanceView } from "#shared/instances/views.ts";
+import { instanceView, visibleParamsOf, type InstanceView } from "#shared/instances/status-views.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 
 import { timeOf } from "./views.ts";

@@ -1,13 +1,18 @@
 import type { FastifyPluginAsync } from "fastify";
 
-import { canSeeSecrets, writeContext } from "#agent/api/wire.ts";
+import { canSeeSecrets, writeContext } from "#agent/api/http/route-helpers.ts";
 import { nodeName } from "#shared/registry/queries/elastic.ts";
 import { resolveInstance } from "#shared/registry/queries/instances.ts";
-import { actionJobSpec, type ElasticOrder, nodeSubject, orderJobSpec } from "#shared/elastic/orders.ts";
-import { commands } from "#shared/elastic/plans/action.ts";
-import { newNodeIdOf, sizeWithOneMore } from "#shared/elastic/plans/nodes.ts";
-import { checkSizeLimits } from "#shared/elastic/sizes.ts";
-import { specTypeNameOf, profileType } from "#shared/elastic/specs.ts";
+import {
+  actionJobSpec,
+  type ElasticOrder,
+  nodeSubject,
+  orderJobSpec,
+} from "#shared/elastic/action-orders.ts";
+import { commands } from "#shared/elastic/plans/action-steps.ts";
+import { newNodeIdOf, sizeWithOneMore } from "#shared/elastic/plans/node-actions.ts";
+import { checkSizeLimits } from "#shared/elastic/size-limits.ts";
+import { specTypeNameOf, profileType } from "#shared/elastic/spec-validation.ts";
 import type { Command } from "#shared/registry/commands.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import { ElasticNodeStatus, type ElasticNode } from "#shared/registry/records/elastic-node.ts";
@@ -21,22 +26,22 @@ import {
   isBusy,
   previewResult,
   canAddNodeConcurrently,
-} from "./begin.ts";
+} from "./submit-action.ts";
 import { parseRecovery } from "./cluster-actions.ts";
 import { parseForce } from "./clusters.ts";
 import type { SenlinDeps } from "./deps.ts";
 import { malformed, senlinError } from "./errors.ts";
-import { requireResource, findResource, resourceNotFound, requireReferenced } from "./find.ts";
-import { BODY_SCHEMAS } from "./forms.ts";
-import { requireVersion, READ, readsTopics, WRITE } from "./gates.ts";
-import { listCacheKey, createListCache } from "./kept.ts";
-import { queuedJobSpec } from "./line.ts";
-import { applyListQuery, oneOf, queryFlag, type Listing } from "./lists.ts";
+import { requireResource, findResource, resourceNotFound, requireReferenced } from "./find-resource.ts";
+import { BODY_SCHEMAS } from "./body-schemas.ts";
+import { requireVersion, READ, readsTopics, WRITE } from "./route-access.ts";
+import { listCacheKey, createListCache } from "./list-cache.ts";
+import { queuedJobSpec } from "./action-queue.ts";
+import { applyListQuery, oneOf, queryFlag, type Listing } from "./list-query.ts";
 import { toDetails } from "./node-view.ts";
-import { operationOf } from "./operations.ts";
-import { authorizeNodeOrder } from "./operators.ts";
-import { userNameOf, requireChanges, requireUnused } from "./profiles.ts";
-import { hasMicroversion } from "./service.ts";
+import { operationOf } from "./profile-operations.ts";
+import { authorizeNodeOrder } from "./operator-permissions.ts";
+import { userNameOf, requireChanges, requireUnused } from "./profiles-and-policies.ts";
+import { hasMicroversion } from "./microversions.ts";
 import {
   booleanField,
   validateFields,
@@ -47,7 +52,7 @@ import {
   unwrapBody,
   stringField,
   type Values,
-} from "./values.ts";
+} from "./body-validation.ts";
 import { toNode, INITIAL_STATE } from "./views.ts";
 
 interface Path {

@@ -1,23 +1,23 @@
 import type { FastifyPluginAsync, FastifyRequest } from "fastify";
 
-import { baseUrl } from "#agent/api/openstack/links.ts";
+import { baseUrl } from "#agent/api/openstack/base-url.ts";
 import type { Principal } from "#agent/api/ports.ts";
-import { writeContext } from "#agent/api/wire.ts";
-import { clusterSubject, orderJobSpec } from "#shared/elastic/orders.ts";
+import { writeContext } from "#agent/api/http/route-helpers.ts";
+import { clusterSubject, orderJobSpec } from "#shared/elastic/action-orders.ts";
 import { type Receiver, ReceiverKind } from "#shared/registry/records/receiver.ts";
-import { loginOf } from "#shared/registry/rights.ts";
+import { loginOf } from "#shared/registry/permissions.ts";
 
 import { CLUSTER_ACTION_NAMES } from "./action-view.ts";
-import { replyAccepted, submitAction, requireClusterUnlocked } from "./begin.ts";
+import { replyAccepted, submitAction, requireClusterUnlocked } from "./submit-action.ts";
 import { isActionName, parseWebhookAction } from "./cluster-actions.ts";
 import type { SenlinDeps } from "./deps.ts";
 import { malformed, senlinError } from "./errors.ts";
-import { requireResource, findResource } from "./find.ts";
-import { BODY_SCHEMAS } from "./forms.ts";
-import { readsTopics, TRIGGER, WRITE } from "./gates.ts";
-import { applyListQuery, oneOf, type Listing } from "./lists.ts";
-import { notify } from "./messages.ts";
-import { userNameOf, requireChanges } from "./profiles.ts";
+import { requireResource, findResource } from "./find-resource.ts";
+import { BODY_SCHEMAS } from "./body-schemas.ts";
+import { readsTopics, TRIGGER, WRITE } from "./route-access.ts";
+import { applyListQuery, oneOf, type Listing } from "./list-query.ts";
+import { notify } from "./receiver-messages.ts";
+import { userNameOf, requireChanges } from "./profiles-and-policies.ts";
 import {
   enumField,
   validateFields,
@@ -27,7 +27,7 @@ import {
   unwrapBody,
   stringField,
   type Values,
-} from "./values.ts";
+} from "./body-validation.ts";
 import { toReceiver } from "./views.ts";
 
 interface Path {

@@ -1,7 +1,7 @@
-import { str } from "#agent/api/openstack/python.ts";
+import { str } from "#agent/api/openstack/python-repr.ts";
 import { type EpochMs, isoSeconds } from "#shared/lib/time.ts";
-import { priorityOf } from "#shared/elastic/acting.ts";
-import { acceptsRequests } from "#shared/elastic/backends.ts";
+import { priorityOf } from "#shared/elastic/effective-policies.ts";
+import { acceptsRequests } from "#shared/elastic/balancer-backends.ts";
 import { nodesOfCluster } from "#shared/registry/queries/elastic.ts";
 import type { Binding, ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";

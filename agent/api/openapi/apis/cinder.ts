@@ -12,7 +12,7 @@ import {
   described,
   Integer,
   type ApiDescription,
-} from "#agent/api/openapi/description.ts";
+} from "#agent/api/openapi/api-description.ts";
 
 const State = Type.Enum(["up", "down"]);
 const Status = Type.Enum(["enabled", "disabled"]);

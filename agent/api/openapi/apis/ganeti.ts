@@ -1,9 +1,9 @@
 import { Type, type TSchema } from "typebox";
 
-import { FILTER_FIELDS } from "#agent/api/dialects/ganeti/filters.ts";
+import { FILTER_FIELDS } from "#agent/api/dialects/ganeti/job-filters.ts";
 import { OPCODES, type OpcodeName } from "#agent/api/dialects/ganeti/opcodes.ts";
-import { RESOURCES } from "#agent/api/dialects/ganeti/query-fields.ts";
-import { ROLE_LETTERS } from "#agent/api/dialects/ganeti/roles.ts";
+import { RESOURCES } from "#agent/api/dialects/ganeti/query-resources.ts";
+import { ROLE_LETTERS } from "#agent/api/dialects/ganeti/node-roles.ts";
 import {
   AnyObject,
   each,
@@ -19,10 +19,10 @@ import {
   type ApiDescription,
   type OperationDetails,
   type Fields,
-} from "#agent/api/openapi/description.ts";
+} from "#agent/api/openapi/api-description.ts";
 
-import { LogEntries, RESPONSE_SCHEMAS } from "./ganeti-answers.ts";
-import { bodyOf, parametersOf } from "./ganeti-bodies.ts";
+import { LogEntries, RESPONSE_SCHEMAS } from "./ganeti-responses.ts";
+import { bodyOf, parametersOf } from "./ganeti-requests.ts";
 
 const { Reference, Info, Node, Group, Instance, Network, Job, Filter, Field, QueryResult } = RESPONSE_SCHEMAS;
 

@@ -1,8 +1,14 @@
 import { Type } from "typebox";
 
-import { AnyObject, object, Text, described, type ApiDescription } from "#agent/api/openapi/description.ts";
+import {
+  AnyObject,
+  object,
+  Text,
+  described,
+  type ApiDescription,
+} from "#agent/api/openapi/api-description.ts";
 import * as audit from "#shared/contract/audit.ts";
-import * as authority from "#shared/contract/authority.ts";
+import * as authority from "#shared/contract/certificate-authority.ts";
 import * as dashboard from "#shared/contract/dashboard.ts";
 import * as databases from "#shared/contract/databases.ts";
 import * as instances from "#shared/contract/instances.ts";

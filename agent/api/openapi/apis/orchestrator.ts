@@ -13,7 +13,7 @@ import {
   Integer,
   type ApiDescription,
   type OperationDetails,
-} from "#agent/api/openapi/description.ts";
+} from "#agent/api/openapi/api-description.ts";
 import {
   DetectedNodes,
   NewReplicaSet,

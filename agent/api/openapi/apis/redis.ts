@@ -1,14 +1,14 @@
-import { ActionView } from "#agent/api/dialects/redis/bdb-actions.ts";
-import { BdbView } from "#agent/api/dialects/redis/bdb-view.ts";
-import { BdbBody } from "#agent/api/dialects/redis/bdb-wish.ts";
+import { ActionView } from "#agent/api/dialects/redis/database-actions.ts";
+import { BdbView } from "#agent/api/dialects/redis/database-view.ts";
+import { BdbBody } from "#agent/api/dialects/redis/database-spec.ts";
 import { BootstrapView } from "#agent/api/dialects/redis/bootstrap.ts";
 import { ClusterView } from "#agent/api/dialects/redis/cluster.ts";
 import { LicenseView } from "#agent/api/dialects/redis/license.ts";
 import { NodeStatusView } from "#agent/api/dialects/redis/node-status.ts";
 import { NodeView } from "#agent/api/dialects/redis/nodes.ts";
-import { PolicyView } from "#agent/api/dialects/redis/policy.ts";
-import { RoleView } from "#agent/api/dialects/redis/roles.ts";
-import { BootstrapBody } from "#agent/api/dialects/redis/schemas.ts";
+import { PolicyView } from "#agent/api/dialects/redis/cluster-policy.ts";
+import { RoleView } from "#agent/api/dialects/redis/user-roles.ts";
+import { BootstrapBody } from "#agent/api/dialects/redis/bootstrap-schemas.ts";
 import { UserView } from "#agent/api/dialects/redis/users.ts";
 import {
   AnyObject,
@@ -18,7 +18,7 @@ import {
   described,
   type ApiDescription,
   type OperationDetails,
-} from "#agent/api/openapi/description.ts";
+} from "#agent/api/openapi/api-description.ts";
 import { RecoveryOutline } from "#shared/contract/bootstrap.ts";
 
 const ErrorBody = object(

@@ -1,7 +1,7 @@
 import { Type, type TSchema } from "typebox";
 
-import type { Listing } from "#agent/api/dialects/senlin/lists.ts";
-import type { BodySchema } from "#agent/api/dialects/senlin/values.ts";
+import type { Listing } from "#agent/api/dialects/senlin/list-query.ts";
+import type { BodySchema } from "#agent/api/dialects/senlin/body-validation.ts";
 import {
   AnyObject,
   each,
@@ -13,8 +13,8 @@ import {
   described,
   Integer,
   type Fields,
-} from "#agent/api/openapi/description.ts";
-import { ADJUSTMENTS } from "#shared/elastic/sizes.ts";
+} from "#agent/api/openapi/api-description.ts";
+import { ADJUSTMENTS } from "#shared/elastic/size-limits.ts";
 import { RECOVERY_ACTIONS } from "#shared/elastic/types/policy-types.ts";
 import { ElasticClusterStatus } from "#shared/registry/records/elastic-cluster.ts";
 import { ElasticNodeStatus } from "#shared/registry/records/elastic-node.ts";

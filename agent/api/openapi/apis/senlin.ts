@@ -2,11 +2,11 @@ import { Type, type TSchema } from "typebox";
 
 import { ACTIONS, EVENTS } from "#agent/api/dialects/senlin/actions.ts";
 import { BINDINGS, CLUSTER_LISTING } from "#agent/api/dialects/senlin/clusters.ts";
-import { BODY_SCHEMAS } from "#agent/api/dialects/senlin/forms.ts";
+import { BODY_SCHEMAS } from "#agent/api/dialects/senlin/body-schemas.ts";
 import { NODE_LISTING } from "#agent/api/dialects/senlin/nodes.ts";
-import { SPEC_LISTING } from "#agent/api/dialects/senlin/profiles.ts";
+import { SPEC_LISTING } from "#agent/api/dialects/senlin/profiles-and-policies.ts";
 import { RECEIVER_LISTING } from "#agent/api/dialects/senlin/receivers.ts";
-import type { BodySchema } from "#agent/api/dialects/senlin/values.ts";
+import type { BodySchema } from "#agent/api/dialects/senlin/body-validation.ts";
 import {
   AnyObject,
   each,
@@ -20,7 +20,7 @@ import {
   type ApiDescription,
   type OperationDetails,
   type Fields,
-} from "#agent/api/openapi/description.ts";
+} from "#agent/api/openapi/api-description.ts";
 
 import {
   ClusterAction,

@@ -1,13 +1,13 @@
 import { ErrorReply } from "redis";
 
-import { CfgRefused } from "#agent/databases/engines/engine.ts";
+import { CfgRefused } from "#agent/databases/engines/engine-interface.ts";
 import { splitAddress } from "./address.ts";
 import type { Send } from "./connection.ts";
-import { parseInfo } from "./info.ts";
-import type { Info } from "./info.ts";
+import { parseInfo } from "./parse-info.ts";
+import type { Info } from "./parse-info.ts";
 import type { Options } from "./options.ts";
-import { parseUsers, userCommand } from "./users.ts";
-import type { AclUser } from "./users.ts";
+import { parseUsers, userCommand } from "./acl-users.ts";
+import type { AclUser } from "./acl-users.ts";
 
 const NUMERIC_OPTIONS = ["maxmemory-samples", "hz"] as const;
 

@@ -1,13 +1,13 @@
 import { createClient, ErrorReply } from "redis";
 
 import type { Clock } from "#agent/ports/clock.ts";
-import { EngineUnreachable } from "#agent/databases/engines/engine.ts";
+import { EngineUnreachable } from "#agent/databases/engines/engine-interface.ts";
 import { DEFAULT_USER } from "#shared/databases/port-users.ts";
-import type { Access } from "./access.ts";
+import type { Access } from "./connection-credentials.ts";
 import { joinAddress } from "./address.ts";
-import { parseInfo, type Info } from "./info.ts";
-import type { RedisStateFile } from "./memory.ts";
-import type { Ownership } from "./ownership.ts";
+import { parseInfo, type Info } from "./parse-info.ts";
+import type { RedisStateFile } from "./local-state.ts";
+import type { Ownership } from "./port-ownership.ts";
 
 /** Sends one command. Rejects with an ErrorReply when Redis refuses it. */
 export type Send = (command: readonly string[]) => Promise<unknown>;

@@ -1,8 +1,8 @@
 // oxlint-disable-next-line no-restricted-imports -- lists names, which Locate checks
 import { glob } from "node:fs/promises";
 
-import { WorkloadPath } from "#agent/files/workload-path.ts";
-import type { Locate } from "#agent/databases/engines/locate.ts";
+import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
+import type { Locate } from "#agent/databases/engines/untrusted-paths.ts";
 import type { DataFiles } from "#agent/databases/engines/data-files.ts";
 import { POSITION_FILE } from "./position-file.ts";
 
@@ -40,7 +40,7 @@ export async function redisFiles(
   const dataNames = new Set([POSITION_FILE]);
   for (const [option, name] of Object.entries(DEFAULT_FILE_NAMES)) dataNames.add(options.get(option) ?? name);
   const names = (await directory.list()).filter((name) => dataNames.has(name) || TEMPORARY.test(name));
-  // With the agent's default command, start.ts makes Redis load a restored dump.
+  // With the agent's default command, startup-config.ts makes Redis load a restored dump.
   const ignoresDump = !isOwn && options.get("appendonly")?.toLowerCase() === "yes";
   const obstacle = ignoresDump
     ? "its command starts Redis with `appendonly yes`, which would not read a backup: set that to no first"

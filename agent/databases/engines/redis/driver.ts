@@ -1,4 +1,4 @@
-import type { Locate } from "#agent/databases/engines/locate.ts";
+import type { Locate } from "#agent/databases/engines/untrusted-paths.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import {
   NotCaughtUp,
@@ -6,7 +6,7 @@ import {
   Diverged,
   EngineUnreachable,
   rethrowIfUnreachable,
-} from "#agent/databases/engines/engine.ts";
+} from "#agent/databases/engines/engine-interface.ts";
 import type {
   Engine,
   EngineDump,
@@ -15,20 +15,20 @@ import type {
   Peer,
   Position,
   DesiredEngineState,
-} from "#agent/databases/engines/engine.ts";
+} from "#agent/databases/engines/engine-interface.ts";
 import { ENGINE_RESPONSE_MS_MAX, ENGINE_CALL_MS, ENGINE_LEASE_RESPONSE_MS_MAX } from "#shared/lib/limits.ts";
-import type { Access } from "./access.ts";
-import { AppendOnlyFile } from "./append-only.ts";
+import type { Access } from "./connection-credentials.ts";
+import { AppendOnlyFile } from "./aof-toggle.ts";
 import { RedisCommands } from "./commands.ts";
 import type { ConfigFilesState } from "./commands.ts";
 import { RedisConnection } from "./connection.ts";
 import { pollDump, pollFlush, type DumpState } from "./dump.ts";
-import { requireNoForeignData, replicateFrom } from "./following.ts";
-import { writeFenceCommands, RAISE_CLIENT_LIMIT, notifyWatchdog } from "./guard.ts";
-import { checkIncludes } from "./included.ts";
-import { isAtOrAfter, hasNeverConnected, primaryOf, positionOf, hasReached, reportOf } from "./info.ts";
-import type { Info, StartupPosition } from "./info.ts";
-import { LeaseExpiry } from "./lease-end.ts";
+import { requireNoForeignData, replicateFrom } from "./replication.ts";
+import { writeFenceCommands, RAISE_CLIENT_LIMIT, notifyWatchdog } from "./lease-watchdog.ts";
+import { checkIncludes } from "./config-includes.ts";
+import { isAtOrAfter, hasNeverConnected, primaryOf, positionOf, hasReached, reportOf } from "./parse-info.ts";
+import type { Info, StartupPosition } from "./parse-info.ts";
+import { LeaseExpiry } from "./lease-expiry.ts";
 import {
   requirePeerAccess,
   evictUnauthenticated,
@@ -39,12 +39,12 @@ import {
   otherWriters,
   redirectOtherWriters,
 } from "./logins.ts";
-import type { RedisStateFile } from "./memory.ts";
-import { NOTED_BY, PositionTracker } from "./noted-position.ts";
+import type { RedisStateFile } from "./local-state.ts";
+import { NOTED_BY, PositionTracker } from "./position-tracker.ts";
 import { APPEND_ONLY, optionsFor, optionsOf, type Options } from "./options.ts";
-import { describeUnreplicatedWrites } from "./own-writes.ts";
-import type { Ownership } from "./ownership.ts";
-import { writeErrorOf } from "./refusal.ts";
+import { describeUnreplicatedWrites } from "./divergence.ts";
+import type { Ownership } from "./port-ownership.ts";
+import { writeErrorOf } from "./write-errors.ts";
 import {
   admitReplicas,
   allowScripts,
@@ -55,18 +55,18 @@ import {
   disconnectFormerWriters,
   scriptBlockingCommands,
   liftFence,
-} from "./seal.ts";
-import type { RedisContext } from "./database.ts";
-import { validateOptions, setOptions } from "./set-options.ts";
-import { isIdleAfter } from "./tail.ts";
-import { adaptRulesToVersion, usersOf } from "./users.ts";
+} from "./read-only-fence.ts";
+import type { RedisContext } from "./context.ts";
+import { validateOptions, setOptions } from "./apply-options.ts";
+import { isIdleAfter } from "./replication-backlog.ts";
+import { adaptRulesToVersion, usersOf } from "./acl-users.ts";
 
-export { accessLoader } from "./access.ts";
-export { WATCHDOG_SCRIPT, moveLegacyWatchdog } from "./guard.ts";
-export { whyNotIsolable } from "./isolation.ts";
-export { UNMANAGED_OWNERSHIP, ManagedOwnership } from "./ownership.ts";
-export { redisStateFile } from "./memory.ts";
-export { configFileOf, prepareStart, clearUpstream, prepareCustomStart } from "./start.ts";
+export { accessLoader } from "./connection-credentials.ts";
+export { WATCHDOG_SCRIPT, moveLegacyWatchdog } from "./lease-watchdog.ts";
+export { whyNotIsolable } from "./isolation-check.ts";
+export { UNMANAGED_OWNERSHIP, ManagedOwnership } from "./port-ownership.ts";
+export { redisStateFile } from "./local-state.ts";
+export { configFileOf, prepareStart, clearUpstream, prepareCustomStart } from "./startup-config.ts";
 
 /** Interval between position checks while a promotion waits for the replica to catch up. */
 const POSITION_POLL_INTERVAL_MS = 10;

@@ -1,10 +1,10 @@
 import { join } from "node:path";
 
-import type { Locate } from "#agent/databases/engines/locate.ts";
-import type { EngineDump } from "#agent/databases/engines/engine.ts";
+import type { Locate } from "#agent/databases/engines/untrusted-paths.ts";
+import type { EngineDump } from "#agent/databases/engines/engine-interface.ts";
 import type { RedisCommands } from "./commands.ts";
-import { positionInDump } from "./dump-head.ts";
-import { positionOf, versionOf, type Info } from "./info.ts";
+import { positionInDump } from "./rdb-header.ts";
+import { positionOf, versionOf, type Info } from "./parse-info.ts";
 
 /** Tracks whether this agent has started a background save. */
 export interface DumpState {

@@ -1,7 +1,7 @@
 #!/bin/bash
 # Lease watchdog: stops writes to the Redis at HOST PORT when its lease expires, even if the agent is dead. On each
 # grant or renewal, the agent writes the expiry (ms since boot) to the pipe `lease` in this directory. MEMORY is the
-# state file of agent/databases/engines/redis/memory.ts.
+# state file of agent/databases/engines/redis/local-state.ts.
 #
 # The expiry is armed inside Redis: a connection blocks on an empty stream until then, with a command to pause writes
 # queued behind it. A stalled Redis that resumes runs that command before it reads new client requests. If a newer

@@ -1,7 +1,11 @@
 import { randomBytes } from "node:crypto";
 import { isDeepStrictEqual } from "node:util";
 
-import { CfgRefused, type Login, type DesiredEngineState } from "#agent/databases/engines/engine.ts";
+import {
+  CfgRefused,
+  type Login,
+  type DesiredEngineState,
+} from "#agent/databases/engines/engine-interface.ts";
 import { DEFAULT_USER, isOpen } from "#shared/databases/port-users.ts";
 import { isLoopback, splitAddress } from "./address.ts";
 import {
@@ -11,13 +15,13 @@ import {
   mayWrite,
   SCRIPT_PERMISSION,
   WRITE_PERMISSION,
-} from "./barred.ts";
-import type { Info } from "./info.ts";
+} from "./acl-permissions.ts";
+import type { Info } from "./parse-info.ts";
 import type { Options } from "./options.ts";
-import type { RedisStateFile } from "./memory.ts";
-import type { RedisContext } from "./database.ts";
-import { isSameUser, passwordRule } from "./users.ts";
-import type { AclUser } from "./users.ts";
+import type { RedisStateFile } from "./local-state.ts";
+import type { RedisContext } from "./context.ts";
+import { isSameUser, passwordRule } from "./acl-users.ts";
+import type { AclUser } from "./acl-users.ts";
 
 const PROTECTED = "protected-mode";
 /** Fraction of `maxclients` at which unauthenticated connections are closed. */

@@ -1,6 +1,6 @@
-import { CfgRefused, type DesiredEngineState } from "#agent/databases/engines/engine.ts";
+import { CfgRefused, type DesiredEngineState } from "#agent/databases/engines/engine-interface.ts";
 import { isOpen } from "#shared/databases/port-users.ts";
-import { DURABLE_REDIS_OPTIONS } from "#shared/model/safe-options.ts";
+import { DURABLE_REDIS_OPTIONS } from "#shared/model/durability-options.ts";
 
 /** Redis option values, keyed by their modern names. */
 export type Options = Readonly<Record<string, string>>;

@@ -2,8 +2,8 @@ import { crc32 } from "node:zlib";
 
 import { Type } from "typebox";
 
-import type { WorkloadPath } from "#agent/files/workload-path.ts";
-import { lazyValidator } from "#shared/lib/checker.ts";
+import type { WorkloadPath } from "#agent/lib/files/workload-path.ts";
+import { lazyValidator } from "#shared/lib/lazy-validator.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 
 /** Stored in the data directory, so that the position file moves with the data. */

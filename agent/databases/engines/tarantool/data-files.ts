@@ -1,4 +1,4 @@
-import { WorkloadPath } from "#agent/files/workload-path.ts";
+import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import type { DataFiles } from "#agent/databases/engines/data-files.ts";
 
 /** Matches Tarantool's snapshots, write-ahead logs and per-space vinyl directories. */

@@ -3,15 +3,21 @@ import { readFile } from "node:fs/promises";
 import { dirname } from "node:path";
 import { fileURLToPath } from "node:url";
 
-import type { Locate } from "#agent/databases/engines/locate.ts";
+import type { Locate } from "#agent/databases/engines/untrusted-paths.ts";
 import { writeLeaseFile } from "./lease-file.ts";
-import { isRunning, stateChecker, outcomeChecker, type InstanceState, type Outcome } from "./answers.ts";
-import { AdminConsole } from "./console.ts";
+import {
+  isRunning,
+  stateChecker,
+  outcomeChecker,
+  type InstanceState,
+  type Outcome,
+} from "./response-schemas.ts";
+import { AdminConsole } from "./admin-console.ts";
 import { checkOptions } from "./options.ts";
-import { planChange, planStart, type TarantoolInstance } from "./plan.ts";
-import { parsePosition, formatPosition } from "./position.ts";
-import { parseCfgError } from "./refusal.ts";
-import { conflictOf, reportOf } from "./report.ts";
+import { planChange, planStart, type TarantoolInstance } from "./config-plan.ts";
+import { parsePosition, formatPosition } from "./vector-clock.ts";
+import { parseCfgError } from "./config-errors.ts";
+import { conflictOf, reportOf } from "./status-report.ts";
 import {
   NotCaughtUp,
   CfgRefused,
@@ -23,7 +29,7 @@ import {
   type Lease,
   type Position,
   type DesiredEngineState,
-} from "#agent/databases/engines/engine.ts";
+} from "#agent/databases/engines/engine-interface.ts";
 import {
   ENGINE_RESPONSE_MS_MAX,
   ENGINE_CHANGE_MS_MAX,

@@ -1,5 +1,5 @@
-import { WorkloadPath } from "#agent/files/workload-path.ts";
-import type { Lease } from "#agent/databases/engines/engine.ts";
+import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
+import type { Lease } from "#agent/databases/engines/engine-interface.ts";
 
 const LEASE_FILE = "muster.lease";
 /** Fixed length, so that each lease record fully overwrites the previous one. */

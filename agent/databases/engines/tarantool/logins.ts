@@ -1,7 +1,11 @@
 import { createHash } from "node:crypto";
 
-import type { ManagedLogin } from "./answers.ts";
-import { CfgRefused, type Login, type DesiredEngineState } from "#agent/databases/engines/engine.ts";
+import type { ManagedLogin } from "./response-schemas.ts";
+import {
+  CfgRefused,
+  type Login,
+  type DesiredEngineState,
+} from "#agent/databases/engines/engine-interface.ts";
 import { portUser } from "#shared/databases/port-users.ts";
 
 /** Tarantool's built-in users and roles. */

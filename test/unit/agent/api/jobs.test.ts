@@ -1,13 +1,13 @@
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 
 import { ApiJobs } from "#agent/api/jobs.ts";
-import type { StepSpec } from "#shared/jobs/wish.ts";
+import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import { JOB_WAIT_MS_MAX } from "#shared/lib/limits.ts";
 import type { Job } from "#shared/registry/records/job.ts";
 import { CREATE_CLUSTERS, renameJob, resize } from "#test/support/elastic-jobs.ts";
-import { FakeClock } from "#test/support/fake-clock.ts";
-import { FakeMembership } from "#test/support/fake-membership.ts";
-import { commandsOver, LocalRegistry } from "#test/support/local-registry.ts";
+import { FakeClock } from "#test/support/fakes/fake-clock.ts";
+import { FakeMembership } from "#test/support/fakes/fake-membership.ts";
+import { commandsOver, LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
 
 const LONG_STEP: StepSpec = {

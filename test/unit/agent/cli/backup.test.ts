@@ -17,15 +17,15 @@ import { join } from "node:path";
 
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { packBackup } from "#agent/backup/form.ts";
-import { FakeClock } from "#test/support/fake-clock.ts";
+import { packBackup } from "#agent/cluster/backup/serialization.ts";
+import { FakeClock } from "#test/support/fakes/fake-clock.ts";
 import { inspectBackup, formatBackupSummary } from "#agent/cli/backup-inspect.ts";
 import { saveBackup } from "#agent/cli/backup-save.ts";
-import type { Target } from "#agent/cli/client.ts";
+import type { Target } from "#agent/cli/api-client.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { makeCluster, makeMember, RegistryLog, VERIFIER } from "#test/support/registry-log.ts";
-import { syncsDuring } from "#test/support/watched-syncs.ts";
+import { syncsDuring } from "#test/support/fsync-recorder.ts";
 
 const AT = epochMs(Date.UTC(2026, 10, 21, 19, 30));
 const LOGIN = "only-the-engine-knows-this";

@@ -12,7 +12,7 @@ import { Command } from "commander";
 import { afterAll, beforeAll, beforeEach, describe, expect, test, vi } from "vitest";
 
 import { bootstrapCommands } from "#agent/cli/bootstrap-commands.ts";
-import { CliError } from "#agent/cli/client.ts";
+import { CliError } from "#agent/cli/api-client.ts";
 import { issueTestCertificate } from "#test/support/certificates.ts";
 
 // Checks each command's request and output against a fake agent that accepts everything. Spawning is slow, so only

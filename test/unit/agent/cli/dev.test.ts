@@ -7,7 +7,7 @@ import { join } from "node:path";
 
 import { afterAll, describe, expect, test } from "vitest";
 
-import { DevPidFile } from "#agent/cli/dev/children.ts";
+import { DevPidFile } from "#agent/cli/dev/agent-processes.ts";
 import {
   checkPorts,
   DevClusterError,
@@ -15,9 +15,9 @@ import {
   loadCredentials,
   prepareDevAgent,
   type DevAgent,
-} from "#agent/cli/dev/layout.ts";
+} from "#agent/cli/dev/agent-setup.ts";
 import { readConfig } from "#agent/config/read.ts";
-import { freePorts } from "#test/support/free-port.ts";
+import { freePorts } from "#test/support/fleet/free-port.ts";
 
 const root = mkdtempSync(join(tmpdir(), "muster-dev-"));
 afterAll(() => rmSync(root, { recursive: true }));

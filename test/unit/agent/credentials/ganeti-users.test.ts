@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { GanetiUsers } from "#agent/credentials/ganeti-users.ts";
-import { RecordingLog } from "#test/support/recording-log.ts";
+import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 
 let directory: string;
 let path: string;

@@ -4,13 +4,13 @@ import { join } from "node:path";
 
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
-import { SystemClock } from "#agent/clock/system-clock.ts";
+import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { LoginKeyExchange } from "#agent/credentials/login-key-exchange.ts";
 import { LoginKeyFiles } from "#agent/credentials/login-key-files.ts";
 import { LoginKey } from "#agent/credentials/login-key.ts";
-import { FakeMesh, type FakeTransport } from "#test/support/fake-mesh.ts";
-import { LocalRegistry } from "#test/support/local-registry.ts";
-import { RecordingLog } from "#test/support/recording-log.ts";
+import { FakeMesh, type FakeTransport } from "#test/support/fakes/fake-mesh.ts";
+import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
+import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
 
 const LONG = { timeout: 20_000 };

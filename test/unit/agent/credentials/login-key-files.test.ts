@@ -6,7 +6,7 @@ import { expect, test } from "vitest";
 
 import { LoginKeyFiles } from "#agent/credentials/login-key-files.ts";
 import { LoginKey } from "#agent/credentials/login-key.ts";
-import { RecordingLog } from "#test/support/recording-log.ts";
+import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 
 test("concurrent adds of one key all succeed and store it once", async () => {
   await using directory = await mkdtempDisposable(join(tmpdir(), "muster-keys-"));

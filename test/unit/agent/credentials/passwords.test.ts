@@ -2,8 +2,8 @@ import { describe, expect, test, vi } from "vitest";
 
 import { ScryptQueue } from "#agent/credentials/kdf.ts";
 import { ScryptPasswords } from "#agent/credentials/passwords.ts";
-import { passwordsSuite } from "#test/suites/passwords.ts";
-import { FakePasswords } from "#test/support/fake-passwords.ts";
+import { passwordsSuite } from "#test/support/suites/passwords.ts";
+import { FakePasswords } from "#test/support/fakes/fake-passwords.ts";
 
 const scrypt = (n = 1024): ScryptPasswords => new ScryptPasswords({ kdf: new ScryptQueue() }, { n });
 /** Derives verifiers on a separate instance, so that the instance under test has nothing cached. */

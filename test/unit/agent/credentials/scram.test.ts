@@ -3,7 +3,7 @@ import { pbkdf2Sync } from "node:crypto";
 import { describe, expect, test, vi } from "vitest";
 
 import { ScryptQueue } from "#agent/credentials/kdf.ts";
-import { clientKeyOf, hmac, serverKeyOf, storedKeyOf } from "#agent/credentials/keys.ts";
+import { clientKeyOf, hmac, serverKeyOf, storedKeyOf } from "#agent/credentials/scram-keys.ts";
 import { ScryptPasswords } from "#agent/credentials/passwords.ts";
 import { clampScryptN, ScramSha256 } from "#agent/credentials/scram.ts";
 import type { ScramChallenge } from "#agent/ports/credentials.ts";

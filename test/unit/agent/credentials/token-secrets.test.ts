@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import { fromBase64, hmac, storedKeyOf, toBase64 } from "#agent/credentials/keys.ts";
+import { fromBase64, hmac, storedKeyOf, toBase64 } from "#agent/credentials/scram-keys.ts";
 import { RandomTokenSecrets } from "#agent/credentials/token-secrets.ts";
 
 const tokens = new RandomTokenSecrets();

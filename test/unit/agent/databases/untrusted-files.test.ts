@@ -20,20 +20,20 @@ import { dirname, join } from "node:path";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { chooseStagingDirectory } from "#agent/databases/backups/staging.ts";
-import { locatorOf } from "#agent/databases/engines/locate.ts";
+import { locatorOf } from "#agent/databases/engines/untrusted-paths.ts";
 import { redisFiles } from "#agent/databases/engines/redis/data-files.ts";
-import { inlineIncludes } from "#agent/databases/engines/redis/included.ts";
-import { repairAppendOnlyFile } from "#agent/databases/engines/redis/torn-append-only.ts";
-import { AdminConsole } from "#agent/databases/engines/tarantool/console.ts";
+import { inlineIncludes } from "#agent/databases/engines/redis/config-includes.ts";
+import { repairAppendOnlyFile } from "#agent/databases/engines/redis/aof-repair.ts";
+import { AdminConsole } from "#agent/databases/engines/tarantool/admin-console.ts";
 import { tarantoolFiles } from "#agent/databases/engines/tarantool/data-files.ts";
 import { writeLeaseFile } from "#agent/databases/engines/tarantool/lease-file.ts";
-import { repairWal } from "#agent/databases/engines/tarantool/torn-journal.ts";
-import { RetainedCopies } from "#agent/databases/kept-copies.ts";
-import { StagedBackup } from "#agent/databases/staged-backup.ts";
-import { UnsafePath, WorkloadPath } from "#agent/files/workload-path.ts";
-import { readHistory } from "#agent/instances/replicas/history.ts";
-import { rotateOutput, readOutputTail } from "#agent/supervision/output.ts";
-import { readOwnPidFile } from "#agent/supervision/pid-file.ts";
+import { repairWal } from "#agent/databases/engines/tarantool/wal-repair.ts";
+import { RetainedCopies } from "#agent/databases/data/retained-copies.ts";
+import { StagedBackup } from "#agent/databases/data/restore-staging.ts";
+import { UnsafePath, WorkloadPath } from "#agent/lib/files/workload-path.ts";
+import { readHistory } from "#agent/instances/replication/writer-history.ts";
+import { rotateOutput, readOutputTail } from "#agent/host/supervision/output-log.ts";
+import { readOwnPidFile } from "#agent/host/supervision/pid-file.ts";
 
 /** File content that resembles both a torn WAL and a torn AOF, so either repair would truncate it. */
 const SECRET = "secret\n\n\0\0\0";

@@ -5,12 +5,12 @@ import { join } from "node:path";
 
 import { expect, test, vi } from "vitest";
 
-import { isAlive, type ProcessIdentity } from "#agent/supervision/identity.ts";
-import { readPidFile } from "#agent/supervision/pid-file.ts";
-import { uptimeMs } from "#agent/supervision/uptime.ts";
+import { isAlive, type ProcessIdentity } from "#agent/host/supervision/process-identity.ts";
+import { readPidFile } from "#agent/host/supervision/pid-file.ts";
+import { uptimeMs } from "#agent/host/supervision/uptime.ts";
 import { INSTANCE_LEASE_MS } from "#shared/lib/limits.ts";
 
-const AGENT = new URL("../../../support/hanging-agent.ts", import.meta.url).pathname;
+const AGENT = new URL("../../../support/instances/hanging-agent.ts", import.meta.url).pathname;
 
 test("stops an instance before its lease expires even if the agent hangs", { timeout: 120_000 }, async () => {
   const root = await mkdtemp(join(tmpdir(), "muster-fence-"));

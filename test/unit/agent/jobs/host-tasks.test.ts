@@ -1,11 +1,11 @@
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
-import { SystemClock } from "#agent/clock/system-clock.ts";
+import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { HostTasks } from "#agent/jobs/host-tasks.ts";
-import { jobCommand } from "#shared/jobs/wish.ts";
-import { FakeWork } from "#test/support/fake-work.ts";
-import { LocalRegistry } from "#test/support/local-registry.ts";
-import { RecordingLog } from "#test/support/recording-log.ts";
+import { jobCommand } from "#shared/jobs/job-spec.ts";
+import { FakeWork } from "#test/support/fakes/fake-task-handler.ts";
+import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
+import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
 
 const SELF = "12D3KooWLocal";

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 
 import { isAbandonedBackup, isOwnBackup, newBackupId } from "#shared/databases/backup-ids.ts";
-import { withHosts } from "#test/support/instances.ts";
+import { withHosts } from "#test/support/instances/instance-builders.ts";
 
 const { state } = withHosts(1);
 const other = { ...state, cluster: state.cluster && { ...state.cluster, id: "0f3c9a11-52d7" } };

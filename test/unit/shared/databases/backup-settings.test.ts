@@ -2,10 +2,10 @@ import { expect, test } from "vitest";
 
 import { newBackupId } from "#shared/databases/backup-ids.ts";
 import { settingDifferences, settingsOf } from "#shared/databases/backup-settings.ts";
-import { createFromBackup } from "#shared/databases/create-from-backup.ts";
-import type { SetSpec } from "#shared/databases/founding.ts";
+import { createFromBackup } from "#shared/databases/plans/create-from-backup.ts";
+import type { SetSpec } from "#shared/databases/plans/create.ts";
 import type { BackupSettings } from "#shared/model/database-backups.ts";
-import { withReplicaSet } from "#test/support/replica-set.ts";
+import { withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
 
 const MIB = 2 ** 20;
 const options = { appendonly: "no", hz: 20, "min-replicas-to-write": 1 };

@@ -2,12 +2,12 @@ import { describe, expect, test } from "vitest";
 
 import { Prng } from "#shared/lib/prng.ts";
 import { epochMs } from "#shared/lib/time.ts";
-import { batchesOf } from "#shared/elastic/batches.ts";
-import { distributeByWeight } from "#shared/elastic/distribution.ts";
-import { planNewInstances, planReplacementInstances } from "#shared/elastic/plans/growth.ts";
-import { selectNodesToRemove } from "#shared/elastic/victims.ts";
+import { batchesOf } from "#shared/elastic/update-batches.ts";
+import { distributeByWeight } from "#shared/elastic/zone-distribution.ts";
+import { planNewInstances, planReplacementInstances } from "#shared/elastic/plans/scale-out.ts";
+import { selectNodesToRemove } from "#shared/elastic/scale-in-selection.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
-import { makeHostView, clusterViewOf, withHosts } from "#test/support/instances.ts";
+import { makeHostView, clusterViewOf, withHosts } from "#test/support/instances/instance-builders.ts";
 
 /** Returns the `n`th elastic node, created `n` seconds after the epoch. */
 function node(n: number, more: Partial<ElasticNode> = {}): ElasticNode {

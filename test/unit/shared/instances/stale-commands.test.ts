@@ -1,8 +1,8 @@
 import { beforeEach, describe, expect, test } from "vitest";
 
-import { migrationOutcomeOf } from "#shared/instances/migration.ts";
+import { migrationOutcomeOf } from "#shared/instances/migration-outcome.ts";
 import type { Command } from "#shared/registry/commands.ts";
-import { makeInstanceSpec, withHosts } from "#test/support/instances.ts";
+import { makeInstanceSpec, withHosts } from "#test/support/instances/instance-builders.ts";
 import { kindOf, type RegistryLog } from "#test/support/registry-log.ts";
 
 const uuid = "i-1";

@@ -3,7 +3,7 @@ import { beforeEach, describe, expect, test } from "vitest";
 import { LOGIN_TOKENS_MAX, TOKEN_RETENTION_MS, TOKENS_MAX, USERS_MAX } from "#shared/registry/limits.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import type { Command } from "#shared/registry/commands.ts";
-import { objectsCreatedBy } from "#shared/registry/queries/made-by.ts";
+import { objectsCreatedBy } from "#shared/registry/queries/created-by.ts";
 import { encodeState } from "#shared/registry/snapshot.ts";
 import type { JoinToken } from "#shared/registry/records/token.ts";
 import { kindOf, makeCluster, makeMember, RegistryLog, VERIFIER } from "#test/support/registry-log.ts";

@@ -7,7 +7,7 @@ import { resolveInstance } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { recoverState } from "#shared/registry/recovery.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
-import { makeInstanceSpec, withHosts } from "#test/support/instances.ts";
+import { makeInstanceSpec, withHosts } from "#test/support/instances/instance-builders.ts";
 import { kindOf, makeMember, type RegistryLog } from "#test/support/registry-log.ts";
 
 const UUID = "i-1";

@@ -4,7 +4,7 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { LOG_TIME_JUMP_MS_MAX } from "#shared/registry/limits.ts";
 import { RECOVERY_ID_GAP, RECOVERY_INDEX_GAP } from "#shared/lib/limits.ts";
 import { epochMs } from "#shared/lib/time.ts";
-import { stateHash } from "#shared/registry/fingerprint.ts";
+import { stateHash } from "#shared/registry/state-hash.ts";
 import { invariantViolations } from "#shared/registry/invariants.ts";
 import { recoverState, type Recovery } from "#shared/registry/recovery.ts";
 import { emptyState } from "#shared/registry/empty-state.ts";

@@ -10,8 +10,8 @@ import {
 import type { Configuration } from "#shared/registry/records/config-version.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
 import { kindOf, makeMember, RegistryLog } from "#test/support/registry-log.ts";
-import { clusterSetupCommands } from "#test/sim/registry-commands.ts";
-import { SET, withReplicaSet } from "#test/support/replica-set.ts";
+import { clusterSetupCommands } from "#test/sim/registry/command-generators.ts";
+import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
 
 const NODE_NAME = "tnt5.public.i:tnt5";
 

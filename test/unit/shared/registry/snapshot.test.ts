@@ -4,7 +4,7 @@ import { describe, expect, test } from "vitest";
 
 import type { Command } from "#shared/registry/commands.ts";
 import { emptyState } from "#shared/registry/empty-state.ts";
-import { stateHash } from "#shared/registry/fingerprint.ts";
+import { stateHash } from "#shared/registry/state-hash.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
 import type { ClusterInfo } from "#shared/registry/records/cluster.ts";
 import { makeCluster, makeMember, RegistryLog, VERIFIER } from "#test/support/registry-log.ts";

@@ -1,7 +1,7 @@
-import { engineSuite } from "#test/suites/engines.ts";
-import { APPLICATION } from "#test/support/application.ts";
-import type { TestInstance } from "#test/suites/engines.ts";
-import { FakeEngine, FakeEngines } from "#test/support/fake-engine.ts";
+import { engineSuite } from "#test/support/suites/database-engines.ts";
+import { APPLICATION } from "#test/support/instances/application-login.ts";
+import type { TestInstance } from "#test/support/suites/database-engines.ts";
+import { FakeEngine, FakeEngines } from "#test/support/fakes/fake-database-engine.ts";
 
 engineSuite("FakeEngine", async () => {
   const engines = new FakeEngines();

@@ -1,6 +1,6 @@
 import { describe, expect, test } from "vitest";
 
-import { CfgRefused } from "#agent/databases/engines/engine.ts";
+import { CfgRefused } from "#agent/databases/engines/engine-interface.ts";
 import { optionsOf, planOptions } from "#agent/databases/engines/redis/options.ts";
 
 describe("the operator's options", () => {

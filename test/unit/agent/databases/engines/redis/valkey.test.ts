@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import { parseInfo, reportOf } from "#agent/databases/engines/redis/info.ts";
+import { parseInfo, reportOf } from "#agent/databases/engines/redis/parse-info.ts";
 
 test("reports `valkey_version` instead of `redis_version` for Valkey", () => {
   const info = parseInfo(

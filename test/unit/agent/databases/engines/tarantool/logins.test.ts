@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import type { Login } from "#agent/databases/engines/engine.ts";
+import type { Login } from "#agent/databases/engines/engine-interface.ts";
 import { changedLogins, hashPassword, desiredLogins } from "#agent/databases/engines/tarantool/logins.ts";
 
 const login = (name: string, password = "secret"): Login => ({ name, password });

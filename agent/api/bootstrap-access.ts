@@ -1,0 +1,49 @@
+import type { IncomingHttpHeaders } from "node:http";
+
+import { isLocal, isWithin, toCidrBlock, type Caller, type Network } from "#agent/api/auth/callers.ts";
+import { isBrowser, isForeignHost } from "#agent/api/http/browser-requests.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+
+/** Decides who may bootstrap this host before it is in a cluster, when no users exist yet. */
+export class BootstrapAccess {
+  readonly #ownNames: () => readonly string[];
+  readonly #allowed: ReadonlyArray<ReturnType<typeof toCidrBlock>>;
+  readonly #socketOnly: boolean;
+
+  /** @param deps.ownNames Returns the host names that clients may use for this host. */
+  constructor(
+    deps: { readonly ownNames: () => readonly string[] },
+    options: { readonly allowFrom: readonly Network[]; readonly socketOnly: boolean },
+  ) {
+    this.#ownNames = deps.ownNames;
+    this.#allowed = options.allowFrom.map(toCidrBlock);
+    this.#socketOnly = options.socketOnly;
+  }
+
+  /** Throws `forbidden` unless the caller may bootstrap. Not for unix socket callers, who always may. */
+  requireAllowed(caller: Caller, headers: IncomingHttpHeaders): void {
+    if (this.#socketOnly) {
+      throw new AppError(
+        "forbidden",
+        { needs: "start a bootstrap" },
+        "before there is a cluster, a bootstrap is started through the agent's unix socket only (bootstrap.callers), as the command line does",
+      );
+    }
+    const local = isLocal(caller);
+    if (!local && !isWithin(caller, this.#allowed)) {
+      throw new AppError(
+        "forbidden",
+        { needs: "start a bootstrap from elsewhere" },
+        "before there is a cluster, a bootstrap is started on this host itself or from an address in bootstrap.allow_from",
+      );
+    }
+    // Remote scripts are exempt from the Host check: they may use a name that is not configured here.
+    if ((local || isBrowser(headers)) && isForeignHost(headers, this.#ownNames())) {
+      throw new AppError(
+        "forbidden",
+        { needs: "start a bootstrap under this name" },
+        `before there is a cluster, a bootstrap is not taken for ${headers.host}, which is no name of this host; call it by its address, or add the name to api_advertise`,
+      );
+    }
+  }
+}

@@ -1,0 +1,18 @@
+import type { StepSpec } from "#shared/jobs/job-spec.ts";
+
+// Ganeti reports instance errors in the job, not in the HTTP response.
+
+/** Returns a step that fails the job because of invalid input. */
+export function wrongInput(message: string): StepSpec {
+  return { do: "fail", error: { kind: "bad_request", facts: { field: "parameters", rule: message } } };
+}
+
+/** Returns a step that fails the job because the current state forbids the operation. */
+export function wrongState(what: string, message: string): StepSpec {
+  return { do: "fail", error: { kind: "change_refused", facts: { what, reason: message } } };
+}
+
+/** Returns whether an error reason is a full sentence that can be shown as is. */
+export function isSentence(text: string): boolean {
+  return /^[A-Z]/.test(text);
+}

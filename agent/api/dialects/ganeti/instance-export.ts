@@ -1,0 +1,98 @@
+import type { FastifyPluginAsync } from "fastify";
+
+import type { Jobs, Queries } from "#agent/api/ports.ts";
+import { planOnLeader } from "#shared/instances/placement-orders.ts";
+import { prepareInstance, sendInstance } from "#shared/instances/cross-cluster-moves.ts";
+import { deleteInstance, exportInstance } from "#shared/instances/operation-plans.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+
+import { queryValue } from "./query-params.ts";
+import { wrongAdminState, operationRegistrar, type InstanceOperation } from "./instance-operation-route.ts";
+import { parsePlacement } from "./instance-spec.ts";
+import { findNode } from "./name-lookup.ts";
+import type { OpcodeParams } from "./opcode-params.ts";
+import { wrongInput } from "./failure-steps.ts";
+
+/** Routes that export an instance to a node or another cluster, and that recreate lost disks. */
+export const instanceExportRoutes: FastifyPluginAsync<{ queries: Queries; jobs: Jobs }> = async (
+  app,
+  { queries, jobs },
+) => {
+  const serveOrder = operationRegistrar(app, { queries, jobs });
+
+  // An export within the cluster needs no preparation.
+  serveOrder({
+    method: "PUT",
+    path: "prepare-export",
+    opcode: "OP_BACKUP_PREPARE",
+    fixed: (request) => {
+      const mode = queryValue(request, "mode");
+      return mode === undefined ? {} : { mode };
+    },
+    order: (instance, { mode }) =>
+      mode === "remote" ? { ...prepareInstance(queries, instance), result: undefined } : { result: null },
+  });
+
+  serveOrder({
+    method: "PUT",
+    path: "export",
+    opcode: "OP_BACKUP_EXPORT",
+    order: (instance, params) => exportOrder(queries, instance, params),
+  });
+
+  serveOrder({
+    method: "POST",
+    path: "recreate-disks",
+    opcode: "OP_INSTANCE_RECREATE_DISKS",
+    order: (instance, params) => {
+      const places = parseDiskIndexes(instance, params["disks"]);
+      if ("fails" in places) return { steps: [places.fails] };
+      const nodes = params["nodes"] as readonly string[] | undefined;
+      if (nodes !== undefined && nodes.length !== 1)
+        return { steps: [wrongInput("Exactly one node is needed: no other has a copy of the disks")] };
+      const place = parsePlacement(queries, nodes === undefined ? {} : { target_node: nodes[0] });
+      if ("fails" in place) return { steps: [place.fails] };
+      const where = params["iallocator"] === undefined ? place : { ...place, elsewhere: true };
+      return planOnLeader({ what: "remake_disks", instance: instance.uuid, where, ...places });
+    },
+  });
+};
+
+function exportOrder(queries: Queries, instance: Instance, params: OpcodeParams): InstanceOperation {
+  const { target_node: target, mode, shutdown, remove_instance: remove } = params;
+  // The disks must not change during an export, so the instance has to be shut down.
+  if (shutdown === false && instance.wanted === "up") return { steps: [wrongAdminState(instance, "export")] };
+  const result = [true, instance.disks.map(() => true)];
+  if (mode === "remote") return { ...remoteOrder(queries, instance, params), result };
+  if (typeof target !== "string") return { steps: [wrongInput("A copy within the cluster needs one node")] };
+  const node = findNode(queries, target);
+  if (node === undefined)
+    return { steps: [{ do: "fail", error: { kind: "member_not_found", facts: { peer: target } } }] };
+  const work = exportInstance(queries, instance, node);
+  const end = remove === true && work.host !== null ? deleteInstance(queries, instance).steps : [];
+  return { ...work, steps: [...work.steps, ...end], result };
+}
+
+/** Exports to the disk endpoints that the destination cluster's import job announced. */
+function remoteOrder(queries: Queries, instance: Instance, params: OpcodeParams): InstanceOperation {
+  const { name, disks } = instance;
+  const { target_node: target, x509_key_name: key, destination_x509_ca: certificate } = params;
+  if (key === undefined) return { steps: [wrongInput("Missing X509 key name for encryption")] };
+  if (certificate === undefined) return { steps: [wrongInput("Missing destination X509 CA")] };
+  const places = Array.isArray(target) ? (target as readonly unknown[]) : [];
+  if (places.length !== disks.length) {
+    const received = `Received destination information for ${places.length} disks`;
+    return { steps: [wrongInput(`${received}, but instance ${name} has ${disks.length} disks`)] };
+  }
+  const to = { disks: places, key, certificate: certificate as string };
+  return sendInstance(queries, instance, to, { leaves: params["remove_instance"] === true });
+}
+
+/** Parses disk indexes: `[0, 1]`, or `[[0, {…}]]` with sizes, which are ignored. */
+function parseDiskIndexes({ disks }: Instance, given: unknown) {
+  const all = (given ?? []) as readonly unknown[];
+  const places = all.map((one) => Number(Array.isArray(one) ? one[0] : one));
+  const wrong = places.find((place) => disks[place] === undefined);
+  if (wrong !== undefined) return { fails: wrongInput(`Invalid disk index: ${wrong}`) };
+  return places.length === 0 ? {} : { places };
+}

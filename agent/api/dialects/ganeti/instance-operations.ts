@@ -1,0 +1,297 @@
+import type { FastifyPluginAsync, FastifyRequest } from "fastify";
+
+import type { Jobs, Queries } from "#agent/api/ports.ts";
+import { canMigrate, type MigrationMode } from "#shared/instances/move-plans.ts";
+import { planOnLeader, constraintsOf } from "#shared/instances/placement-orders.ts";
+import type { ReplaceDisksMode } from "#shared/instances/replace-disks.ts";
+import type { InstancePlan } from "#shared/instances/job-steps.ts";
+import {
+  changeInstance,
+  growDisk,
+  reinstallInstance,
+  renameInstance,
+  restartInstance,
+  startInstance,
+  stopInstance,
+} from "#shared/instances/operation-plans.ts";
+import { parseSizeMib } from "#shared/lib/sizes.ts";
+import { DISK_TEMPLATES, INSTANCE_KINDS } from "#shared/model/instances.ts";
+import { assignedHostOf } from "#shared/registry/queries/instances.ts";
+import { nameOf } from "#shared/registry/queries/members.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+
+import { queryFlag, queryValue, queryValues } from "./query-params.ts";
+import { badRequest } from "./errors.ts";
+import { WRITE } from "./route-access.ts";
+import { parseInstanceChanges, mergedParams } from "./instance-changes.ts";
+import { wrongAdminState, operationRegistrar, type InstanceOperation } from "./instance-operation-route.ts";
+import { parseMigrationMode, parsePlacement } from "./instance-spec.ts";
+import { findInstance, instanceNameIn, instanceNotFound } from "./instances.ts";
+import { requireName } from "./name-lookup.ts";
+import type { OpcodeName } from "./opcodes.ts";
+import { pythonTypeName, type OpcodeParams } from "./opcode-params.ts";
+import { wrongInput, wrongState } from "./failure-steps.ts";
+import { serve } from "./register-route.ts";
+import { submit, type OpcodeWork } from "./submit-job.ts";
+
+interface Deps {
+  readonly queries: Queries;
+  readonly jobs: Jobs;
+}
+
+/** Operations on existing instances. Errors of a well-formed request are reported in its job. */
+export const instanceOperationRoutes: FastifyPluginAsync<Deps> = async (app, { queries, jobs }) => {
+  const base = "/2/instances/:instance";
+  const serveOrder = operationRegistrar(app, { queries, jobs });
+
+  serveOrder({
+    method: "PUT",
+    path: "startup",
+    opcode: "OP_INSTANCE_STARTUP",
+    fixed: (request) => ({
+      force: queryFlag(request, "force"),
+      no_remember: queryFlag(request, "no_remember"),
+    }),
+    order: (instance) => startInstance(queries, instance),
+  });
+
+  serveOrder({
+    method: "PUT",
+    path: "shutdown",
+    opcode: "OP_INSTANCE_SHUTDOWN",
+    fixed: (request) => ({ no_remember: queryFlag(request, "no_remember") }),
+    order: (instance, { timeout }) => {
+      if (instance.wanted === "offline") return { steps: [wrongAdminState(instance, "shutdown")] };
+      return stopInstance(queries, instance, timeout === undefined ? {} : { graceS: Number(timeout) });
+    },
+  });
+
+  // All three reboot types do a graceful restart. A stopped instance is started.
+  serveOrder({
+    method: "POST",
+    path: "reboot",
+    opcode: "OP_INSTANCE_REBOOT",
+    fixed: (request) => {
+      const type = queryValue(request, "type");
+      return {
+        ...(type === undefined ? {} : { reboot_type: type }),
+        ...(queryValue(request, "ignore_secondaries") === undefined
+          ? {}
+          : { ignore_secondaries: queryFlag(request, "ignore_secondaries") }),
+      };
+    },
+    order: (instance, { shutdown_timeout: graceS }) =>
+      instance.wanted === "up"
+        ? restartInstance(queries, instance, graceS as number | undefined)
+        : startInstance(queries, instance),
+  });
+
+  serveOrder({
+    method: "PUT",
+    path: "rename",
+    opcode: "OP_INSTANCE_RENAME",
+    order: (instance, params) => {
+      const name = requireName("instance", params["new_name"]);
+      return { ...renameInstance(queries, instance, name), result: name };
+    },
+  });
+
+  serveOrder({
+    method: "PUT",
+    path: "modify",
+    opcode: "OP_INSTANCE_SET_PARAMS",
+    order: (instance, params) => {
+      const desired = parseInstanceChanges(queries, instance, params);
+      if ("fails" in desired) return { steps: [desired.fails] };
+      const { changes, summary } = desired;
+      const offline = params["offline"] as boolean | undefined;
+      const works = [
+        ...(Object.keys(changes).length === 0 ? [] : [changeInstance(queries, instance, changes)]),
+        ...(offline === undefined ? [] : [stopInstance(queries, instance, { offline })]),
+      ];
+      if (works.length === 0) return { steps: [wrongInput("No changes submitted")] };
+      const state = offline === undefined ? [] : [["admin_state", offline ? "offline" : "down"]];
+      return { ...combineWork(works), result: [...summary, ...state] };
+    },
+  });
+
+  serveOrder({
+    method: "POST",
+    path: "disk/:disk/grow",
+    opcode: "OP_INSTANCE_GROW_DISK",
+    fixed: (request) => ({ disk: parseDiskIndex(request) }),
+    order: (instance, { amount, absolute, disk }) => {
+      const more = parseSizeMib(amount);
+      if (more === null) throw badRequest("amount", `'${String(amount)}' is no size`);
+      const index = Number(disk);
+      const known = instance.disks[index];
+      if (known === undefined) {
+        const there = instance.disks.length === 0 ? "none" : `disks 0 to ${instance.disks.length - 1}`;
+        return { steps: [wrongInput(`Invalid disk index: ${index} (instance has ${there})`)] };
+      }
+      return growDisk(queries, instance, index, absolute === true ? more : known.size + more);
+    },
+  });
+
+  // Disks are always available to their instance, so activation and deactivation are no-ops.
+  serveOrder({
+    method: "PUT",
+    path: "activate-disks",
+    opcode: "OP_INSTANCE_ACTIVATE_DISKS",
+    fixed: (request) =>
+      queryValue(request, "ignore_size") === undefined
+        ? {}
+        : { ignore_size: queryFlag(request, "ignore_size") },
+    order: (instance) => {
+      const node = nameOf(queries.registry, assignedHostOf(instance) ?? "");
+      return { result: instance.disks.map((_disk, index) => [node, `disk/${index}`, null]) };
+    },
+  });
+  serveOrder({
+    method: "PUT",
+    path: "deactivate-disks",
+    opcode: "OP_INSTANCE_DEACTIVATE_DISKS",
+    fixed: (request) =>
+      queryValue(request, "force") === undefined ? {} : { force: queryFlag(request, "force") },
+    order: (instance, { force }) =>
+      instance.wanted === "up" && force !== true
+        ? { steps: [wrongAdminState(instance, "shutdown disks")] }
+        : { result: null },
+  });
+  serveOrder({
+    method: "POST",
+    path: "replace-disks",
+    opcode: "OP_INSTANCE_REPLACE_DISKS",
+    fixed: parseReplaceDisksQuery,
+    order: (instance, params) => {
+      const message = "The instance has a strange layout, expected one secondary but found 0";
+      if (!DISK_TEMPLATES[instance.diskTemplate].isMirrored)
+        return { steps: [wrongState(`replace the disks of ${instance.name}`, message)] };
+      const mode = String(params["mode"]).replace("replace_", "") as ReplaceDisksMode;
+      if (mode !== "new_secondary" && (params["remote_node"] ?? params["iallocator"]) !== undefined) {
+        const only = "The iallocator and new node options can only be used when changing the secondary node";
+        return { steps: [wrongInput(only)] };
+      }
+      const where = parsePlacement(queries, params);
+      if ("fails" in where) return { steps: [where.fails] };
+      return planOnLeader({ what: "replace_disks", instance: instance.uuid, where, mode });
+    },
+  });
+
+  const move = (instance: Instance, params: OpcodeParams, migration?: MigrationMode): InstanceOperation => {
+    if (params["cleanup"] === true) return { result: null };
+    const where = parsePlacement(queries, params);
+    if ("fails" in where) return { steps: [where.fails] };
+    const at = assignedHostOf(instance);
+    if (at !== null && constraintsOf(queries, where).among?.has(at) === true) {
+      const message = `Cannot migrate instance ${instance.name} to its primary (${nameOf(queries.registry, at)})`;
+      return { steps: [wrongState(`move ${instance.name}`, message)] };
+    }
+    return planOnLeader({
+      what: "move_instance",
+      instance: instance.uuid,
+      where,
+      ...(migration && { migration }),
+    });
+  };
+  serveOrder({
+    method: "PUT",
+    path: "failover",
+    opcode: "OP_INSTANCE_FAILOVER",
+    order: (instance, params) => move(instance, params),
+  });
+  serveOrder({
+    method: "PUT",
+    path: "migrate",
+    opcode: "OP_INSTANCE_MIGRATE",
+    order: (instance, params) => {
+      if (canMigrate(queries, instance)) return move(instance, params, parseMigrationMode(params));
+      // A VM migration is expected to preserve memory, so a restart instead needs `allow_failover`.
+      const isDown = instance.wanted !== "up" || INSTANCE_KINDS[instance.kind].isMachine;
+      if (isDown && params["allow_failover"] !== true) {
+        const message = `Can't migrate, please use failover: Instance ${instance.name} is not running`;
+        return { steps: [wrongState(`move ${instance.name}`, message)] };
+      }
+      const work = move(instance, params);
+      return {
+        ...work,
+        log: [" - INFO: it ends on its node and begins anew on the other", ...(work.log ?? [])],
+      };
+    },
+  });
+
+  // A reinstall is one job: shutdown, reinstall and optionally startup.
+  serve(app, { method: "POST", url: `${base}/reinstall`, config: WRITE }, (request) => {
+    const instanceName = instanceNameIn(request);
+    const { os, start, osparams } = parseReinstall(request);
+    const instance = findInstance(queries, request);
+    const params = { instance_name: instanceName };
+    const summary = { ...params, ...(os === undefined ? {} : { os_type: os }), osparams };
+    const part = (
+      name: OpcodeName,
+      given: OpcodeParams,
+      order: (one: Instance) => InstancePlan,
+    ): OpcodeWork => ({
+      name,
+      params: given,
+      ...(instance === undefined ? { steps: [instanceNotFound(instanceName)] } : order(instance)),
+      result: null,
+    });
+    return submit(
+      jobs,
+      request,
+      part("OP_INSTANCE_SHUTDOWN", params, (one) => stopInstance(queries, one)),
+      part("OP_INSTANCE_REINSTALL", summary, (one) => {
+        const system = os === undefined ? {} : { system: os };
+        return reinstallInstance(queries, one, { ...system, params: mergedParams(one, osparams) });
+      }),
+      ...(start ? [part("OP_INSTANCE_STARTUP", params, (one) => startInstance(queries, one))] : []),
+    );
+  });
+};
+
+function combineWork(works: readonly InstancePlan[]): Pick<InstancePlan, "steps" | "locks" | "log"> {
+  return {
+    steps: works.flatMap(({ steps }) => steps),
+    locks: works.flatMap(({ locks }) => locks),
+    log: works.flatMap(({ log }) => log),
+  };
+}
+
+function parseDiskIndex({ params }: FastifyRequest): number {
+  const { disk } = params as { readonly disk: string };
+  if (!/^\d{1,2}$/.test(disk)) throw badRequest("disk", `'${disk}' is no place of a disk`);
+  return Number(disk);
+}
+
+/** Reads replace-disks parameters from the query, as documented in 2010 and still sent by clients. */
+function parseReplaceDisksQuery(request: FastifyRequest): OpcodeParams {
+  const disks = queryValues(request, "disks").flatMap((text) => text.split(","));
+  const wrong = disks.find((text) => !/^\s*\d+\s*$/.test(text));
+  if (wrong !== undefined)
+    throw badRequest(
+      "disks",
+      `Invalid disk index passed: invalid literal for int() with base 10: '${wrong}'`,
+    );
+  const texts = ["mode", "remote_node", "iallocator"].map((key) => [key, queryValue(request, key)] as const);
+  return {
+    ...Object.fromEntries(texts.filter(([, value]) => value !== undefined)),
+    ...(disks.length === 0 ? {} : { disks: disks.map(Number) }),
+  };
+}
+
+/** Reads reinstall parameters from the body or the legacy query form. Throws `bad_request` if both are used. */
+function parseReinstall(request: FastifyRequest) {
+  const os = queryValue(request, "os");
+  const isOld = os !== undefined || queryValue(request, "nostartup") !== undefined;
+  const body = (request.body ?? {}) as OpcodeParams;
+  if (Object.keys(body).length === 0) return { os, start: !queryFlag(request, "nostartup"), osparams: {} };
+  if (isOld) throw badRequest("body", "Can't combine query and body parameters");
+  const { os: system, start = true, osparams = {} } = body;
+  const wrong = (key: string, value: unknown, type: string): Error =>
+    badRequest(key, `'${key}' parameter: Type is '${pythonTypeName(value)}', but '${type}' is expected`);
+  if (system !== undefined && system !== null && typeof system !== "string") throw wrong("os", system, "str");
+  if (typeof start !== "boolean") throw wrong("start", start, "bool");
+  if (typeof osparams !== "object" || osparams === null) throw wrong("osparams", osparams, "dict");
+  return { os: system ?? undefined, start, osparams: osparams as OpcodeParams };
+}

@@ -1,0 +1,148 @@
+import type { FastifyPluginAsync, FastifyRequest } from "fastify";
+
+import { isDryRun } from "#agent/api/http/dry-run.ts";
+import type { Jobs, Queries } from "#agent/api/ports.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import { canMigrate, evacuateHost } from "#shared/instances/move-plans.ts";
+import { planOnLeader, constraintsOf, type PlacementRequest } from "#shared/instances/placement-orders.ts";
+import { instancesByName } from "#shared/registry/queries/instances.ts";
+
+import { queryFlag, queryValue } from "./query-params.ts";
+import { badRequest } from "./errors.ts";
+import { WRITE } from "./route-access.ts";
+import { parseMigrationMode, parsePlacement } from "./instance-spec.ts";
+import { findNode, nodeNameIn } from "./name-lookup.ts";
+import type { OpcodeName } from "./opcodes.ts";
+import { parseOpcodeParams, type OpcodeParams } from "./opcode-params.ts";
+import { wrongState } from "./failure-steps.ts";
+import { serve } from "./register-route.ts";
+import { submit, type OpcodeWork } from "./submit-job.ts";
+
+interface Deps {
+  readonly queries: Queries;
+  readonly jobs: Jobs;
+}
+
+/** Routes that move all instances off a node. Each move is its own job; the returned job lists their ids. */
+export const nodeMoveRoutes: FastifyPluginAsync<Deps> = async (app, { queries, jobs }) => {
+  const url = "/2/nodes/:node";
+
+  serve(app, { method: "POST", url: `${url}/evacuate`, config: WRITE }, (request) => {
+    const name = "OP_NODE_EVACUATE";
+    // Ganeti's 2010 documentation puts these parameters in the query.
+    const iallocator = queryValue(request, "iallocator");
+    const remote = queryValue(request, "remote_node");
+    const isOld = iallocator !== undefined || remote !== undefined;
+    const fixed = {
+      node_name: nodeNameIn(request),
+      ...(isOld ? { mode: "all" } : {}),
+      ...(iallocator === undefined ? {} : { iallocator }),
+      ...(remote === undefined ? {} : { remote_node: remote }),
+    };
+    return moveAll(request, name, "OP_INSTANCE_FAILOVER", parseOpcodeParams(name, request.body, fixed));
+  });
+
+  serve(app, { method: "POST", url: `${url}/migrate`, config: WRITE }, (request) => {
+    const name = "OP_NODE_MIGRATE";
+    const live = queryValue(request, "live") === undefined ? undefined : queryFlag(request, "live");
+    const mode = queryValue(request, "mode") ?? (live === undefined ? undefined : live ? "live" : "non-live");
+    if (live !== undefined && queryValue(request, "mode") !== undefined)
+      throw badRequest("live", "Only one of 'live' and 'mode' should be passed");
+    const fixed = { node_name: nodeNameIn(request), ...(mode === undefined ? {} : { mode }) };
+    return moveAll(request, name, "OP_INSTANCE_MIGRATE", parseOpcodeParams(name, request.body, fixed));
+  });
+
+  async function moveAll(
+    request: FastifyRequest,
+    name: OpcodeName,
+    opcode: OpcodeName,
+    params: OpcodeParams,
+  ): Promise<number> {
+    const nodeName = nodeNameIn(request);
+    const node = findNode(queries, nodeName);
+    const where = parsePlacement(queries, params);
+    if (node === undefined)
+      return submit(jobs, request, {
+        name,
+        params,
+        steps: [{ do: "fail", error: { kind: "member_not_found", facts: { peer: nodeName } } }],
+      });
+    if ("fails" in where) return submit(jobs, request, { name, params, steps: [where.fails] });
+    const moves =
+      params["mode"] === "secondary-only"
+        ? []
+        : evacuateHost(queries, node.peer, constraintsOf(queries, where));
+    // A node migration reports an unmovable instance in that instance's own job.
+    const stuck = name === "OP_NODE_MIGRATE" ? [] : moves.filter(({ work }) => work.host === null);
+    if (stuck.length > 0 && params["ignore_soft_errors"] !== true) {
+      const names = stuck.map(({ instance }) => instance.name);
+      return submit(jobs, request, {
+        name,
+        params,
+        steps: [wrongState(`empty ${node.name}`, `Unable to evacuate instances ${names.join(", ")}`)],
+        log: stuck.map(({ instance, work }) => ` - WARNING: ${instance.name}: ${failureReason(work)}`),
+      });
+    }
+    const works: OpcodeWork[] = [];
+    const log: string[] = [];
+    for (const { instance, work } of moves) {
+      if (work.host === null && (stuck.length > 0 || isDryRun(request))) continue;
+      const target = work.host === null ? {} : { target_node: work.host.name };
+      if (work.host !== null) log.push(` - INFO: ${instance.name} to ${work.host.name}`);
+      const own = { instance_name: instance.name, ...target };
+      const { uuid } = instance;
+      const likely = work.host === null ? {} : { likely: work.host.peer };
+      const migration = canMigrate(queries, instance) && { migration: parseMigrationMode(params) };
+      const move = planOnLeader({
+        what: "move_instance",
+        instance: uuid,
+        where: { ...where, ...likely },
+        ...migration,
+      });
+      works.push({
+        name: migration ? "OP_INSTANCE_MIGRATE" : opcode,
+        params: own,
+        ...move,
+        result: null,
+        part: uuid,
+      });
+    }
+    if (name === "OP_NODE_EVACUATE" && params["mode"] !== "primary-only") {
+      const leaving = moves.flatMap(({ instance, work }) => (work.host === null ? [] : instance.uuid));
+      works.push(...replicaMoves(node.peer, { where, leaving }));
+    }
+    // Muster's dry run ends at the first job, so that job has to hold all moves.
+    if (isDryRun(request)) return submit(jobs, request, { name, params }, ...works);
+    const submitted: (readonly [isSubmitted: true, job: number])[] = [];
+    for (const work of queryFlag(request, "dry-run") ? [] : works)
+      submitted.push([true, await submit(jobs, request, work)]);
+    return submit(jobs, request, { name, params, result: { jobs: submitted }, log });
+  }
+
+  /** Plans moving the node's disk replicas, including those that departing instances will leave behind. */
+  function replicaMoves(
+    peer: string,
+    { where, leaving }: { readonly where: PlacementRequest; readonly leaving: readonly string[] },
+  ): OpcodeWork[] {
+    const works: OpcodeWork[] = [];
+    for (const { uuid, name, replica } of instancesByName(queries.registry)) {
+      if (replica === undefined || (replica.host !== peer && !leaving.includes(uuid))) continue;
+      const work = planOnLeader({ what: "replace_disks", instance: uuid, where, mode: "new_secondary" });
+      const params = { instance_name: name, mode: "replace_new_secondary" };
+      works.push({
+        name: "OP_INSTANCE_REPLACE_DISKS",
+        params,
+        ...work,
+        result: null,
+        part: `replica ${uuid}`,
+      });
+    }
+    return works;
+  }
+};
+
+/** Returns the reason why an instance cannot be moved. */
+function failureReason({ steps }: ReturnType<typeof evacuateHost>[number]["work"]): string {
+  const [step] = steps;
+  return step?.do === "fail" ? AppError.of(step.error).message : "";
+}

@@ -1,0 +1,141 @@
+import type { FastifyPluginAsync, FastifyRequest } from "fastify";
+
+import type { Jobs, Queries } from "#agent/api/ports.ts";
+import type { StepSpec } from "#shared/jobs/job-spec.ts";
+import type { Member } from "#shared/registry/records/member.ts";
+
+import { queryFlag, splitCommaList, queryValue } from "./query-params.ts";
+import { badRequest } from "./errors.ts";
+import { WAIT, WRITE } from "./route-access.ts";
+import { findNode, nodeNameIn } from "./name-lookup.ts";
+import { factsOf, storageOf, toMib } from "./node-view.ts";
+import { parseOpcodeParams } from "./opcode-params.ts";
+import { serve } from "./register-route.ts";
+import { submit } from "./submit-job.ts";
+
+/** Output fields of a storage unit. */
+const FIELDS = ["node", "type", "name", "size", "used", "free", "allocatable"] as const;
+
+const LVM_TIMEOUT_MS = 60_000;
+/** Number of pages in which a host reports its storage units, twelve per page. */
+const LIST_PAGES = 8;
+
+/**
+ * Node storage routes: the persistent data directory (`file`), and LVM physical volumes and volume groups if lvm2 is
+ * installed.
+ */
+export const storageRoutes: FastifyPluginAsync<{ queries: Queries; jobs: Jobs }> = async (
+  app,
+  { queries, jobs },
+) => {
+  const url = "/2/nodes/:node/storage";
+  /** Builds a no-op command that fails if the node does not exist. */
+  const exists = (node: string) => ({
+    type: "tags.add" as const,
+    of: "member" as const,
+    id: findNode(queries, node)?.peer ?? node,
+    tags: [],
+  });
+
+  serve(app, { method: "GET", url, config: WAIT }, (request) => {
+    const fields = splitCommaList(requireQueryValue(request, "output_fields"));
+    const unknown = fields.filter((field) => !FIELDS.some((known) => known === field));
+    if (unknown.length > 0)
+      throw badRequest("output_fields", `Unknown output fields selected: ${unknown.join(", ")}`);
+    const name = "OP_NODE_QUERY_STORAGE";
+    const type = queryValue(request, "storage_type");
+    const { storage_type = "file" } = parseOpcodeParams(
+      name,
+      type === undefined ? {} : { storage_type: type },
+      {},
+    );
+    const node = nodeNameIn(request);
+    const member = findNode(queries, node);
+    const params = { output_fields: fields, storage_type, nodes: [node] };
+    const commands = [exists(node)];
+    if (member !== undefined && isLvm(storage_type)) {
+      const query = { kind: storage_type, fields, node: member.name };
+      const parts = Array.from({ length: LIST_PAGES }, (_, part) => ({ ...query, part }));
+      return submit(jobs, request, {
+        name,
+        params,
+        commands,
+        steps: [onHost("storage.list", member, parts)],
+      });
+    }
+    const unit = member === undefined || storage_type !== "file" ? null : unitOf(queries, member);
+    return submit(jobs, request, {
+      name,
+      params,
+      commands,
+      result: unit === null ? [] : [fields.map((field) => unit[field as keyof typeof unit])],
+      log:
+        unit === null
+          ? [` - WARNING: Can't get storage data of the type '${String(storage_type)}' from node ${node}`]
+          : [],
+    });
+  });
+
+  /** Registers an action that supports only one storage type. */
+  const change = (
+    action: "modify" | "repair",
+    { only, done }: { readonly only: string; readonly done: string },
+    stepOf: (request: FastifyRequest, member: Member, name: string) => StepSpec,
+  ) =>
+    serve(app, { method: "PUT", url: `${url}/${action}`, config: WRITE }, (request) => {
+      const type = requireQueryValue(request, "storage_type");
+      const unit = requireQueryValue(request, "name");
+      parseOpcodeParams("OP_NODE_QUERY_STORAGE", { storage_type: type }, {});
+      if (type !== only)
+        throw badRequest("storage_type", `Storage units of type '${type}' can not be ${done}`);
+      const node = nodeNameIn(request);
+      const member = findNode(queries, node);
+      return submit(jobs, request, {
+        name: action === "modify" ? "OP_NODE_MODIFY_STORAGE" : "OP_REPAIR_NODE_STORAGE",
+        params: { node_name: node, storage_type: type, name: unit },
+        commands: [exists(node)],
+        steps: member === undefined ? [] : [stepOf(request, member, unit)],
+        result: null,
+      });
+    });
+  change("modify", { only: "lvm-pv", done: "modified" }, (request, member, name) => {
+    if (queryValue(request, "allocatable") === undefined)
+      throw badRequest("allocatable", "Missing the required 'allocatable' parameter");
+    return onHost("storage.allow", member, [{ name, allocatable: queryFlag(request, "allocatable") }]);
+  });
+  change("repair", { only: "lvm-vg", done: "repaired" }, (_request, member, name) =>
+    onHost("storage.repair", member, [{ name }]),
+  );
+};
+
+function isLvm(type: unknown): boolean {
+  return type === "lvm-pv" || type === "lvm-vg";
+}
+
+function onHost(work: string, { peer }: Member, all: readonly Readonly<Record<string, unknown>>[]): StepSpec {
+  const tasks = all.map((params) => ({ peer, params }));
+  return { do: "hosts", work, timeout_ms: LVM_TIMEOUT_MS, tasks };
+}
+
+function unitOf(queries: Queries, member: Member) {
+  const facts = factsOf(queries, member);
+  const storage = facts === null ? undefined : storageOf(facts);
+  if (storage === undefined) return null;
+  const size = toMib(storage.size);
+  const free = toMib(storage.free);
+  return {
+    node: member.name,
+    type: "file",
+    name: storage.path,
+    size,
+    used: size === null || free === null ? null : size - free,
+    free,
+    allocatable: true,
+  } satisfies Record<(typeof FIELDS)[number], unknown>;
+}
+
+function requireQueryValue(request: FastifyRequest, name: string): string {
+  const text = queryValue(request, name);
+  if (text === undefined) throw badRequest(name, `Missing the required '${name}' parameter`);
+  return text;
+}

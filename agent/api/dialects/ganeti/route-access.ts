@@ -1,0 +1,52 @@
+import {
+  CHANGES_CLUSTER,
+  CHANGES_REGISTRY,
+  READS_REGISTRY,
+  type Gate,
+  type ResponseSource,
+} from "#agent/api/http/access-control.ts";
+
+interface RouteConfig {
+  readonly dialect: "ganeti";
+  readonly gate: Gate;
+  readonly shows?: ResponseSource;
+}
+
+/** For routes that expose no cluster data. */
+export const READ_ALWAYS: RouteConfig = {
+  dialect: "ganeti",
+  gate: { before: "any", auth: "read", needs: "nothing" },
+};
+export const READ: RouteConfig = { dialect: "ganeti", gate: READS_REGISTRY };
+/** For routes that require Ganeti's `read` or `write` user option. */
+export const READ_PRIVILEGED: RouteConfig = { dialect: "ganeti", gate: { ...READS_REGISTRY, auth: "ask" } };
+export const WRITE: RouteConfig = { dialect: "ganeti", gate: CHANGES_REGISTRY };
+/** For writes that may need the leader before they are committed. */
+export const WRITE_CLUSTER: RouteConfig = { dialect: "ganeti", gate: CHANGES_CLUSTER };
+
+/**
+ * Open to callers who may bootstrap until this host is in a cluster. Afterwards for cluster administrators only, since
+ * a join token grants membership.
+ */
+export const ADD_NODE: RouteConfig = {
+  dialect: "ganeti",
+  gate: { before: "any", auth: "once_member", needs: "nothing", callers: "bootstrap", lasting: true },
+};
+
+const shows = (shown: ResponseSource): RouteConfig => ({ ...READ, shows: shown });
+
+export const READ_GROUPS = shows({ topics: ["groups", "members", "cluster"] });
+export const READ_NETWORKS = shows({ topics: ["networks", "groups", "cluster"] });
+export const READ_FILTERS = shows({ topics: ["jobFilters"] });
+export const READ_INSTANCES = shows({
+  topics: ["instances", "members", "groups", "networks", "cluster"],
+  partly: true,
+});
+export const READ_TAGS = shows({ topics: ["cluster"] });
+// Leadership, liveness and host inventory are not in the registry.
+export const READ_INFO = shows({ topics: ["cluster", "members"], partly: true });
+export const READ_NODES = shows({ topics: ["members", "instances", "groups", "cluster"], partly: true });
+export const READ_JOBS = shows({ topics: ["jobs"] });
+export const READ_JOB = shows({ record: { topic: "jobs", param: "job" } });
+/** Ganeti requires its `write` user option for long polls, which tie up the server. */
+export const WAIT: RouteConfig = { ...READ, gate: { ...READS_REGISTRY, auth: "write" } };

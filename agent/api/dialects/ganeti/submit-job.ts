@@ -1,0 +1,103 @@
+import type { FastifyRequest } from "fastify";
+
+import type { Jobs, WriteContext } from "#agent/api/ports.ts";
+import { contentEtag, writeContext } from "#agent/api/http/route-helpers.ts";
+import type { JobSpec, StepSpec } from "#shared/jobs/job-spec.ts";
+import { epochMs } from "#shared/lib/time.ts";
+import type { Command } from "#shared/registry/commands.ts";
+import { JobEnd } from "#shared/registry/records/job.ts";
+
+import { queryFlag, queryValue } from "./query-params.ts";
+import { badRequest } from "./errors.ts";
+import type { OpcodeName } from "./opcodes.ts";
+import type { OpcodeParams } from "./opcode-params.ts";
+
+/** An opcode with the commands and steps that implement it. */
+export interface OpcodeWork {
+  readonly name: OpcodeName;
+  readonly params: OpcodeParams;
+  readonly commands?: readonly Command[];
+  readonly steps?: readonly StepSpec[];
+  /** The opcode's result; defaults to the result of its commands. */
+  readonly result?: unknown;
+  readonly log?: readonly string[];
+  /** A job holds the locks of all its opcodes. */
+  readonly locks?: JobSpec["locks"];
+  /** Gives each of a request's jobs its own idempotency key. */
+  readonly part?: string;
+}
+
+const DRY_RUN_LOG_LINE = " - INFO: dry-run mode requested, not actually executing the operation";
+
+/**
+ * Submits a job and returns its id, the response of Ganeti writes. Registry-only changes are complete on return. Reads
+ * `dry-run` and `reason` from the query; `depends`, `priority` and `comment` from the body.
+ */
+export async function submit(
+  jobs: Jobs,
+  request: FastifyRequest,
+  ...works: readonly [OpcodeWork, ...OpcodeWork[]]
+): Promise<number> {
+  const { depends, priority } = works[0].params;
+  const isDry = queryFlag(request, "dry-run");
+  const locks = new Map(works.flatMap((work) => work.locks ?? []).map((lock) => [lock.object, lock]));
+  return jobs.submit(
+    {
+      ops: works.map((work) => opOf(work, isDry)),
+      locks: [...locks.values()],
+      ...(depends === undefined ? {} : { depends: parseDependencies(depends) }),
+      ...(typeof priority === "number" ? { priority } : {}),
+      ...(isDry ? { dry_run: true } : {}),
+      reason: reasonsOf(request),
+    },
+    contextOf(request, works[0].part),
+  );
+}
+
+function contextOf(request: FastifyRequest, part?: string): WriteContext {
+  const context = writeContext(request);
+  if (part === undefined || context.key === undefined) return context;
+  return { ...context, key: contentEtag(Buffer.from(`${context.key} ${part}`)) };
+}
+
+function opOf(
+  { name, params: given, commands = [], steps = [], result, log = [] }: OpcodeWork,
+  isDry: boolean,
+) {
+  const { depends: _depends, priority: _priority, debug_level: _level, ...params } = given;
+  return {
+    name,
+    params,
+    steps: [
+      ...(commands.length === 0 ? [] : [{ do: "commands" as const, commands }]),
+      ...steps,
+      ...(result === undefined ? [] : [{ do: "answer" as const, result }]),
+    ],
+    log: isDry ? [...log, DRY_RUN_LOG_LINE] : log,
+  };
+}
+
+function parseDependencies(depends: unknown) {
+  return (depends as readonly (readonly [number, readonly string[]])[]).map(([job, statuses]) => {
+    // A relative job id would refer to an earlier job of this request, and there is none.
+    if (job < 1) throw badRequest("depends", "Relative job ids need a job that was submitted with this one");
+    const ends = statuses.map((status) => {
+      const known = JobEnd.enum.find((end) => end === status);
+      if (known === undefined) throw badRequest("depends", `A job cannot end with '${status}'`);
+      return known;
+    });
+    return { job, statuses: ends };
+  });
+}
+
+/** Builds the job's reason trail: the caller's stated reason and the requested resource. */
+function reasonsOf(request: FastifyRequest) {
+  const at = epochMs(Date.now());
+  const url = request.routeOptions.url ?? "";
+  const resource = url.replace(/^\/2\//, "").replaceAll(/[/:-]+/g, "_");
+  const text = queryValue(request, "reason");
+  return [
+    ...(text === undefined ? [] : [{ source: "gnt:user", text: text.slice(0, 1024), at }]),
+    { source: `gnt:library:rlib2:${resource}`, text: "", at },
+  ];
+}

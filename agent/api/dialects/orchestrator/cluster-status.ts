@@ -1,0 +1,72 @@
+import type { Queries } from "#agent/api/ports.ts";
+import { replicaSetsByUuid, routersByUuid } from "#shared/registry/queries/replica-sets.ts";
+import type { DecryptedNode } from "#shared/registry/records/node.ts";
+import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+
+import {
+  queryNodeHealth,
+  type BackupHealth,
+  type NodeHealth,
+  type DurabilityStatus,
+  type ReplicationInfo,
+} from "./node-status.ts";
+import { toWireNode, type NodeViewer, type WireNode } from "./wire-format.ts";
+
+type NodeStatus = Omit<WireNode, "cfg"> & NodeHealth & { readonly uuid: string };
+
+interface StorageStatus extends NodeStatus {
+  readonly replicaset_uuid: string;
+  readonly replicaset_name?: string;
+  readonly promise?: DurabilityStatus;
+  readonly backup?: BackupHealth;
+  readonly replicas: readonly (NodeStatus & { readonly replication_info: ReplicationInfo | null })[];
+}
+
+/** Returns the status of all routers and replica sets. A set appears as its primary with nested replicas. */
+export async function clusterStatus(
+  queries: Queries,
+  viewNode: NodeViewer,
+): Promise<{ readonly routers: readonly NodeStatus[]; readonly storages: readonly StorageStatus[] }> {
+  const { registry } = queries;
+  const routers = routersByUuid(registry);
+  const sets = replicaSetsByUuid(registry).map((set) => ({ ...set, master: primaryOf(set, registry) }));
+  const uuids = [...routers, ...sets.flatMap(({ nodes }) => nodes)].map(({ uuid }) => uuid);
+  const nodes = new Map(uuids.map((uuid) => [uuid, registry.nodes.get(uuid)]));
+  const conditions = await queryNodeHealth(queries, uuids);
+
+  const statusOf = (uuid: string): NodeStatus[] => {
+    const node = nodes.get(uuid);
+    return node === undefined ? [] : [{ ...withoutCfg(viewNode(node)), ...conditions.of(uuid) }];
+  };
+  return {
+    routers: routers.flatMap(({ uuid }) => statusOf(uuid)),
+    storages: sets.flatMap((set) => {
+      const others = set.nodes.filter(({ uuid }) => uuid !== set.master);
+      const replicas = others.flatMap(({ uuid }) => statusOf(uuid));
+      const [promise, backup] = [conditions.promise(set), conditions.backups(set)];
+      return statusOf(set.master).map((primary) => ({
+        ...primary,
+        replicaset_uuid: set.uuid,
+        ...(set.name === undefined ? {} : { replicaset_name: set.name }),
+        ...(promise === null ? {} : { promise }),
+        ...(backup === null ? {} : { backup }),
+        replicas: replicas.map((replica) => ({
+          ...replica,
+          replication_info: conditions.replication(replica.uuid, set.master),
+        })),
+      }));
+    }),
+  };
+}
+
+/** Returns the current primary, or the configured one if there is none. */
+function primaryOf({ uuid, master, nodes }: ReplicaSet, { masters }: Pick<RegistryState, "masters">): string {
+  const now = masters.get(uuid)?.node ?? null;
+  return now !== null && nodes.some((node) => node.uuid === now) ? now : master;
+}
+
+function withoutCfg(node: DecryptedNode): Omit<WireNode, "cfg"> & { readonly uuid: string } {
+  const { cfg: _cfg, ...rest } = toWireNode(node);
+  return { ...rest, uuid: node.uuid };
+}

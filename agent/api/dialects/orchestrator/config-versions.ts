@@ -1,0 +1,135 @@
+import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
+import { Type, type Static } from "typebox";
+
+import type { Commands, Queries, Target } from "#agent/api/ports.ts";
+import { writeContext } from "#agent/api/http/route-helpers.ts";
+import { ForceQuery } from "#shared/contract/dry-run.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import {
+  appliedConfiguration,
+  changesBetween,
+  effectiveConfiguration,
+  EMPTY_CONFIGURATION,
+  stagedConfiguration,
+  findConfigVersion,
+  parseVersionNumber,
+} from "#shared/registry/queries/configuration.ts";
+import { preservedSets } from "#shared/registry/queries/managed-sets.ts";
+import type { ConfigVersion, Configuration } from "#shared/registry/records/config-version.ts";
+
+import { normalizeLoginsForDiff } from "./normalize-logins.ts";
+import { requireValidOptions } from "./validate-options.ts";
+import { READ_STAGED, READ_VERSIONS, WRITE } from "./route-access.ts";
+import { VersionPath } from "./schemas.ts";
+import { ok, nodeViewerFor, toWireConfiguration, warningsOf } from "./wire-format.ts";
+
+const VERSIONS: Target = { topic: "configVersions", id: "" };
+
+/** `database`: a managed database that the call may change, by name or uuid; it can be repeated. */
+const Scope = Type.Object({
+  ...ForceQuery.properties,
+  database: Type.Optional(Type.Array(Type.String({ maxLength: 128 }))),
+});
+
+/**
+ * Orchestrator API reference, "Setting up configuration versions" and "Resetting cluster configuration". Version
+ * inspection and rollback are Muster extensions.
+ */
+export const versionRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; queries: Queries }> = async (
+  app,
+  { commands, queries },
+) => {
+  app.get("/api/v1/version", { config: READ_VERSIONS }, async () =>
+    ok({ version: appliedConfiguration(queries.registry)?.version ?? 0 }),
+  );
+
+  app.post("/api/v1/version", { config: WRITE, schema: { querystring: ForceQuery } }, async (request) => {
+    const context = writeContext(request, VERSIONS);
+    await requireValidOptions(queries);
+    const { result } = await commands.submit({ type: "config.apply" }, context);
+    return ok({ version: result.value.version });
+  });
+
+  app.get("/api/v1/version/diff", { config: READ_STAGED }, async () => {
+    const { registry } = queries;
+    const applied = appliedConfiguration(registry);
+    const [from, to] = normalizeLoginsForDiff(
+      effectiveConfiguration(registry),
+      stagedConfiguration(registry),
+      queries,
+    );
+    const changes = changesBetween(from, to);
+    return ok({ version: applied?.version ?? 0, changes, warnings: warningsOf(registry.weights) });
+  });
+
+  const one = { params: VersionPath };
+  app.get("/api/v1/version/:version", { config: READ_VERSIONS, schema: one }, async (request) => {
+    const { version, createdAt, restores, ...config } = requireVersion(queries, request.params.version);
+    return ok({
+      version,
+      created_at_ms: createdAt,
+      ...(restores === undefined ? {} : { restores }),
+      ...toWireConfiguration(config, nodeViewerFor(request, queries)),
+    });
+  });
+
+  const scoped = { ...one, querystring: Scope };
+  app.post("/api/v1/version/:version/rollback", { config: WRITE, schema: scoped }, async (request) => {
+    const version = parseVersionNumber(request.params.version);
+    if (version === null) throw noVersion(request.params.version);
+    const context = writeContext(request, VERSIONS);
+    const current = effectiveConfiguration(queries.registry);
+    const target = queries.registry.configVersions.get(version) ?? current;
+    const { field, spared } = scopeOf(queries, request.query, { current, target });
+    const { result } = await commands.submit({ type: "config.restore", version, ...field }, context);
+    return ok({ version: result.value.version, ...spared });
+  });
+
+  for (const [path, nodes] of [
+    ["/api/v1/clean/cfg", false],
+    ["/api/v1/clean/all", true],
+  ] as const) {
+    app.post(
+      path,
+      { config: WRITE, schema: { querystring: Type.Omit(Scope, ["force"]) } },
+      async (request) => {
+        const current = stagedConfiguration(queries.registry);
+        const { field, spared } = scopeOf(queries, request.query, { current, target: EMPTY_CONFIGURATION });
+        await commands.submit({ type: "config.clean", nodes, ...field }, writeContext(request));
+        return ok(spared);
+      },
+    );
+  }
+};
+
+/**
+ * Returns the command field that leaves managed databases unchanged, and the response field that lists them. Throws
+ * `not_found`.
+ */
+function scopeOf(
+  { registry }: Queries,
+  { database: names = [] }: Static<typeof Scope>,
+  { current, target }: Readonly<Record<"current" | "target", Configuration>>,
+) {
+  const included = names.map((text) => {
+    const set = current.replicaSets.find(({ uuid, name }) => uuid === text || name === text);
+    if (set === undefined) throw new AppError("not_found", { what: `the database ${text}` });
+    return set.uuid;
+  });
+  const spared = preservedSets(target, current, included)
+    .map(({ uuid, name = uuid }) => name)
+    .toSorted();
+  // Below rules level 4 no database can be excluded; sending the field fails with `upgrade_required`.
+  const field = registry.level >= 4 || spared.length > 0 ? { included } : {};
+  return { field, spared: spared.length > 0 ? { unchanged_databases: spared } : {} };
+}
+
+export function requireVersion({ registry }: Queries, text: string): ConfigVersion {
+  const found = findConfigVersion(registry, text);
+  if (found === null) throw noVersion(text);
+  return found;
+}
+
+function noVersion(text: string): AppError {
+  return new AppError("not_found", { what: `the configuration version ${text}` });
+}

@@ -1,0 +1,161 @@
+import type { FastifyRequest } from "fastify";
+
+import type { Queries } from "#agent/api/ports.ts";
+import { canSeeSecrets } from "#agent/api/http/route-helpers.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import { MASK, withoutSecrets } from "#shared/lib/mask-secrets.ts";
+import { oneWayWeights } from "#shared/registry/queries/zones.ts";
+import type { Configuration } from "#shared/registry/records/config-version.ts";
+import type { DecryptedNode, RegisteredNode, StoredLogin } from "#shared/registry/records/node.ts";
+import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+
+/** The Orchestrator API's success envelope. */
+export interface Envelope<T> {
+  readonly error: { readonly code: 0; readonly message: "ok" };
+  readonly data: T;
+  readonly status: true;
+}
+
+export function ok<T>(data: T): Envelope<T> {
+  return { error: { code: 0, message: "ok" }, data, status: true };
+}
+
+/** The response of a write that returns no data. */
+export const DONE = ok({});
+
+/** A registered node in API format. The zone appears under two keys, and unset logins are omitted. */
+export interface WireNode {
+  readonly user?: string;
+  readonly hostname: string;
+  readonly repl_user?: string;
+  readonly uri: string;
+  readonly zone_id: number;
+  readonly name: string;
+  readonly cfg: Readonly<Record<string, unknown>>;
+  readonly zone: number;
+}
+
+export function toWireNode(node: DecryptedNode): WireNode {
+  const { user, hostname, replUser, uri, zoneId, name, cfg } = node;
+  return {
+    ...(user === undefined ? {} : { user }),
+    hostname,
+    ...(replUser === undefined ? {} : { repl_user: replUser }),
+    uri,
+    zone_id: zoneId,
+    name,
+    cfg,
+    zone: zoneId,
+  };
+}
+
+/** A node as part of a replica set: without its cfg. */
+export interface WireReplica {
+  readonly hostname: string;
+  readonly off: boolean;
+  readonly repl_user?: string;
+  readonly uri: string;
+  readonly master: boolean;
+  readonly name: string;
+  readonly user?: string;
+  readonly zone_id: number;
+  readonly zone: number;
+}
+
+/** Formats a replica set's nodes, keyed by UUID. */
+export function toWireReplicas(
+  { master, nodes }: ReplicaSet,
+  registry: Pick<RegistryState, "nodes">,
+  viewNode: NodeViewer,
+): Readonly<Record<string, WireReplica>> {
+  const pairs = nodes.flatMap(({ uuid, off }) => {
+    const node = registry.nodes.get(uuid);
+    return node === undefined
+      ? []
+      : [[uuid, toWireReplica(viewNode(node), { off, master: uuid === master })]];
+  });
+  return Object.fromEntries(pairs) as Record<string, WireReplica>;
+}
+
+/** Formats a configuration with the Orchestrator API's response shapes. */
+export function toWireConfiguration(config: Configuration, viewNode: NodeViewer): object {
+  const nodes = new Map(config.nodes.map((node) => [node.uuid, node]));
+  return {
+    zones: config.zones,
+    weights: config.weights,
+    nodes: Object.fromEntries(config.nodes.map((node) => [node.uuid, toWireNode(viewNode(node))])),
+    replicasets: Object.fromEntries(
+      config.replicaSets.map((set) => [set.uuid, toWireReplicas(set, { nodes }, viewNode)]),
+    ),
+    routers: config.routers.map(({ uuid }) => uuid),
+    bucket_count: config.shardings[0]?.bucketCount ?? null,
+  };
+}
+
+function toWireReplica(
+  node: DecryptedNode,
+  { off, master }: { readonly off: boolean; readonly master: boolean },
+): WireReplica {
+  const { hostname, repl_user, uri, name, user, zone_id, zone } = toWireNode(node);
+  return {
+    hostname,
+    off,
+    ...(repl_user === undefined ? {} : { repl_user }),
+    uri,
+    master,
+    name,
+    ...(user === undefined ? {} : { user }),
+    zone_id,
+    zone,
+  };
+}
+
+/** Decrypts or masks a node's secrets for a caller. Throws `logins_unavailable` if decryption fails. */
+export type NodeViewer = (node: RegisteredNode) => DecryptedNode;
+
+/** Selects the caller's view of nodes. Read-only users see database user names but no passwords. */
+export function nodeViewerFor(request: FastifyRequest, { logins }: Pick<Queries, "logins">): NodeViewer {
+  if (!canSeeSecrets(request)) return forViewers;
+  if (!seesLogins(request)) return maskLogins;
+  request.server.accessAudit.secretRead(request);
+  return logins.open;
+}
+
+/** Administrators can mask passwords with `?logins=masked`. Options stay unmasked: the CLI writes them back. */
+function seesLogins({ query }: FastifyRequest): boolean {
+  return (query as { readonly logins?: unknown }).logins !== "masked";
+}
+
+function forViewers(node: RegisteredNode): DecryptedNode {
+  return { ...maskLogins(node), cfg: withoutSecrets(node.cfg) };
+}
+
+export function maskLogins(node: RegisteredNode): DecryptedNode {
+  const { user, replUser, ...rest } = node;
+  return {
+    ...rest,
+    ...(user === undefined ? {} : { user: maskedLogin(user) }),
+    ...(replUser === undefined ? {} : { replUser: maskedLogin(replUser) }),
+  };
+}
+
+/** Masks the password of `name:password`. A login without a colon may be a password and is fully masked. */
+function maskedLogin(login: StoredLogin): string {
+  if (typeof login === "object") return login.name === undefined ? MASK : `${login.name}:${MASK}`;
+  const colon = login.indexOf(":");
+  return colon === -1 ? MASK : `${login.slice(0, colon)}:${MASK}`;
+}
+
+/** Warns about one-way zone weights, which are valid but usually a mistake. */
+export function warningsOf(weights: Configuration["weights"]): readonly string[] {
+  return oneWayWeights(weights).map(
+    ([from, to]) => `zone ${from} has a weight to zone ${to}, and zone ${to} none to zone ${from}`,
+  );
+}
+
+/** Parses a decimal zone id. Anything else is `zone_not_found`, the only error the API defines here. */
+export function toZoneId(text: string): number {
+  if (!/^[1-9]\d{0,14}$/.test(text)) throw new AppError("zone_not_found", { zone: text });
+  return Number(text);
+}

@@ -1,0 +1,238 @@
+import { Type, type Static } from "typebox";
+
+import type { SetSpec } from "#shared/databases/plans/create.ts";
+import { usedPorts, SET_PORTS } from "#shared/databases/plans/create.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import { PASSWORD_CHARS_MAX } from "#shared/lib/limits.ts";
+import { SET_NAME, SET_UID_MAX } from "#shared/registry/limits.ts";
+import { liveJobs } from "#shared/registry/queries/jobs.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+
+import { toRedisOptions, STORAGE_REQUEST_FIELDS } from "./database-persistence.ts";
+import { RedisApiError, NotAcceptable } from "./errors.ts";
+
+/** `replication` means a primary and one replica. The cluster decides failover, so no third node is needed. */
+const REPLICATED_NODE_COUNT = 2;
+/** The Redis user for clients that send no user name. */
+export const DEFAULT_USER = "default";
+/** Memory that Redis itself needs before it can accept a write. */
+const NODE_BYTES_MIN = 8 * 2 ** 20;
+/** Redis Enterprise's default. */
+const EVICTION_DEFAULT = "volatile-lru";
+const TEXT_CHARS_MAX = 4096;
+const LIST_MAX = 1024;
+
+const Text = Type.String({ maxLength: TEXT_CHARS_MAX });
+const Flag = Type.Boolean();
+const Objects = Type.Array(Type.Unknown(), { maxItems: LIST_MAX });
+
+const SUPPORTED_FIELDS = {
+  name: Text,
+  type: Type.Enum(["redis", "memcached"]),
+  /** Total memory limit of the primary and replicas, in bytes; 0 for no limit. */
+  memory_size: Type.Integer({ minimum: 0 }),
+  /** 0 selects a free port. */
+  port: Type.Integer({ minimum: 0, maximum: 65_535 }),
+  replication: Flag,
+  shards_count: Type.Integer({ minimum: 1 }),
+  authentication_redis_pass: Type.String({ maxLength: PASSWORD_CHARS_MAX }),
+  rack_aware: Flag,
+  ...STORAGE_REQUEST_FIELDS,
+};
+
+/** Fields that are rejected if their value enables an unsupported feature. */
+const UNSUPPORTED_FIELDS = {
+  module_list: Objects,
+  oss_cluster: Flag,
+  roles_permissions: Objects,
+  default_user: Flag,
+  crdt: Flag,
+  bigstore: Flag,
+  replica_sources: Objects,
+  sync_sources: Objects,
+  ssl: Flag,
+  tls_mode: Text,
+  data_internode_encryption: Flag,
+  disabled_commands: Text,
+  use_nodes: Objects,
+  avoid_nodes: Objects,
+  backup: Flag,
+};
+
+/** A database request body. Unknown fields are ignored. */
+export const BdbBody = Type.Partial(
+  Type.Object({
+    uid: Type.Integer({ minimum: 1, maximum: SET_UID_MAX }),
+    ...SUPPORTED_FIELDS,
+    ...UNSUPPORTED_FIELDS,
+  }),
+);
+export type BdbBody = Static<typeof BdbBody>;
+
+/** Throws `NotAcceptable` for the first field that requests an unsupported feature. */
+export function rejectUnsupportedFeatures(body: BdbBody): void {
+  const hasAny = (list: readonly unknown[] = []): boolean => list.length > 0;
+  const rules: readonly (readonly [
+    wrong: boolean,
+    code: ConstructorParameters<typeof NotAcceptable>[0],
+    field: keyof BdbBody,
+    rule: string,
+  ])[] = [
+    [body.type === "memcached", "type_not_supported", "type", "must be redis"],
+    [hasAny(body.module_list), "missing_module", "module_list", "must be empty: there are no modules here"],
+    [
+      (body.shards_count ?? 1) > 1,
+      "invalid_sharding",
+      "shards_count",
+      "must be 1: a database is whole on each of its hosts",
+    ],
+    [
+      body.oss_cluster === true,
+      "invalid_oss_cluster_configuration",
+      "oss_cluster",
+      "must be false: there is one shard",
+    ],
+    [
+      hasAny(body.roles_permissions),
+      "redis_acl_unsupported",
+      "roles_permissions",
+      "must be empty: a database has one login, with authentication_redis_pass",
+    ],
+    [
+      body.default_user === false,
+      "redis_acl_unsupported",
+      "default_user",
+      "must be true: clients are the default user",
+    ],
+    [body.crdt === true, "crdt_not_supported", "crdt", "must be false: a database is in one cluster"],
+    [body.bigstore === true, "bigstore_not_supported", "bigstore", "must be false: data is in memory"],
+    [
+      hasAny(body.replica_sources),
+      "replica_of_not_supported",
+      "replica_sources",
+      "must be empty: a database gets its data from its clients or from a backup",
+    ],
+    [
+      hasAny(body.sync_sources),
+      "replica_of_not_supported",
+      "sync_sources",
+      "must be empty: a database gets its data from its clients or from a backup",
+    ],
+    [body.ssl === true, "tls_not_supported", "ssl", "must be false: databases speak no TLS here"],
+    [
+      !["disabled", ""].includes(body.tls_mode ?? ""),
+      "tls_not_supported",
+      "tls_mode",
+      "must be disabled: databases speak no TLS here",
+    ],
+    [
+      body.data_internode_encryption === true,
+      "tls_not_supported",
+      "data_internode_encryption",
+      "must be false: copies of a database speak no TLS to each other here",
+    ],
+    [
+      (body.disabled_commands ?? "") !== "",
+      "setting_not_supported",
+      "disabled_commands",
+      "must be empty: clients may run all commands but those for administrators",
+    ],
+    [
+      hasAny(body.use_nodes),
+      "setting_not_supported",
+      "use_nodes",
+      "must be empty: the cluster chooses the nodes",
+    ],
+    [
+      hasAny(body.avoid_nodes),
+      "setting_not_supported",
+      "avoid_nodes",
+      "must be empty: the cluster chooses the nodes; drain those that are to get nothing",
+    ],
+    [
+      body.backup === true,
+      "setting_not_supported",
+      "backup",
+      "must be false: when all databases are backed up is a setting of the agents, database.backup_interval_h",
+    ],
+  ];
+  const broken = rules.find(([wrong]) => wrong);
+  if (broken === undefined) return;
+  const [, code, field, rule] = broken;
+  throw new NotAcceptable(code, { field, rule });
+}
+
+/** Builds the replica set spec, without uid and login. Throws `NotAcceptable` or `RedisApiError`. */
+export function setSpecOf(state: Readonly<RegistryState>, body: BdbBody): SetSpec {
+  rejectUnsupportedFeatures(body);
+  const { name = "", memory_size, port = 0, rack_aware: rackAware = false } = body;
+  if (name === "") throw new NotAcceptable("missing_db_name", { field: "name", rule: "is required" });
+  if (memory_size === undefined)
+    throw new NotAcceptable("missing_memory_size", { field: "memory_size", rule: "is required, in bytes" });
+  requireName(state, name);
+  const copies = nodeCountOf(body);
+  requirePort(state, port);
+  if (rackAware) requireRacks(state, copies);
+  return {
+    replicaset: crypto.randomUUID(),
+    name,
+    engine: "redis",
+    promise: "fast",
+    memory: memoryPerNode(memory_size, copies),
+    port: port === 0 ? null : port,
+    cfg: toRedisOptions({ eviction_policy: EVICTION_DEFAULT, ...body }),
+    copies: Array.from({ length: copies }, () => crypto.randomUUID()),
+    ...(rackAware ? { apart: rackAware } : {}),
+  };
+}
+
+export function nodeCountOf({ replication = false }: Pick<BdbBody, "replication">): number {
+  return replication ? REPLICATED_NODE_COUNT : 1;
+}
+
+export function requireName(state: Readonly<RegistryState>, name: string, own = ""): void {
+  if (!new RegExp(SET_NAME).test(name)) {
+    const rule = "must have letters, digits and .-_ only, 63 at most, and begin with a letter or a digit";
+    throw new AppError("bad_request", { field: "name", rule });
+  }
+  const isBeingCreated = liveJobs(state).some(
+    ({ ops: [op] }) => op?.name === "CREATE_DATABASE" && op.params["name"] === name,
+  );
+  const taken =
+    isBeingCreated || [...state.replicaSets.values()].some((set) => set.name === name && set.uuid !== own);
+  if (taken)
+    throw new RedisApiError("db_name_exists", "bad_request", {
+      field: "name",
+      rule: "is that of another database",
+    });
+}
+
+export function requirePort(state: Readonly<RegistryState>, port: number, own?: number): void {
+  if (port === 0 || port === own) return;
+  const { first, last } = SET_PORTS;
+  const wrong = (rule: string) => new NotAcceptable("port_unavailable", { field: "port", rule });
+  if (port < first || port > last) throw wrong(`must be from ${first} to ${last}, or 0 for one that is free`);
+  if (usedPorts(state).has(port)) throw wrong("is in use");
+}
+
+export function requireRacks({ cluster }: Readonly<RegistryState>, copies: number): void {
+  const wrong = (code: "not_rack_aware" | "rack_awareness_violation", rule: string) =>
+    new NotAcceptable(code, { field: "rack_aware", rule });
+  if (cluster?.rackAware !== true)
+    throw wrong("not_rack_aware", "must be false: the cluster is not rack-aware");
+  if (copies < 2) throw wrong("rack_awareness_violation", "needs replication: one copy is in one rack");
+}
+
+/** Divides the total memory limit among the nodes. Returns null for no limit. */
+export function memoryPerNode(bytes: number, copies: number): number | null {
+  if (bytes === 0) return null;
+  const each = Math.floor(bytes / copies);
+  if (each >= NODE_BYTES_MIN) return each;
+  const rule = `must be at least ${NODE_BYTES_MIN * copies}: it is in bytes, and counts all ${copies} copies`;
+  if (copies === 1)
+    throw new AppError("bad_request", {
+      field: "memory_size",
+      rule: `must be at least ${NODE_BYTES_MIN}, in bytes`,
+    });
+  throw new NotAcceptable("replication_size_violation", { field: "memory_size", rule });
+}

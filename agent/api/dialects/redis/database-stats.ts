@@ -1,0 +1,139 @@
+import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
+import { Type, type Static } from "typebox";
+
+import { nodeLocationsOf } from "#shared/databases/ha/set-members.ts";
+import { epochMs, isoSeconds, type EpochMs } from "#shared/lib/time.ts";
+import type { EngineReport } from "#shared/model/engine-status.ts";
+
+import { requireBdb, listBdbs, type Bdb } from "./database-list.ts";
+import { BdbPath } from "./databases.ts";
+import type { RedisDeps } from "./deps.ts";
+import { RedisApiError, NotAcceptable } from "./errors.ts";
+import { READ } from "./route-access.ts";
+
+/** Rates are per second, averaged since `stime`, unless noted. */
+const METRICS = {
+  conns: Type.Number(),
+  no_of_keys: Type.Number(),
+  /** Bytes. */
+  used_memory: Type.Number(),
+  /** The current rate, not an average. */
+  instantaneous_ops_per_sec: Type.Number(),
+  total_req: Type.Number(),
+  read_hits: Type.Number(),
+  read_misses: Type.Number(),
+  /** Redis does not count write hits or misses. */
+  write_hits: Type.Literal(0),
+  write_misses: Type.Literal(0),
+  evicted_objects: Type.Number(),
+  expired_objects: Type.Number(),
+  ingress_bytes: Type.Number(),
+  egress_bytes: Type.Number(),
+};
+/** Statistics of the primary since its process started. */
+export const BdbStats = Type.Object({ stime: Type.String(), etime: Type.String(), ...METRICS });
+type BdbStats = Static<typeof BdbStats>;
+
+const PartialStats = Type.Partial(BdbStats);
+const Intervals = Type.Object({ uid: Type.Integer(), intervals: Type.Array(PartialStats) });
+const ByUid = Type.Record(Type.String(), PartialStats);
+const MetricsQuery = Type.Object({ metrics: Type.Optional(Type.String({ maxLength: 4096 })) });
+
+/** Database statistics routes. No history is stored: there is one interval, which ends now. */
+export const bdbStatsRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, { queries, clock }) => {
+  /** Returns statistics by uid, omitting unresponsive databases. */
+  const statsOf = async (
+    bdbs: readonly Bdb[],
+    metrics = "",
+  ): Promise<ReadonlyMap<number, Static<typeof PartialStats>>> => {
+    const { registry, engines } = queries;
+    const places = nodeLocationsOf(registry);
+    const primaries = bdbs.flatMap(({ set, facts }) => {
+      const node = set === null ? null : (registry.masters.get(set.uuid)?.node ?? set.master);
+      const peer = places.get(node ?? "")?.peer;
+      return peer === undefined ? [] : [{ uid: facts.uid, node, peer }];
+    });
+    const responses = (await engines?.of(primaries.map(({ peer }) => peer))) ?? new Map<string, never>();
+    const now = clock.now();
+    const names = metrics.split(",").map((name) => name.trim());
+    const found = primaries.flatMap(({ uid, node, peer }) => {
+      const report = responses.get(peer)?.find(({ uuid }) => uuid === node)?.report ?? null;
+      if (report?.counts === undefined) return [];
+      const stats = toStats({ ...report, counts: report.counts }, now);
+      const selected = Object.entries(stats).filter(
+        ([name]) => metrics === "" || names.includes(name) || name === "stime" || name === "etime",
+      );
+      return [[uid, Object.fromEntries(selected) as Static<typeof PartialStats>] as const];
+    });
+    return new Map(found);
+  };
+  const oneOf = async (uid: string, metrics?: string) => {
+    const bdb = requireBdb(queries, uid);
+    const what = `the database ${bdb.facts.name}`;
+    if (bdb.set === null)
+      throw new NotAcceptable("bdb_not_active", { field: "uid", rule: `${what} is not active` });
+    const stats = (await statsOf([bdb], metrics)).get(bdb.facts.uid);
+    if (stats === undefined)
+      throw new RedisApiError(
+        "bdb_unavailable",
+        "overloaded",
+        { what },
+        `${what} does not answer at the moment`,
+      );
+    return { uid: bdb.facts.uid, stats };
+  };
+
+  const all = {
+    schema: { querystring: MetricsQuery, response: { 200: Type.Array(Intervals) } },
+    config: READ,
+  };
+  app.get("/v1/bdbs/stats", all, async ({ query }) => {
+    const stats = await statsOf(listBdbs(queries), query.metrics);
+    return [...stats].map(([uid, interval]) => ({ uid, intervals: [interval] }));
+  });
+  const last = { schema: { querystring: MetricsQuery, response: { 200: ByUid } }, config: READ };
+  app.get("/v1/bdbs/stats/last", last, async ({ query }) =>
+    Object.fromEntries(await statsOf(listBdbs(queries), query.metrics)),
+  );
+
+  const one = {
+    schema: { params: BdbPath, querystring: MetricsQuery, response: { 200: Intervals } },
+    config: READ,
+  };
+  app.get("/v1/bdbs/stats/:uid", one, async ({ params, query }) => {
+    const { uid, stats } = await oneOf(params.uid, query.metrics);
+    return { uid, intervals: [stats] };
+  });
+  const oneLast = {
+    schema: { params: BdbPath, querystring: MetricsQuery, response: { 200: ByUid } },
+    config: READ,
+  };
+  app.get("/v1/bdbs/stats/last/:uid", oneLast, async ({ params, query }) => {
+    const { uid, stats } = await oneOf(params.uid, query.metrics);
+    return { [uid]: stats };
+  });
+};
+
+type Report = EngineReport & { readonly counts: NonNullable<EngineReport["counts"]> };
+
+function toStats(report: Report, now: EpochMs): BdbStats {
+  const { counts, uptimeS } = report;
+  const mean = (count: number): number => count / Math.max(1, uptimeS);
+  return {
+    stime: isoSeconds(epochMs(now - uptimeS * 1000)),
+    etime: isoSeconds(now),
+    conns: report.connections,
+    no_of_keys: counts.keys,
+    used_memory: counts.memory,
+    instantaneous_ops_per_sec: report.requestsPerSecond,
+    total_req: mean(counts.requests),
+    read_hits: mean(counts.hits),
+    read_misses: mean(counts.misses),
+    write_hits: 0,
+    write_misses: 0,
+    evicted_objects: mean(counts.evicted),
+    expired_objects: mean(counts.expired),
+    ingress_bytes: mean(counts.received),
+    egress_bytes: mean(counts.sent),
+  };
+}

@@ -1,0 +1,217 @@
+import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
+import { Type, type Static } from "typebox";
+
+import type { Queries } from "#agent/api/ports.ts";
+import { writeContext } from "#agent/api/http/route-helpers.ts";
+import { databaseSteps, databaseJobSpec } from "#shared/databases/plans/plan-dispatch.ts";
+import type { SetSpec } from "#shared/databases/plans/create.ts";
+import { backupJobSpec, lockOf } from "#shared/databases/plans/data-copy-jobs.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/set-members.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import type { StepSpec } from "#shared/jobs/job-spec.ts";
+import { requireRulesLevelFor } from "#shared/registry/level-requirements.ts";
+import { advertisedSets } from "#shared/databases/discovery/advertised-sets.ts";
+
+import { requireBdb, listBdbs, toBdb, type Bdb } from "./database-list.ts";
+import { storageSettingsOf } from "./database-persistence.ts";
+import { BdbView, type BdbSettings } from "./database-view.ts";
+import { BdbBody, DEFAULT_USER, setSpecOf } from "./database-spec.ts";
+import type { RedisDeps } from "./deps.ts";
+import { RedisApiError, NotAcceptable } from "./errors.ts";
+import { READ, READ_BDBS, WRITE } from "./route-access.ts";
+import { hasKnownLeader } from "./liveness.ts";
+import { retryAfterJoin } from "./retry-after-join.ts";
+
+export const BdbPath = Type.Object({ uid: Type.String({ maxLength: 16 }) });
+const Fields = Type.Object({ fields: Type.Optional(Type.String({ maxLength: 4096 })) });
+export const DryRunQuery = Type.Object({
+  dry_run: Type.Optional(Type.Enum(["", "true", "1", "false", "0"])),
+});
+/** Partial because the `fields` parameter can select a subset. */
+const PartialBdb = Type.Partial(BdbView);
+
+/** Database routes. A database is a Redis replica set that the cluster places on hosts. */
+export const bdbRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, deps) => {
+  const { commands, queries, jobs } = deps;
+  const all = { querystring: Fields, response: { 200: Type.Array(PartialBdb) } };
+  app.get("/v1/bdbs", { schema: all, config: READ_BDBS }, async ({ query }) =>
+    listBdbs(queries).map((bdb) => pickFields(toBdb(queries, bdb), query.fields)),
+  );
+
+  const one = { params: BdbPath, querystring: Fields, response: { 200: PartialBdb } };
+  app.get("/v1/bdbs/:uid", { schema: one, config: READ_BDBS }, async ({ params, query }) =>
+    pickFields(toBdb(queries, requireBdb(queries, params.uid)), query.fields),
+  );
+
+  const create = { body: BdbBody, querystring: DryRunQuery, response: { 200: PartialBdb } };
+  app.post("/v1/bdbs", { schema: create, config: WRITE }, async (request) => {
+    const { body } = request;
+    const context = writeContext(request);
+    const set = await retryAfterJoin(deps, () => validateCreation(queries, body), context.signal);
+    if (hasDryRunFlag(request.query)) return toBdb(queries, pendingBdb(set, body));
+    const [first = ""] = set.copies;
+    const login = `${DEFAULT_USER}:${body.authentication_redis_pass ?? ""}`;
+    const user = await queries.logins.encrypt(login, first, context.signal);
+    const uid = await reserveUid(body.uid);
+    const facts = settingsOf({ ...set, uid }, body);
+    const spec = databaseJobSpec({ what: "create_database", set: { ...set, uid, user } }, set.name);
+    const ops = spec.ops.map((op) => ({ ...op, params: { ...op.params, database: facts } }));
+    const job = await jobs.submit({ ...spec, ops }, context);
+    return { ...toBdb(queries, pendingBdb({ ...set, uid }, body)), action_uid: String(job) };
+
+    async function reserveUid(desired: number | undefined): Promise<number> {
+      const command = {
+        type: "replicaset.reserve_uid",
+        ...(desired === undefined ? {} : { uid: desired }),
+      } as const;
+      // No idempotency key: a repeated request asks for another database.
+      const { key: _key, ...rest } = context;
+      try {
+        return (await commands.submit(command, rest)).result.value.uid;
+      } catch (error) {
+        if (!(error instanceof AppError) || error.kind !== "bad_request") throw error;
+        throw new RedisApiError("uid_exists", "bad_request", error.facts as { field: string; rule: string });
+      }
+    }
+  });
+
+  const dryRunSchema = { body: BdbBody, response: { 200: PartialBdb } };
+  app.post("/v1/bdbs/dry-run", { schema: dryRunSchema, config: WRITE }, async ({ body }) =>
+    toBdb(queries, pendingBdb(validateCreation(queries, body), body)),
+  );
+
+  const drop = { params: BdbPath, response: { 200: Type.Object({}) } };
+  app.delete("/v1/bdbs/:uid", { schema: drop, config: WRITE }, async (request) => {
+    const bdb = requireBdb(queries, request.params.uid);
+    requireIdle(bdb);
+    const { replicaset, set, facts } = bdb;
+    const { name } = facts;
+    // A failed creation left no replica set, so a no-op job just removes it from the list.
+    const noOpDeletion = {
+      ops: [
+        {
+          name: "DELETE_DATABASE",
+          params: { name, replicaset },
+          steps: [{ do: "answer", result: {} } as const],
+        },
+      ],
+      locks: [lockOf(replicaset)],
+    };
+    const order = { what: "delete_database", replicaset } as const;
+    const spec =
+      set === null ? noOpDeletion : databaseJobSpec(order, name, { before: lastBackup(queries, set) });
+    const ops = spec.ops.map((op) => ({ ...op, params: { ...op.params, database: facts } }));
+    await jobs.submit({ ...spec, ops }, writeContext(request));
+    return {};
+  });
+
+  const check = { schema: { params: BdbPath, response: { 200: Type.Object({}) } }, config: READ };
+  app.get("/v1/bdbs/:uid/availability", check, async ({ params }) => {
+    requireWritable(queries, requireBdb(queries, params.uid), "bdb_unavailable");
+    return {};
+  });
+  app.get("/v1/local/bdbs/:uid/endpoint/availability", check, async ({ params }) => {
+    const bdb = requireBdb(queries, params.uid);
+    requireWritable(queries, bdb, "bdb_endpoint_unavailable");
+    const { port } = bdb.facts;
+    const closed = queries.membership.view(queries.agent.peer).report?.closedPorts ?? [];
+    const reason = closed.find((one) => one.port === port)?.reason;
+    if (reason === undefined) return {};
+    const what = `the port ${port}`;
+    throw new RedisApiError(
+      "bdb_endpoint_unavailable",
+      "overloaded",
+      { what },
+      `${what} is not open here: ${reason}`,
+    );
+  });
+};
+
+export function hasDryRunFlag({ dry_run = "false" }: Static<typeof DryRunQuery>): boolean {
+  return dry_run !== "false" && dry_run !== "0";
+}
+
+/** Throws `no_quorum`, or `code` if the database does not accept writes. */
+function requireWritable(
+  queries: Queries,
+  { replicaset, facts }: Bdb,
+  code: "bdb_unavailable" | "bdb_endpoint_unavailable",
+): void {
+  const { registry, membership } = queries;
+  if (!hasKnownLeader(queries))
+    throw new RedisApiError("no_quorum", "quorum_lost", { leader: null, missing: [] });
+  const sets = advertisedSets(registry, (peer) => membership.isAlive(peer));
+  const seen = sets.find(({ uuid }) => uuid === replicaset);
+  if (seen?.takesWrites === true && seen.master.isUp) return;
+  const what = `the database ${facts.name}`;
+  throw new RedisApiError(code, "overloaded", { what }, `${what} takes no writes at the moment`);
+}
+
+/** Returns the replica set spec if it can be created now. Throws `NotAcceptable` or the planner's error. */
+function validateCreation(queries: Queries, body: BdbBody): SetSpec {
+  const { registry, membership } = queries;
+  requireRulesLevelFor(registry, { type: "config.apply_set", uuid: "" });
+  const set = setSpecOf(registry, body);
+  const clusterView = { registry, membership };
+  const planningError = (spec: SetSpec): AppError | null => {
+    const [first] = databaseSteps(clusterView, { what: "create_database", set: spec }).steps;
+    return first?.do === "fail" ? AppError.of(first.error) : null;
+  };
+  const error = planningError(set);
+  if (error === null) return set;
+  if (error.kind !== "change_refused") throw error;
+  const { reason: rule } = error.facts as { readonly reason: string };
+  const fitsUnreplicated =
+    set.copies.length > 1 && planningError({ ...set, apart: false, copies: set.copies.slice(0, 1) }) === null;
+  if (!fitsUnreplicated) throw new NotAcceptable("insufficient_resources", { field: "memory_size", rule });
+  if (set.apart === true && planningError({ ...set, apart: false }) === null)
+    throw new NotAcceptable("rack_awareness_violation", { field: "rack_aware", rule });
+  throw new NotAcceptable("invalid_replication", { field: "replication", rule });
+}
+
+function pendingBdb(set: SetSpec, body: BdbBody): Bdb {
+  const facts = settingsOf(set, body);
+  return { replicaset: set.replicaset, set: null, action: null, facts, status: "pending" };
+}
+
+function settingsOf(
+  { uid = 0, name, port, copies, apart: rackAware = false, cfg = {} }: SetSpec,
+  body: BdbBody,
+): BdbSettings {
+  return {
+    uid,
+    name,
+    memory_size: body.memory_size ?? 0,
+    port: port ?? 0,
+    replication: copies.length > 1,
+    rack_aware: rackAware,
+    ...storageSettingsOf(cfg),
+  };
+}
+
+/** Throws `busy` if an action is running on the database. */
+export function requireIdle({ action, facts }: Bdb): void {
+  if (action === null) return;
+  const what = `change the database ${facts.name}`;
+  throw new RedisApiError("busy", "change_refused", {
+    what,
+    reason: `action ${action.job.id} is at work on it; try again`,
+  });
+}
+
+/** Callers of this API expect the deletion to succeed. If the backup fails, the planner keeps the files instead. */
+function lastBackup({ registry }: Queries, { master, nodes }: NonNullable<Bdb["set"]>): readonly StepSpec[] {
+  const places = nodeLocationsOf(registry);
+  const node = [master, ...nodes.map(({ uuid }) => uuid)].find((uuid) => places.has(uuid)) ?? master;
+  const peer = places.get(node)?.peer;
+  if (peer === undefined) return [];
+  const steps = backupJobSpec(peer, node).ops.flatMap((op) => op.steps);
+  return steps.map((step) => (step.do === "hosts" ? { ...step, lenient: true } : step));
+}
+
+/** Keeps only the fields in a comma-separated list. */
+function pickFields(view: BdbView, fields = ""): Static<typeof PartialBdb> {
+  if (fields.trim() === "") return view;
+  const desired = fields.split(",").map((field) => field.trim());
+  return Object.fromEntries(Object.entries(view).filter(([name]) => desired.includes(name)));
+}

@@ -1,0 +1,40 @@
+import type { FastifyContextConfig } from "fastify";
+
+import {
+  CHANGES_CLUSTER,
+  CHANGES_REGISTRY,
+  READS_REGISTRY,
+  type Gate,
+} from "#agent/api/http/access-control.ts";
+
+const dialect = "redis";
+
+/** The minimum access for any read, including getting a 404. */
+export const READ = { dialect, gate: READS_REGISTRY } as const satisfies FastifyContextConfig;
+export const WRITE = { dialect, gate: CHANGES_REGISTRY } as const satisfies FastifyContextConfig;
+
+/** For removing nodes. */
+export const WRITE_CLUSTER: FastifyContextConfig = { dialect, gate: CHANGES_CLUSTER };
+
+/** Bootstrap status is public until a cluster exists; any credentials are ignored until then. */
+export const BOOTSTRAP_STATUS: Gate = { before: "any", auth: "once_member", needs: "nothing", bare: true };
+/** For starting or validating a bootstrap. */
+export const BOOTSTRAP_START: Gate = {
+  before: "any",
+  auth: "once_member",
+  needs: "nothing",
+  callers: "bootstrap",
+};
+
+// Liveness, leadership and host inventory are not in the registry.
+export const READ_NODES: FastifyContextConfig = { ...READ, shows: { topics: ["members"], partly: true } };
+/** The response includes this agent's ports, which are not in the registry. */
+export const READ_CLUSTER: FastifyContextConfig = { ...READ, shows: { topics: ["cluster"], partly: true } };
+export const READ_SETTINGS: FastifyContextConfig = { ...READ, shows: { topics: ["cluster"] } };
+export const READ_USERS: FastifyContextConfig = { ...READ, shows: { topics: ["users"] } };
+/** Running actions and reachable endpoints are not part of a database's records. */
+export const READ_BDBS: FastifyContextConfig = {
+  ...READ,
+  shows: { topics: ["replicaSets", "nodes", "masters", "members", "jobs"], partly: true },
+};
+export const READ_ACTIONS: FastifyContextConfig = { ...READ, shows: { topics: ["jobs"], partly: true } };

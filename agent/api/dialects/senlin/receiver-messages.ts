@@ -1,0 +1,40 @@
+import type { FastifyRequest } from "fastify";
+
+import { writeContext } from "#agent/api/http/route-helpers.ts";
+import { clusterSubject } from "#shared/elastic/action-orders.ts";
+import type { Receiver } from "#shared/registry/records/receiver.ts";
+
+import { parseMessageOrder } from "./cluster-actions.ts";
+import type { SenlinDeps } from "./deps.ts";
+import { senlinError } from "./errors.ts";
+import { findResource } from "./find-resource.ts";
+import { BODY_SCHEMAS } from "./body-schemas.ts";
+import { queuedJobSpec } from "./action-queue.ts";
+import { validateFields, isMap, mapField, stringField } from "./body-validation.ts";
+
+/** Maximum queued messages per cluster. */
+const WAITING_MAX = 32;
+
+/** Queues the cluster action that a receiver message requests. */
+export async function notify(
+  { queries, jobs }: Pick<SenlinDeps, "queries" | "jobs">,
+  request: FastifyRequest,
+  receiver: Receiver,
+): Promise<void> {
+  if (receiver.kind !== "message")
+    throw senlinError("BadRequest", "Notifying non-message receiver is not allowed.");
+  const given = validateFields(isMap(request.body) ? request.body : {}, BODY_SCHEMAS.message);
+  const identity = stringField(given, "cluster") ?? receiver.cluster;
+  const name = stringField(given, "action") ?? receiver.action;
+  if (identity === null || name === null)
+    throw senlinError("BadRequest", "Both cluster identity and action must be specified.");
+  const cluster = findResource(queries.registry.elasticClusters, identity);
+  if (cluster === null) throw senlinError("BadRequest", `Cluster (${identity}) cannot be found.`);
+  const inputs = { ...receiver.params, ...mapField(given, "params") };
+  const order = parseMessageOrder(name, inputs);
+
+  const desired = { action: crypto.randomUUID(), cause: "Receiver", inputs } as const;
+  const wait = { order, subject: clusterSubject(cluster), maxQueued: WAITING_MAX, what: "messages" };
+  const spec = queuedJobSpec(queries.registry, desired, cluster, wait);
+  await jobs.submit(spec, writeContext(request));
+}

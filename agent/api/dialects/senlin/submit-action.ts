@@ -1,0 +1,146 @@
+import type { FastifyReply, FastifyRequest } from "fastify";
+
+import { baseUrl } from "#agent/api/openstack/base-url.ts";
+import type { WriteContext } from "#agent/api/ports.ts";
+import { isKind } from "#shared/errors/app-error.ts";
+import type { JobSpec } from "#shared/jobs/job-spec.ts";
+import type { ActionRequest } from "#shared/elastic/action-orders.ts";
+import { Prng } from "#shared/lib/prng.ts";
+import { simulateJob } from "#shared/planner/planner.ts";
+import { liveJobs } from "#shared/registry/queries/jobs.ts";
+import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import type { Job } from "#shared/registry/records/job.ts";
+import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+
+import type { SenlinDeps } from "./deps.ts";
+import { senlinError } from "./errors.ts";
+
+/** Submit attempts when the cluster changes concurrently. One competing request succeeds per round. */
+const SUBMIT_ATTEMPTS_MAX = 50;
+/** How long the response waits for the leader to plan the action. */
+const PLANNING_WAIT_MS = 1000;
+
+/** Submits an action as a job. `specFor` reads the current state and is called again on each retry. */
+export async function submitAction(
+  { jobs }: Pick<SenlinDeps, "jobs">,
+  context: WriteContext,
+  { inputs, cause = "RPC Request" }: Pick<ActionRequest, "inputs"> & Partial<Pick<ActionRequest, "cause">>,
+  specFor: (desired: ActionRequest) => JobSpec,
+): Promise<{ readonly action: string; readonly spec: JobSpec }> {
+  const action = crypto.randomUUID();
+  for (let tries = 1; ; tries += 1) {
+    try {
+      const spec = specFor({ action, cause, inputs });
+      const id = await jobs.submit(spec, context);
+      await waitUntilPlanned(jobs, context, id);
+      return { action, spec };
+    } catch (error) {
+      if (!isKind(error, "precondition_failed") || tries === SUBMIT_ATTEMPTS_MAX) throw error;
+    }
+  }
+}
+
+/** Waits for planning, so that a read after the response sees the action running, unless it is queued. */
+async function waitUntilPlanned(
+  jobs: SenlinDeps["jobs"],
+  { by, signal }: WriteContext,
+  id: number,
+): Promise<void> {
+  const isSettled = ({ status, locks, ops: [op] }: Job): boolean =>
+    status !== "running" || locks.length > 0 || op?.steps[0]?.do !== "plan";
+  const options = { by, signal: signal ?? new AbortController().signal, timeoutMs: PLANNING_WAIT_MS };
+  // The job was submitted, so a failed wait does not matter.
+  await jobs.wait(id, isSettled, options).catch(() => null);
+}
+
+/** Predicts what an action will create, for its response, since it may be queued behind many others. */
+export function previewResult<T>(
+  { queries, clock }: Pick<SenlinDeps, "queries" | "clock">,
+  spec: JobSpec,
+  select: (state: Readonly<RegistryState>) => T,
+): T {
+  const { registry, membership } = queries;
+  const id = spec.ops[0]?.params["id"];
+  const isWaiting = liveJobs(registry).some(
+    (job) => job.ops[0]?.params["id"] === id && (job.status !== "running" || awaitsPlanning(job)),
+  );
+  if (!isWaiting) return select(registry);
+  return simulateJob(
+    { clusterView: { registry, membership }, at: clock.now(), random: new Prng(0) },
+    spec,
+    select,
+  );
+}
+
+/** Responds 202 with the action's URL in `Location`, from which clients take its id. */
+export function replyAccepted(
+  request: FastifyRequest,
+  reply: FastifyReply,
+  agent: SenlinDeps["queries"]["agent"],
+  action: string,
+): FastifyReply {
+  return reply.code(202).header("location", `${senlinBaseUrl(request, agent)}/actions/${action}`);
+}
+
+/** Returns this API's base URL as the client sees it. */
+export function senlinBaseUrl(request: FastifyRequest, agent: SenlinDeps["queries"]["agent"]): string {
+  const below = request.originalUrl.startsWith("/clustering") ? "/clustering/v1" : "/v1";
+  return `${baseUrl(request, agent)}${below}`;
+}
+
+/** Retry-After value for a locked cluster. */
+const RETRY_AFTER_S = 1;
+
+/** Throws if another action is running or queued on the cluster. */
+export function requireClusterUnlocked(
+  state: Readonly<RegistryState>,
+  cluster: ElasticCluster,
+  name: string,
+): void {
+  const { id, action } = cluster;
+  const others = pendingActions(state, cluster);
+  if (action !== null || others.some(awaitsPlanning)) throw locked(name, "cluster", id);
+  const waiting = others.map(({ ops }) => String(ops[0]?.params["id"]));
+  if (waiting.length === 0) return;
+  const why = `conflicts with the following action(s): ${waiting.join(", ")}`;
+  throw senlinError("ActionConflict", `The ${name} action for target ${id} ${why}`, RETRY_AFTER_S);
+}
+
+/** Returns the actions that have not started changing the cluster. */
+function pendingActions(state: Readonly<RegistryState>, { id }: ElasticCluster): readonly Job[] {
+  return liveJobs(state).filter(
+    (job) => job.ops[0]?.params["cluster"] === id && (job.ops[0].status !== "running" || awaitsPlanning(job)),
+  );
+}
+
+function awaitsPlanning({ status, ops: [op] }: Job): boolean {
+  return status === "running" && op?.steps[0]?.do === "plan";
+}
+
+/** The first rules level at which single nodes can be created or deleted during another cluster action. */
+const CONCURRENT_NODE_OPS_SINCE = 3;
+
+/** Returns whether a node deletion must queue behind other actions. */
+export function isBusy(state: Readonly<RegistryState>, cluster: ElasticCluster): boolean {
+  if (state.level < CONCURRENT_NODE_OPS_SINCE) return false;
+  return cluster.action !== null || pendingActions(state, cluster).length > 0;
+}
+
+/**
+ * Returns whether a node can be created during other actions. An action that is planned but not started prevents this,
+ * because its plan assumes the current nodes.
+ */
+export function canAddNodeConcurrently(state: Readonly<RegistryState>, cluster: ElasticCluster): boolean {
+  if (state.level < CONCURRENT_NODE_OPS_SINCE || cluster.status === "deleting") return false;
+  return pendingActions(state, cluster).every(({ ops }) => ops[0]?.steps[0]?.do === "plan");
+}
+
+export function requireNodeUnlocked({ id, work }: ElasticNode, name: string): void {
+  if (work !== null) throw locked(name, "node", id);
+}
+
+function locked(name: string, what: string, id: string): Error {
+  const why = "cannot be completed because it is already locked.";
+  return senlinError("ResourceIsLocked", `${name} for ${what} '${id}' ${why}`, RETRY_AFTER_S);
+}

@@ -1,0 +1,91 @@
+import type { FastifyRequest } from "fastify";
+
+import type { IndexStamps } from "#agent/api/index-stamps.ts";
+import type { Target } from "#agent/api/ports.ts";
+import { validOrNull } from "#shared/contract/validate.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import { Expectation } from "#shared/registry/envelope.ts";
+
+// Conditional requests (RFC 9110, section 13). ETags are strong, since a version's body is the same on all agents. A
+// route with non-registry data appends a dot and its hash; If-Match ignores that suffix.
+
+/** An entity tag (RFC 9110, section 8.8.3). */
+const TAG = /^(W\/)?"([\x21\x23-\x7e]*)"$/;
+
+/** The ETag of an index; null outside a cluster. */
+export function entityTag(history: IndexStamps, version: number | null): string | null {
+  const stamp = version === null ? null : history.stamp(version);
+  return stamp === null ? null : `"${stamp}"`;
+}
+
+/** Returns whether If-None-Match is `*` or weakly matches the current ETag. */
+export function isNotModified(request: FastifyRequest, tag: string): boolean {
+  const header = request.headers["if-none-match"];
+  if (header === undefined) return false;
+  return header.trim() === "*" || parseTags("If-None-Match", header).some(({ text }) => text === tag);
+}
+
+/** Throws `precondition_failed` if a GET's If-Match does not include the current ETag. */
+export function requireMatch(request: FastifyRequest, tag: string): void {
+  const header = request.headers["if-match"];
+  if (header === undefined || header.trim() === "*") return;
+  const withoutSuffix = (text: string): string => text.replace(/\.\w+"$/, '"');
+  if (!parseTags("If-Match", header).some(({ text, weak }) => !weak && withoutSuffix(text) === tag))
+    throw failed(request.originalUrl);
+}
+
+/**
+ * Converts a write's If-Match to an expected version for `Registry.submit`. Undefined without the header or for `*`,
+ * since a missing target fails first anyway (RFC 9110, section 13.2.1). Throws `bad_request` for a malformed or
+ * inapplicable header, `precondition_failed` for a tag that cannot match.
+ */
+export function expectationOf(
+  request: FastifyRequest,
+  history: IndexStamps,
+  target: Target | null,
+): Expectation | undefined {
+  if (request.headers["if-none-match"] !== undefined) {
+    throw bad("If-None-Match", "is for reading; what exists already is never created a second time");
+  }
+  const header = request.headers["if-match"];
+  if (header === undefined) return undefined;
+  if (target === null) throw bad("If-Match", "has no meaning here: nothing with an ETag is changed");
+  if (header.trim() === "*") return undefined;
+  const [tag, ...others] = parseTags("If-Match", header);
+  if (tag === undefined || others.length > 0) throw bad("If-Match", "must be one entity tag, or *");
+  const version = tag.weak ? null : history.indexOf(tag.opaque);
+  // An id too long for the `Expectation` schema cannot belong to any record.
+  const expectation = version === null ? null : validOrNull(Expectation, { ...target, version });
+  if (expectation === null) throw preconditionFailed(target);
+  return expectation;
+}
+
+interface Tag {
+  readonly weak: boolean;
+  readonly opaque: string;
+  /** The quoted tag without the `W/` prefix. */
+  readonly text: string;
+}
+
+/** Parses an ETag list. It cannot be split at commas, which tags may contain. */
+function parseTags(field: string, header: string): Tag[] {
+  const parts = header.match(/(?:W\/)?"[^"]*"|[^\s,]+/g) ?? [];
+  return parts.map((part) => {
+    const found = TAG.exec(part);
+    if (found === null) throw bad(field, 'must be entity tags in double quotes, such as "TAG", or *');
+    const opaque = found[2] ?? "";
+    return { weak: found[1] !== undefined, opaque, text: `"${opaque}"` };
+  });
+}
+
+export function preconditionFailed({ topic, id }: Target): AppError {
+  return failed(`${topic} ${id}`.trimEnd());
+}
+
+function bad(field: string, rule: string): AppError {
+  return new AppError("bad_request", { field, rule });
+}
+
+function failed(what: string): AppError {
+  return new AppError("precondition_failed", { what });
+}

@@ -1,0 +1,108 @@
+import type { FastifyRequest } from "fastify";
+
+import { contentEtag } from "#agent/api/http/route-helpers.ts";
+
+/** The data that cached responses derive from. */
+export interface CacheSource {
+  /** Returns a string that changes whenever the data does. */
+  readonly version: () => string;
+  /** Counts frequent updates, which expensive responses may lag behind. */
+  readonly updateCount?: () => number;
+}
+
+interface Options {
+  /** Serializes a value. */
+  readonly toText: (value: unknown) => Buffer;
+  /** Cache size limit. The newest entry is retained even if it exceeds the limit. */
+  readonly bytesMax: number;
+}
+
+interface CacheEntry {
+  readonly version: string;
+  readonly updateCount: number;
+  /** Monotonic time until which changes of `updateCount` do not invalidate the entry. */
+  readonly goodUntilMs: number;
+  readonly text: Buffer;
+}
+
+/** Responses slower to build than this skip frequent updates, so rebuilding takes about a tenth of the time. */
+const SLOW_BUILD_MS = 20;
+
+/** Returned when the client's ETag matches. */
+export const NOT_MODIFIED = Symbol("unchanged");
+
+/**
+ * Caches large serialized responses until their data changes, since many exporters and dashboards poll the same lists.
+ */
+export class ResponseCache {
+  readonly #source: CacheSource;
+  readonly #options: Options;
+  /** Keyed by name, oldest first. */
+  readonly #entries = new Map<string, CacheEntry>();
+  /** Lazily computed ETags. */
+  readonly #tags = new WeakMap<Buffer, string>();
+  #bytes = 0;
+
+  constructor(source: CacheSource, options: Options) {
+    this.#source = source;
+    this.#options = options;
+  }
+
+  /** Returns the serialized response. `build` returns a value or an already serialized buffer. */
+  text(name: string, build: () => unknown): Buffer {
+    const version = this.#source.version();
+    const cached = this.#entries.get(name);
+    if (cached !== undefined && this.#isFresh(cached, version)) return cached.text;
+    const updateCount = this.#source.updateCount?.() ?? 0;
+    const startMs = performance.now();
+    const value = build();
+    const text = Buffer.isBuffer(value) ? value : this.#options.toText(value);
+    const endMs = performance.now();
+    const tookMs = endMs - startMs;
+    this.#evict(name);
+    this.#entries.set(name, {
+      version,
+      updateCount,
+      goodUntilMs: tookMs < SLOW_BUILD_MS ? 0 : endMs + 10 * tookMs,
+      text,
+    });
+    this.#bytes += text.length;
+    for (const oldest of this.#entries.keys()) {
+      if (this.#bytes <= this.#options.bytesMax || oldest === name) break;
+      this.#evict(oldest);
+    }
+    return text;
+  }
+
+  /**
+   * Like `text`, with a content-based ETag for responses that the registry's ETag does not cover. Returns
+   * `NOT_MODIFIED` on a match.
+   */
+  withEtag(name: string, request: FastifyRequest, build: () => unknown): Buffer | typeof NOT_MODIFIED {
+    const text = this.text(name, build);
+    const tag = this.#tags.get(text) ?? contentEtag(text);
+    this.#tags.set(text, tag);
+    request.etag = tag;
+    const has = request.headers["if-none-match"]?.split(",").map((one) => one.trim().replace(/^W\//, ""));
+    return has?.includes(tag) === true ? NOT_MODIFIED : text;
+  }
+
+  /** Returns whether a fresh entry is cached. */
+  has(name: string): boolean {
+    const cached = this.#entries.get(name);
+    return cached !== undefined && this.#isFresh(cached, this.#source.version());
+  }
+
+  #isFresh(cached: CacheEntry, version: string): boolean {
+    const updateCount = this.#source.updateCount?.() ?? 0;
+    return (
+      cached.version === version &&
+      (cached.updateCount === updateCount || performance.now() < cached.goodUntilMs)
+    );
+  }
+
+  #evict(name: string): void {
+    this.#bytes -= this.#entries.get(name)?.text.length ?? 0;
+    this.#entries.delete(name);
+  }
+}

@@ -1,0 +1,208 @@
+import type { FastifyContextConfig, FastifyReply, FastifyRequest } from "fastify";
+import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
+import { Type } from "typebox";
+
+import type { Jobs, Queries } from "#agent/api/ports.ts";
+import { writeContext } from "#agent/api/http/route-helpers.ts";
+import {
+  DatabaseAccess,
+  DatabaseChange,
+  NewDatabase,
+  ScaleRequest,
+  StartedJob,
+  SwitchoverRequest,
+  UpgradeRequest,
+} from "#shared/contract/databases.ts";
+import { ForceQuery } from "#shared/contract/dry-run.ts";
+import { createFromBackup } from "#shared/databases/plans/create-from-backup.ts";
+import { databaseJobSpec, orderStep } from "#shared/databases/plans/plan-dispatch.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import type { JobSpec } from "#shared/jobs/job-spec.ts";
+import { restoreMaskedSecrets } from "#shared/lib/mask-secrets.ts";
+import { EngineKind } from "#shared/model/engine-kinds.ts";
+import { membersByUid } from "#shared/registry/queries/members.ts";
+import { findNodeByName } from "#shared/registry/queries/nodes.ts";
+import { setOfNode } from "#shared/registry/queries/replica-sets.ts";
+import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
+import { requireRulesLevelFor } from "#shared/registry/level-requirements.ts";
+
+import { databaseView } from "./database-view.ts";
+import { backupJobOnBestNode, requireBackup } from "./databases.ts";
+import { READ_CLUSTER, WRITE } from "./route-access.ts";
+
+const NODE_COUNT_DEFAULT = 3;
+const MIB = 2 ** 20;
+/** Valkey is managed as Redis. Hosts that use it report both engine names. */
+const VALKEY = "valkey";
+/** `backup=false` skips the final backup. */
+const DropQuery = Type.Object({ backup: Type.Optional(Type.Boolean()) });
+const Params = Type.Object({ set: Type.String({ minLength: 1, maxLength: 128 }) });
+
+/** Host liveness is not in the registry. */
+const READ_SET: FastifyContextConfig = {
+  ...READ_CLUSTER,
+  shows: { topics: ["replicaSets", "nodes", "configVersions", "masters", "members"], partly: true },
+};
+
+/** Routes that manage whole replica sets and return their connection details. */
+export const databaseSetRoutes: FastifyPluginAsyncTypebox<{ jobs: Jobs; queries: Queries }> = async (
+  app,
+  { jobs, queries },
+) => {
+  /** Submits the job. Fails while any host's version is too old to run it. */
+  const startJob = async (
+    request: FastifyRequest,
+    reply: Pick<FastifyReply, "code">,
+    spec: JobSpec,
+  ): Promise<{ readonly job: number }> => {
+    requireRulesLevelFor(queries.registry, { type: "config.apply_set", uuid: "" });
+    const job = await jobs.submit(spec, writeContext(request));
+    reply.code(202);
+    return { job };
+  };
+
+  const create = { schema: { body: NewDatabase, response: { 202: StartedJob } }, config: WRITE };
+  app.post("/databases", create, async (request, reply) => {
+    const { registry } = queries;
+    const { name, memory_mb: size, port = null, from } = request.body;
+    const backup = from === undefined ? null : await requireBackup(queries, from);
+    const { engine: engineName = backup?.engine ?? "redis" } = request.body;
+    const desired = engineName.toLowerCase();
+    if (desired === VALKEY) requireValkey(queries);
+    const engine = desired === VALKEY ? "redis" : EngineKind.enum.find((kind) => kind === desired);
+    if (engine === undefined)
+      throw new AppError("bad_request", {
+        field: "engine",
+        rule: `must be one of ${EngineKind.enum.join(", ")}`,
+      });
+    const memory = size === undefined ? null : size * MIB;
+    if (findSet(queries, name) !== undefined)
+      throw new AppError("bad_request", { field: "name", rule: "is that of another replica set" });
+    const saved = backup?.settings;
+    const alive = membersByUid(registry).filter(({ peer }) => queries.membership.isAlive(peer)).length;
+    const defaultCount =
+      saved === undefined
+        ? Math.min(NODE_COUNT_DEFAULT, registry.members.size)
+        : Math.min(saved.copies, alive);
+    const { copies = Math.max(1, defaultCount), promise = saved?.promise ?? "fast" } = request.body;
+    const set = {
+      replicaset: crypto.randomUUID(),
+      name,
+      engine,
+      promise,
+      memory,
+      port,
+      copies: Array.from({ length: copies }, () => crypto.randomUUID()),
+    };
+    const spec =
+      backup === null
+        ? databaseJobSpec({ what: "create_database", set }, name)
+        : createFromBackup(registry, set, backup);
+    return startJob(request, reply, spec);
+  });
+
+  const scale = {
+    schema: { params: Params, querystring: ForceQuery, body: ScaleRequest, response: { 202: StartedJob } },
+    config: WRITE,
+  };
+  app.post("/databases/sets/:set/scale", scale, async (request, reply) => {
+    const { uuid: replicaset, name = replicaset } = requireSet(queries, request.params.set);
+    const { copies: count } = request.body;
+    const uuids = Array.from({ length: count }, () => crypto.randomUUID());
+    const order = { what: "scale_database", replicaset, count, uuids } as const;
+    return startJob(request, reply, databaseJobSpec(order, name));
+  });
+
+  const switchTo = {
+    schema: { params: Params, body: SwitchoverRequest, response: { 202: StartedJob } },
+    config: WRITE,
+  };
+  app.post("/databases/sets/:set/switch", switchTo, async (request, reply) => {
+    const { uuid: replicaset, name = replicaset } = requireSet(queries, request.params.set);
+    const order = { what: "switch_database", replicaset, ...request.body } as const;
+    return startJob(request, reply, databaseJobSpec(order, name));
+  });
+
+  const upgrade = {
+    schema: { params: Params, body: UpgradeRequest, response: { 202: StartedJob } },
+    config: WRITE,
+  };
+  app.post("/databases/sets/:set/upgrade", upgrade, async (request, reply) => {
+    const { uuid: replicaset, name = replicaset } = requireSet(queries, request.params.set);
+    const order = { what: "upgrade_database", replicaset, ...request.body } as const;
+    return startJob(request, reply, databaseJobSpec(order, name));
+  });
+
+  const change = {
+    schema: { params: Params, querystring: ForceQuery, body: DatabaseChange, response: { 202: StartedJob } },
+    config: WRITE,
+  };
+  app.patch("/databases/sets/:set", change, async (request, reply) => {
+    const { uuid: replicaset, name = replicaset, nodes } = requireSet(queries, request.params.set);
+    const { copies: count, memory_mb: memory, ...changes } = request.body;
+    changes.options &&= restoreMaskedSecrets(
+      changes.options,
+      queries.registry.nodes.get(nodes[0]?.uuid ?? "")?.cfg ?? {},
+    );
+    if (Object.keys(request.body).length === 0)
+      throw new AppError("bad_request", { field: "body", rule: "must name something that is to change" });
+    const uuids = Array.from({ length: count ?? 0 }, () => crypto.randomUUID());
+    const scale = { what: "scale_database", replicaset, count: count ?? 0, uuids } as const;
+    const limit = memory === undefined ? {} : { memory: memory === null ? null : memory * MIB };
+    const order = { what: "change_database", replicaset, ...changes, ...limit } as const;
+    const after = count === undefined ? [] : [orderStep(scale)];
+    const isScaled = count !== undefined && Object.keys(request.body).length === 1;
+    const spec = isScaled ? databaseJobSpec(scale, name) : databaseJobSpec(order, name, { after });
+    return startJob(request, reply, spec);
+  });
+
+  const drop = {
+    schema: { params: Params, querystring: DropQuery, response: { 202: StartedJob } },
+    config: WRITE,
+  };
+  app.delete("/databases/sets/:set", drop, async (request, reply) => {
+    const { uuid: replicaset, name = replicaset, master } = requireSet(queries, request.params.set);
+    const takesBackup = request.query.backup !== false;
+    const backup = takesBackup
+      ? (await backupJobOnBestNode(queries, master)).ops.flatMap(({ steps }) => steps)
+      : [];
+    const spec = databaseJobSpec({ what: "delete_database", replicaset }, name, { before: backup });
+    return startJob(request, reply, spec);
+  });
+
+  const read = { schema: { params: Params, response: { 200: DatabaseAccess } }, config: READ_SET };
+  app.get("/databases/sets/:set", read, async (request) => {
+    const view = await databaseView(queries, requireSet(queries, request.params.set), request.principal);
+    if (view.password !== null) app.accessAudit.secretRead(request);
+    return view;
+  });
+};
+
+/** Throws `bad_request` if any host would run Redis, which hosts prefer when both are installed. */
+function requireValkey({ registry, membership }: Queries): void {
+  const others = membersByUid(registry).filter(({ peer }) => {
+    const { engines = [] } = membership.view(peer).report ?? {};
+    return engines.includes("redis") && !engines.includes(VALKEY);
+  });
+  if (others.length === 0) return;
+  const names = others.map(({ name }) => name).join(", ");
+  const rule = `cannot be valkey: ${names} would run redis-server, which has to go there first`;
+  throw new AppError("bad_request", { field: "engine", rule });
+}
+
+function findSet({ registry }: Queries, text: string): ReplicaSet | undefined {
+  const sets = [...registry.replicaSets.values()];
+  return sets.find(({ uuid }) => uuid === text) ?? sets.find(({ name }) => name === text);
+}
+
+/** Also finds a replica set by one of its nodes, since a set may be unnamed. */
+function findSetByNameOrNode(queries: Queries, text: string): ReplicaSet | undefined {
+  const { registry } = queries;
+  return findSet(queries, text) ?? setOfNode(registry, findNodeByName(registry, text)?.uuid ?? text);
+}
+
+function requireSet(queries: Queries, text: string): ReplicaSet {
+  const found = findSetByNameOrNode(queries, text);
+  if (found === undefined) throw new AppError("not_found", { what: `the database ${text}` });
+  return found;
+}

@@ -1,0 +1,46 @@
+import type { Queries } from "#agent/api/ports.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import { areEquivalentNames } from "#shared/lib/name-matching.ts";
+import type { Member } from "#shared/registry/records/member.ts";
+
+/**
+ * Finds a member by name, peer id, UUID, uid, and finally current OS hostname, which may have changed since it joined.
+ * Throws `bad_request` if the text is one member's name and another's uid.
+ */
+export function findMember({ registry, membership }: Queries, text: string): Member | undefined {
+  const members = [...registry.members.values()];
+  const byName =
+    members.find(({ name }) => name === text) ?? members.find(({ name }) => areEquivalentNames(name, text));
+  const byUid = members.find(({ uid }) => String(uid) === text);
+  if (byName !== undefined && byUid !== undefined && byName !== byUid) {
+    const rule = `${text} is the name of the node ${byName.uid} and the uid of ${byUid.name}; say which one by its uuid or peer id`;
+    throw new AppError("bad_request", { field: "name", rule });
+  }
+  const found =
+    byName ??
+    registry.members.get(text) ??
+    members.find(({ uuid }) => areEquivalentNames(uuid, text)) ??
+    byUid;
+  if (found !== undefined) return found;
+  const renamed = members.filter(({ peer }) => {
+    const hostname = membership.view(peer).report?.facts.static.os.hostname;
+    return hostname !== undefined && areEquivalentNames(hostname, text);
+  });
+  return renamed.length === 1 ? renamed[0] : undefined;
+}
+
+/** Returns a record's display name; null if it is unnamed or deleted. */
+export function recordName(
+  registry: Queries["registry"],
+  { topic, id }: { readonly topic: string; readonly id: string },
+): string | null {
+  if (topic === "masters") return registry.replicaSets.get(id)?.name ?? null;
+  if (topic === "jobs") {
+    const job = registry.jobs.get(Number(id));
+    return job === undefined ? null : `${id} ${job.ops[0]?.name ?? ""}`;
+  }
+  const table: unknown = Reflect.get(registry, topic);
+  if (!(table instanceof Map)) return null;
+  const { name } = (table.get(id) ?? table.get(Number(id)) ?? {}) as { readonly name?: unknown };
+  return typeof name === "string" ? name : null;
+}

@@ -1,0 +1,62 @@
+import type { FastifyContextConfig } from "fastify";
+
+import { CHANGES_CLUSTER, CHANGES_REGISTRY, READS_REGISTRY } from "#agent/api/http/access-control.ts";
+
+/** Always public: health probes and joining hosts have no credentials. */
+export const OPEN: FastifyContextConfig = {
+  dialect: "native",
+  gate: { before: "any", auth: "open", needs: "nothing" },
+};
+
+/** For routes that load balancers and watchdogs poll every few seconds. */
+export const PROBE: FastifyContextConfig = { ...OPEN, routine: "probe" };
+
+/** For host-local routes on the unix socket, with or without a cluster. */
+export const ON_SOCKET: FastifyContextConfig = {
+  dialect: "native",
+  gate: { before: "any", auth: "write", needs: "nothing", callers: "socket" },
+};
+
+/** Any user; before there is a cluster, callers on this host. */
+export const READ: FastifyContextConfig = {
+  dialect: "native",
+  gate: { before: "any", auth: "read", needs: "nothing" },
+};
+
+export const READ_CLUSTER: FastifyContextConfig = { dialect: "native", gate: READS_REGISTRY };
+export const WRITE: FastifyContextConfig = { dialect: "native", gate: CHANGES_REGISTRY };
+/** For writes that need a vote or the leader before they are committed. */
+export const WRITE_CLUSTER: FastifyContextConfig = { dialect: "native", gate: CHANGES_CLUSTER };
+/**
+ * Administrators only: backups, which hold password verifiers, and ending a split brain. Without quorum, only on the
+ * unix socket.
+ */
+export const ADMIN_RECOVERY: FastifyContextConfig = {
+  dialect: "native",
+  gate: { before: "member", auth: "write", needs: "nothing", certain: true },
+};
+
+/** Read-only host diagnostics for administrators. Works without quorum. */
+export const DIAGNOSTICS: FastifyContextConfig = {
+  dialect: "native",
+  gate: { before: "any", auth: "write", needs: "nothing" },
+};
+
+// Leadership, liveness and host inventory are not in the registry.
+export const READ_MEMBERS: FastifyContextConfig = {
+  ...READ_CLUSTER,
+  shows: { topics: ["members", "groups"], partly: true },
+};
+export const READ_HOSTS: FastifyContextConfig = { ...READ, shows: { topics: ["members"], partly: true } };
+export const READ_SERVICES: FastifyContextConfig = {
+  ...READ_CLUSTER,
+  shows: { topics: ["serviceClusters", "members"], partly: true },
+};
+export const READ_SETTINGS: FastifyContextConfig = {
+  ...READ_CLUSTER,
+  shows: { topics: ["cluster"] },
+};
+export const READ_STATUS: FastifyContextConfig = {
+  ...READ,
+  shows: { topics: ["cluster", "members"], partly: true },
+};

@@ -1,0 +1,94 @@
+import { Type, type TSchema } from "typebox";
+
+import type { Opcode } from "#agent/api/dialects/ganeti/opcode-schema.ts";
+import { GANETI_ONLY_CLUSTER_PARAMS, OPCODES, type OpcodeName } from "#agent/api/dialects/ganeti/opcodes.ts";
+import {
+  AnyObject,
+  each,
+  Flag,
+  object,
+  orNull,
+  Text,
+  Texts,
+  described,
+  Integer,
+  type Fields,
+} from "#agent/api/openapi/api-description.ts";
+
+/** Parameters that every opcode accepts. */
+const COMMON_PARAMS = {
+  depends: described(
+    Type.Array(Type.Tuple([Integer, Texts])),
+    "Jobs to wait for, each with the statuses that it must end in.",
+  ),
+  priority: described(Type.Integer({ minimum: -20, maximum: 19 }), "The lower, the earlier."),
+  comment: Type.String({ maxLength: 1024 }),
+  debug_level: Type.Integer({ minimum: 0 }),
+};
+
+const Size = described(Type.Union([Integer, Text]), "MiB, or a text such as `2G`.");
+
+/** Detailed schemas for parameters that opcodes accept as any object and validate later. */
+const NESTED_SCHEMAS: Fields = {
+  beparams: object(
+    {},
+    { ...each("memory minmem maxmem", Size), ...each("vcpus spindle_use", Integer), auto_balance: Flag },
+  ),
+};
+const CREATE_SCHEMAS: Fields = {
+  disks: Type.Array(object({}, { size: Size, name: Text })),
+  nics: Type.Array(
+    object(
+      {},
+      {
+        ...each("network name mac mode link vlan", Text),
+        ip: described(Text, "An address, or `pool` for a free one of `network`."),
+      },
+    ),
+  ),
+};
+
+const FIELD_DESCRIPTIONS: Readonly<Record<string, string>> = {
+  os_type: "One of `GET /2/os`.",
+  hypervisor: "`chroot` for a program, `kvm` for a virtual machine, `lxc` for a container.",
+  disk_template: "Here `diskless`, `file`, `sharedfile` or `drbd`.",
+  snode: "With `drbd`, the node of its replica.",
+  pnode: "Its node. Default: the one with most room.",
+  osparams: "Texts that the instance is told. Viewers see them, except those that are recognized as secrets.",
+  osparams_private: "Must be empty.",
+  osparams_secret: "Must be empty.",
+  iallocator: "Any name: there is one allocator.",
+  ipolicy: "Parts of an `InstancePolicy`.",
+  ndparams: "`spindle_count`, `exclusive_storage`, `cpu_speed`.",
+  amount: "MiB, or a text such as `2G`.",
+  timeout: "Seconds until it is ended by force.",
+  shutdown_timeout: "Seconds until it is ended by force.",
+  network: "An IPv4 network, such as `10.0.0.0/24`.",
+};
+
+/** Derives an opcode's body schema from its validation table, omitting the `fixed` URL parameters. */
+export function parametersOf(name: OpcodeName, fixed: readonly string[] = [], more: Fields = {}): TSchema {
+  const { takes, needs = [], renamed = {} }: Opcode = OPCODES[name];
+  const inner = { ...NESTED_SCHEMAS, ...(name === "OP_INSTANCE_CREATE" && CREATE_SCHEMAS), ...more };
+  const isForeign = (key: string): boolean =>
+    name === "OP_CLUSTER_SET_PARAMS" && GANETI_ONLY_CLUSTER_PARAMS.includes(key);
+  const fields: Record<string, TSchema> = {};
+  for (const [key, checked] of Object.entries(takes)) {
+    if (fixed.includes(key) || isForeign(key)) continue;
+    const schema = inner[key] ?? checked;
+    fields[key] = key in FIELD_DESCRIPTIONS ? described(schema, FIELD_DESCRIPTIONS[key] ?? "") : schema;
+  }
+  for (const [other, key] of Object.entries(renamed)) {
+    const instead = needs.includes(key) ? " One of the two is required." : "";
+    fields[other] = described(fields[key] ?? AnyObject, `Another name of \`${key}\`.${instead}`);
+  }
+  const required = needs.filter((key) => !fixed.includes(key) && !Object.values(renamed).includes(key));
+  return { ...object({}, { ...fields, ...more, ...COMMON_PARAMS }), required };
+}
+
+/** Returns an opcode's body schema; the body is optional unless it has a required parameter. */
+export function bodyOf(name: OpcodeName, fixed: readonly string[] = [], more: Fields = {}): TSchema {
+  const { needs = [] }: Opcode = OPCODES[name];
+  const schema = parametersOf(name, fixed, more);
+  return needs.some((key) => !fixed.includes(key)) ? schema : orNull(schema);
+}

@@ -1,0 +1,180 @@
+import { createPrivateKey, X509Certificate } from "node:crypto";
+import { createSecureContext } from "node:tls";
+
+import type { CertificateRenewer } from "#agent/api/tls/certificate-renewer.ts";
+import { generateInChildProcess, type TlsIdentity } from "#agent/api/tls/certificate.ts";
+import type { Clock } from "#agent/ports/clock.ts";
+import type { Authorities } from "#agent/ports/credentials.ts";
+import type { Log } from "#agent/ports/log.ts";
+import type { Secrets } from "#agent/ports/database-logins.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import { authorityValidityFrom } from "#shared/model/api-certificate.ts";
+import type { Authority } from "#shared/registry/records/cluster.ts";
+
+/** Context under which the CA's private key is encrypted. */
+const ENCRYPTION_CONTEXT = "authority";
+/** How long followers wait for the leader to create the CA. It may never, if its API does not use TLS. */
+const FOLLOWER_DELAY_MS = 5000;
+const RETRY_MS = 2000;
+/** Extended key usages that clients accept for server certificates (RFC 5280, section 4.2.1.12). */
+const SERVER_KEY_USAGES = new Set(["1.3.6.1.5.5.7.3.1", "2.5.29.37.0"]);
+const PEM = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
+
+interface Deps {
+  readonly registry: Pick<Registry, "state" | "submit" | "watch" | "status">;
+  readonly secrets: Secrets;
+  readonly renewer: Pick<CertificateRenewer, "useIssuer" | "namesUnder">;
+  readonly clock: Clock;
+  readonly log: Log;
+}
+
+/**
+ * The cluster's certificate authority. Its key is in the registry, encrypted like database logins, so each agent can
+ * issue its own certificate even without quorum.
+ */
+export class ClusterCa implements Authorities, AsyncDisposable {
+  readonly #deps: Deps;
+  readonly #stack = new DisposableStack();
+  #queue: Promise<void> = Promise.resolve();
+  /** Identifies the CA last passed to the certificate renewer. */
+  #appliedIssuer = "";
+  #createAfterMs: number | null = null;
+  #isRetryPending = false;
+  #isUnreadable = false;
+
+  constructor(deps: Deps) {
+    this.#deps = deps;
+  }
+
+  /** Starts reconciling the CA. Call only if the API uses TLS. */
+  start(): void {
+    const { registry, secrets } = this.#deps;
+    this.#stack.use(registry.watch(["cluster", "loginKeys"], () => this.#wake()));
+    this.#stack.use(secrets.onKey(() => this.#wake()));
+    this.#wake();
+  }
+
+  async createEncrypted(given: TlsIdentity | null): Promise<Authority> {
+    const { secrets, clock, renewer } = this.#deps;
+    const { certificate, key } = given === null ? await this.#generate() : validateCa(given, clock.now());
+    const { isUsable, forbidden } = await renewer.namesUnder(certificate);
+    if (!isUsable) {
+      const rule = `has name constraints that permit no certificate for this host (OU=muster agent; ${forbidden.join(", ")}); add a permitted name to api_advertise, or use another CA`;
+      throw new AppError("bad_request", { field: "certificate", rule });
+    }
+    return { certificate, key: await secrets.encrypt(key, ENCRYPTION_CONTEXT) };
+  }
+
+  /** Whether the cluster has a CA whose key this host cannot decrypt. */
+  get isUnreadable(): boolean {
+    return this.#isUnreadable;
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#stack.dispose();
+    await this.#queue;
+  }
+
+  get #authority(): Authority | undefined {
+    return this.#deps.registry.state.cluster?.authority;
+  }
+
+  #wake(): void {
+    this.#queue = this.#queue.then(() =>
+      this.#reconcile().catch((err: unknown) => {
+        if (!this.#stack.disposed) this.#deps.log.warn({ err }, "failed to reconcile the cluster CA");
+        void this.#retryAfter(RETRY_MS);
+      }),
+    );
+  }
+
+  async #retryAfter(ms: number): Promise<void> {
+    if (this.#isRetryPending) return;
+    this.#isRetryPending = true;
+    await this.#deps.clock.sleep(ms);
+    this.#isRetryPending = false;
+    this.#wake();
+  }
+
+  async #reconcile(): Promise<void> {
+    const { registry, secrets, renewer } = this.#deps;
+    if (this.#stack.disposed) return;
+    const authority = this.#authority;
+    const key = authority === undefined ? null : secrets.open(authority.key, ENCRYPTION_CONTEXT);
+    const issuer = authority === undefined || key === null ? null : { ...authority, key };
+    this.#isUnreadable = authority !== undefined && key === null;
+    const issuerId = issuer === null ? "" : `${issuer.certificate} ${issuer.forAll}`;
+    if (issuerId !== this.#appliedIssuer) await renewer.useIssuer(issuer);
+    this.#appliedIssuer = issuerId;
+    if (registry.state.level < 3 || !secrets.canEncrypt()) return;
+    const isDue = authority === undefined || (key !== null && !secrets.isCurrent(authority.key));
+    if (!isDue) this.#createAfterMs = null;
+    if (!isDue || !this.#isOwnTurn()) return;
+    const identity = issuer ?? (await this.#generate());
+    if (this.#stack.disposed) return;
+    const encrypted = { ...identity, key: await secrets.encrypt(identity.key, ENCRYPTION_CONTEXT) };
+    // A rejection means that another agent set the CA first.
+    await registry.submit(
+      { type: "authority.set", ...encrypted, instead_of: authority?.key ?? null },
+      { by: "agent" },
+    );
+  }
+
+  #isOwnTurn(): boolean {
+    const { registry, clock } = this.#deps;
+    const { role, quorum } = registry.status();
+    this.#createAfterMs ??= clock.monotonicMs() + FOLLOWER_DELAY_MS;
+    if (role === "leader" || (quorum && clock.monotonicMs() >= this.#createAfterMs)) return true;
+    void this.#retryAfter(FOLLOWER_DELAY_MS);
+    return false;
+  }
+
+  #generate(): Promise<TlsIdentity> {
+    const { registry, clock } = this.#deps;
+    const { notBefore, notAfter } = authorityValidityFrom(clock.now());
+    const names = { commonName: registry.state.cluster?.name ?? "", dnsNames: [], addresses: [] };
+    return generateInChildProcess({
+      ...names,
+      notBefore: new Date(notBefore),
+      notAfter: new Date(notAfter),
+      key: null,
+      as: "authority",
+    });
+  }
+}
+
+/** Validates a user-supplied CA and puts the key's certificate first in the chain. Throws `bad_request`. */
+function validateCa(given: TlsIdentity, now: number): TlsIdentity {
+  const invalid = (field: string, rule: string) => new AppError("bad_request", { field, rule });
+  const key = orNull(() => createPrivateKey(given.key));
+  if (key === null) throw invalid("key", "must be a private key in PEM, without a pass phrase");
+  const curve = key.asymmetricKeyDetails?.namedCurve;
+  if (key.asymmetricKeyType !== "rsa" && curve !== "prime256v1" && curve !== "secp384r1")
+    throw invalid("key", "must be RSA, or ECDSA with P-256 or P-384");
+  const chain =
+    orNull(() => (given.certificate.match(PEM) ?? []).map((one) => new X509Certificate(one))) ?? [];
+  if (chain.length === 0) throw invalid("certificate", "must be one or more certificates in PEM");
+  const own = chain.find((one) => one.checkPrivateKey(key));
+  if (own === undefined) throw invalid("key", "is not that of the certificate");
+  if (!own.ca) throw invalid("certificate", "is none of an authority: it may not sign others");
+  if (own.validToDate.getTime() < now) throw invalid("certificate", "has expired");
+  if (own.validFromDate.getTime() > now) throw invalid("certificate", "is not valid yet");
+  const uses = own.keyUsage as readonly string[] | undefined;
+  if (uses?.some((use) => SERVER_KEY_USAGES.has(use)) === false)
+    throw invalid("certificate", "may not sign for servers: its extended key usage lacks serverAuth");
+  const certificate = [own, ...chain.filter((one) => one !== own)].join("");
+  const pem = key.export({ type: "pkcs8", format: "pem" }).toString();
+  // Every agent would save a certificate with this chain, and none could start with it.
+  if (orNull(() => createSecureContext({ cert: certificate, key: pem })) === null)
+    throw invalid("certificate", "is too weak for TLS: RSA keys in its chain need 2048 bits");
+  return { certificate, key: pem };
+}
+
+function orNull<T>(read: () => T): T | null {
+  try {
+    return read();
+  } catch {
+    return null;
+  }
+}

@@ -1,0 +1,131 @@
+import { callAndParse, type Target } from "#agent/cli/api-client.ts";
+import { keyValueTable } from "#agent/cli/format-table.ts";
+import { validOrNull } from "#shared/contract/validate.ts";
+import type { OverdueBackupSet } from "#shared/contract/databases.ts";
+import type { HostRow } from "#shared/contract/issues.ts";
+import { AgentStatus } from "#shared/contract/native.ts";
+import { formatDuration } from "#shared/lib/format.ts";
+
+import { formatOverdueBackup, listDatabases } from "./databases.ts";
+
+const PATH = "/muster/v1/status";
+
+export function readStatus(target: Target): Promise<AgentStatus> {
+  return callAndParse(target, "GET", PATH, (body) => validOrNull(AgentStatus, body));
+}
+
+/** Returns the agent's status and the replica sets whose backups are overdue. */
+export async function readStatusWithOverdueBackups(
+  target: Target,
+): Promise<{ readonly status: AgentStatus; readonly late: readonly OverdueBackupSet[] }> {
+  const status = await readStatus(target);
+  if (status.cluster === null) return { status, late: [] };
+  // Still return the agent's status if the databases cannot be queried.
+  const late = await listDatabases(target).then(
+    (found) => found.late,
+    () => [],
+  );
+  return { status, late };
+}
+
+type Row = readonly [string, string];
+
+/** Formats the agent and quorum summary at the top of `muster status`. */
+export function agentTable(status: AgentStatus, hosts: readonly HostRow[]): string {
+  const majority: Row[] = status.cluster === null ? [] : [["majority", quorumText(status.registry, hosts)]];
+  return keyValueTable([...agentRows(status), ...majority]);
+}
+
+function quorumText({ voters, quorum, missing }: AgentStatus["registry"], hosts: readonly HostRow[]): string {
+  const unresponsive = hosts
+    .filter(({ liveness }) => liveness === "dead" || liveness === "left")
+    .map(({ name }) => name);
+  const reachable = voters.filter(
+    (name) => !unresponsive.includes(name) && (quorum || !missing.includes(name)),
+  ).length;
+  const needed = Math.floor(voters.length / 2) + 1;
+  const summary =
+    voters.length === 1 && reachable === 1
+      ? "the only voter answers"
+      : `${reachable} of ${voters.length} voters answer`;
+  if (reachable < needed) return `NO: ${summary}, and it takes ${needed}`;
+  if (!quorum) return `${summary}, but none is known to lead`;
+  return `yes: ${summary}; ${reachable === needed ? "no voter" : reachable - needed} may fail`;
+}
+
+function agentRows({ agent, bootstrap, cluster, registry }: AgentStatus): Row[] {
+  const rows: Row[] = [
+    ["agent", `${agent.name} ${agent.software_version}`],
+    ["peer id", agent.peer],
+    ["API", agent.api_urls.join(" ")],
+    ["bootstrap", bootstrap.state + reasonOf(bootstrap)],
+    ["cluster", cluster === null ? "none" : nameOf(cluster)],
+  ];
+  if (cluster !== null) {
+    rows.push(
+      ["role", agent.role ?? registry.role],
+      ["leader", registry.leader ?? "none known"],
+      ["voters", registry.voters.join(" ")],
+      ["standing by", registry.standbys.length === 0 ? "nobody" : registry.standbys.join(" ")],
+      ["failed", cluster.failed.length === 0 ? "none" : cluster.failed.join(" ")],
+      ["level", levelOf(cluster)],
+      ["applied", `${registry.applied} of ${registry.commit}, ${age(registry.age_ms)}`],
+      ["writes", writesOf(registry)],
+    );
+  }
+  return rows;
+}
+
+/** Formats the status of an agent that has no issue list, because it is an older version or not in a cluster. */
+export function statusTable(status: AgentStatus, late: readonly OverdueBackupSet[] = []): string {
+  const { cluster, registry, backups } = status;
+  const rows = agentRows(status);
+  const other = cluster?.split ?? null;
+  if (other !== null) {
+    const text = `the cluster lives a second time, as incarnation ${other.incarnation} with ${other.host}; run muster cluster yield on the side that is to give way`;
+    rows.push(["SPLIT", text]);
+  }
+  const logins = cluster?.logins ?? null;
+  if (logins !== null && logins.reason !== null) {
+    const nodes = logins.unreadable.length === 0 ? "" : ` (${logins.unreadable.join(" ")})`;
+    rows.push(["LOGINS", `cannot be read here: ${logins.reason}${nodes}`]);
+  }
+  const clocks = (cluster?.clocks ?? []).map(
+    ({ host, offset_ms }) => `${host} is ${formatDuration(offset_ms)} ${offset_ms > 0 ? "ahead" : "behind"}`,
+  );
+  if (clocks.length > 0)
+    rows.push(["CLOCKS", `${clocks.join(", ")}; run chrony or another NTP client there`]);
+  const unsaved = backups?.failure ?? null;
+  if (unsaved !== null) rows.push(["BACKUPS", unsaved]);
+  const [first] = late;
+  if (first !== undefined) {
+    const others = late.length === 1 ? "" : ` (${late.length - 1} more: muster databases backups)`;
+    rows.push(["DATABASES", formatOverdueBackup(first) + others]);
+  }
+  if (registry.halted !== null) rows.push(["HALTED", registry.halted]);
+  return keyValueTable(rows);
+}
+
+function reasonOf({ state, error_code, reason }: AgentStatus["bootstrap"]): string {
+  if (error_code !== null)
+    return state === "completed" ? ` (a recovery failed: ${error_code})` : ` (${error_code})`;
+  return reason === null ? "" : ` (${reason})`;
+}
+
+function writesOf({ quorum, missing, disk_full: full = null }: AgentStatus["registry"]): string {
+  if (full !== null) return `refused: ${full}`;
+  return quorum ? "yes" : `no majority; missing: ${missing.join(" ")}`;
+}
+
+function levelOf({ level = 1, next_level: next = null }: NonNullable<AgentStatus["cluster"]>): string {
+  if (next === null) return String(level);
+  return `${level}; for ${next.level} upgrade: ${next.held_back_by.join(" ") || "nobody, it is on its way"}`;
+}
+
+function nameOf({ name, members, incarnation }: NonNullable<AgentStatus["cluster"]>): string {
+  return `${name}, ${members} members${incarnation === 1 ? "" : `, incarnation ${incarnation}`}`;
+}
+
+function age(ms: number | null): string {
+  return ms === null ? "of unknown age" : `${Math.round(ms)} ms old`;
+}

@@ -1,0 +1,292 @@
+import { request as httpRequest, type IncomingMessage, type RequestOptions } from "node:http";
+import { request as httpsRequest } from "node:https";
+
+import { BootstrapErrorBody } from "#shared/contract/bootstrap.ts";
+import { validOrNull } from "#shared/contract/validate.ts";
+import { NativeError } from "#shared/contract/native.ts";
+import { errorCode } from "#shared/lib/error-code.ts";
+import { HTTP_RESPONSE_BYTES_MAX } from "#shared/lib/limits.ts";
+
+/** An agent's REST API endpoint: `https://HOST:PORT`, `http://HOST:PORT` or `unix:PATH`. */
+export interface Target {
+  readonly url: string;
+  readonly credentials: Credentials | null;
+  /** A login token, used instead of `credentials`. */
+  readonly token?: string;
+  /** Accept an untrusted TLS certificate, such as a new agent's self-signed one. */
+  readonly insecure: boolean;
+  /** CA certificates to trust instead of the system's. */
+  readonly ca?: string;
+  /** Deadline of the whole command, in epoch milliseconds. */
+  readonly deadlineMs?: number;
+  /** If false, the command returns without waiting for its job to finish. */
+  readonly waitsForJobs?: boolean;
+}
+
+export interface Credentials {
+  readonly username: string;
+  readonly password: string;
+}
+
+export type Method = "GET" | "POST" | "PUT" | "PATCH" | "DELETE";
+
+export interface ApiResponse {
+  readonly status: number;
+  readonly text: string;
+  /** The parsed body, or null if it is empty or not JSON. */
+  readonly json: unknown;
+  readonly etag: string | null;
+  readonly location?: string;
+}
+
+/**
+ * An expected CLI failure, such as an unreachable agent or an invalid response. The message is one sentence for the
+ * operator.
+ */
+export class CliError extends Error {
+  override readonly name = "CliError";
+}
+
+/** The command's `--timeout` has expired. */
+export class CommandTimeoutError extends CliError {}
+
+interface CallOptions {
+  readonly timeoutMs?: number;
+  readonly ifMatch?: string;
+  readonly headers?: Readonly<Record<string, string>>;
+}
+
+/** Default request timeout. Leaving the cluster may have to wait for a replacement voter to catch up. */
+const RESPONSE_MS_MAX = 30_000;
+/** Margin added to the deadline, because a timer can fire slightly early by the wall clock. */
+const TIMER_SLACK_MS = 20;
+const DOWNLOAD_MS_MAX = 600_000;
+
+/** Calls an agent's REST API. Resolves for any HTTP status; rejects with `CliError` if there is no response. */
+export async function call(
+  target: Target,
+  method: Method,
+  path: string,
+  body?: unknown,
+  { timeoutMs = RESPONSE_MS_MAX, ...more }: CallOptions = {},
+): Promise<ApiResponse> {
+  try {
+    return await read(await request(target, method, path, { body, timeoutMs, ...more }));
+  } catch (error) {
+    throw connectionError(target, error, timeoutMs);
+  }
+}
+
+/**
+ * Downloads a file, streaming its bytes to `consume`. A non-200 response is returned without calling `consume`. Rejects
+ * with `CliError` if the connection fails or breaks, and propagates errors from `consume`.
+ */
+export async function download(
+  target: Target,
+  path: string,
+  consume: (bytes: AsyncIterable<Buffer>, headers: IncomingMessage["headers"]) => Promise<void>,
+): Promise<ApiResponse> {
+  const timeoutMs = DOWNLOAD_MS_MAX;
+  let response: IncomingMessage;
+  try {
+    response = await request(target, "GET", path, { timeoutMs });
+    if (response.statusCode !== 200) return await read(response);
+  } catch (error) {
+    throw connectionError(target, error, timeoutMs);
+  }
+  await consume(
+    chunksOf(response, (error) => connectionError(target, error, timeoutMs)),
+    response.headers,
+  );
+  return { status: 200, text: "", json: null, etag: null };
+}
+
+async function* chunksOf(
+  response: IncomingMessage,
+  explain: (error: unknown) => Error,
+): AsyncGenerator<Buffer> {
+  try {
+    yield* response as AsyncIterable<Buffer>;
+  } catch (error) {
+    throw explain(error);
+  }
+}
+
+/** Sends a request and resolves when the response headers arrive. */
+function request(
+  { url, credentials, token, insecure, ca, deadlineMs = Infinity }: Target,
+  method: Method,
+  path: string,
+  {
+    body,
+    timeoutMs,
+    ifMatch,
+    headers,
+  }: CallOptions & { readonly body?: unknown; readonly timeoutMs: number },
+): Promise<IncomingMessage> {
+  const payload = body === undefined ? null : Buffer.from(JSON.stringify(body));
+  const unixPath = url.startsWith("unix:") ? url.slice("unix:".length) : null;
+  if (unixPath === null && !isWebAddress(url)) {
+    throw new CliError(`${url} is none of https://HOST:PORT, http://HOST:PORT and unix:PATH`);
+  }
+  const options: RequestOptions = {
+    method,
+    agent: false,
+    headers: {
+      accept: "application/json",
+      ...headers,
+      ...(payload === null ? {} : { "content-type": "application/json", "content-length": payload.length }),
+      ...(token !== undefined && { authorization: `Bearer ${token}` }),
+      ...(credentials === null ? {} : { authorization: basic(credentials) }),
+      ...(ifMatch === undefined ? {} : { "if-match": ifMatch }),
+    },
+    signal: AbortSignal.timeout(Math.max(0, Math.min(timeoutMs, deadlineMs + TIMER_SLACK_MS - Date.now()))),
+  };
+  return new Promise((resolve, reject) => {
+    const sent =
+      unixPath !== null
+        ? httpRequest({ ...options, socketPath: unixPath, path, host: "localhost" }, resolve)
+        : url.startsWith("https:")
+          ? httpsRequest(new URL(path, url), { ...options, ca, rejectUnauthorized: !insecure }, resolve)
+          : httpRequest(new URL(path, url), options, resolve);
+    sent.once("error", reject);
+    sent.end(payload ?? undefined);
+  });
+}
+
+/**
+ * Calls the API and requires a 2xx response whose body `read` accepts. Otherwise rejects with `CliError` carrying the
+ * agent's message.
+ */
+export async function callAndParse<T>(
+  target: Target,
+  method: Method,
+  path: string,
+  read: (body: unknown) => T | null,
+  body?: unknown,
+): Promise<T> {
+  const found = read(await callOrThrow(target, method, path, body));
+  if (found === null) throw new CliError(`${target.url}${path} answered in an unknown form`);
+  return found;
+}
+
+/**
+ * Calls the API and returns the body of a 2xx response, or null if it is empty. Otherwise rejects with `CliError`
+ * carrying the agent's message.
+ */
+export async function callOrThrow(
+  target: Target,
+  method: Method,
+  path: string,
+  body?: unknown,
+): Promise<unknown> {
+  const response = await call(target, method, path, body);
+  if (response.status >= 200 && response.status < 300) return response.json;
+  throw responseError(target, method, path, response);
+}
+
+/** Converts an error response into an error with a one-sentence message. */
+export function responseError(
+  { url, credentials }: Target,
+  method: Method,
+  path: string,
+  { status, json, text }: ApiResponse,
+): CliError {
+  if (status === 401) {
+    return new CliError(
+      credentials === null
+        ? `${url} wants credentials: give --user and --password-file`
+        : `${url} does not accept these credentials`,
+    );
+  }
+  const message =
+    validOrNull(NativeError, json)?.error.message ?? validOrNull(BootstrapErrorBody, json)?.description;
+  if (status === 404 && message === `${path.split("?", 1)[0]} does not exist`)
+    return new CliError(`${message}; the agent at ${url} may be too old for that`);
+  return new CliError(message ?? `${url} answered ${status} to ${method} ${path}: ${text.slice(0, 500)}`);
+}
+
+function isWebAddress(url: string): boolean {
+  return URL.canParse(url) && /^https?:$/.test(new URL(url).protocol);
+}
+
+async function read(response: IncomingMessage): Promise<ApiResponse> {
+  const chunks: Buffer[] = [];
+  let size = 0;
+  for await (const chunk of response as AsyncIterable<Buffer>) {
+    size += chunk.length;
+    if (size > HTTP_RESPONSE_BYTES_MAX) throw new Error("the answer is too large");
+    chunks.push(chunk);
+  }
+  const text = Buffer.concat(chunks).toString("utf8");
+  const { statusCode = 0, headers } = response;
+  return {
+    status: statusCode,
+    text,
+    json: parse(text),
+    etag: headers.etag ?? null,
+    ...(headers.location && { location: headers.location }),
+  };
+}
+
+function parse(text: string): unknown {
+  try {
+    return JSON.parse(text);
+  } catch {
+    return null;
+  }
+}
+
+function basic({ username, password }: Credentials): string {
+  return `Basic ${Buffer.from(`${username}:${password}`).toString("base64")}`;
+}
+
+function connectionError(
+  { url, deadlineMs = Infinity }: Target,
+  error: unknown,
+  timeoutMs: number,
+): CliError {
+  if (Date.now() >= deadlineMs)
+    return new CommandTimeoutError("--timeout has run out; whatever was ordered goes on (muster jobs)");
+  return error instanceof CliError
+    ? error
+    : new CliError(
+        `${url} gives no answer: ${describeFailure(error, timeoutMs)}${connectionHint(url, error)}`,
+      );
+}
+
+/** Suggests a fix for a failed connection to the local agent's Unix socket. */
+function connectionHint(url: string, error: unknown): string {
+  if (!url.startsWith("unix:")) return "";
+  switch (errorCode(error) ?? "") {
+    case "ECONNREFUSED":
+    case "ENOENT":
+      return "; start the agent (systemctl start muster), or name another one with --url";
+    case "EACCES":
+      return "; ask as root, or as a member of the agent's group (muster)";
+    default:
+      return "";
+  }
+}
+
+function describeFailure(error: unknown, timeoutMs: number): string {
+  if (!(error instanceof Error)) return String(error);
+  switch (errorCode(error) ?? "") {
+    case "ECONNREFUSED":
+    case "ENOENT":
+      return "nobody listens there";
+    case "EACCES":
+      return "permission denied";
+    case "DEPTH_ZERO_SELF_SIGNED_CERT":
+    case "SELF_SIGNED_CERT_IN_CHAIN":
+      return "its certificate is self-signed (--ca FILE trusts it, --insecure any)";
+    case "UNABLE_TO_GET_ISSUER_CERT":
+    case "UNABLE_TO_GET_ISSUER_CERT_LOCALLY":
+    case "UNABLE_TO_VERIFY_LEAF_SIGNATURE":
+      return "its certificate is of an authority that is not trusted here (--ca FILE trusts it, --insecure any)";
+    default:
+      return error.name === "TimeoutError" || error.name === "AbortError"
+        ? `not within ${timeoutMs} ms`
+        : error.message;
+  }
+}

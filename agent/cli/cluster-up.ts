@@ -1,0 +1,99 @@
+import { randomBytes } from "node:crypto";
+import { hostname } from "node:os";
+
+import type { Command } from "commander";
+
+import { areEquivalentNames } from "#shared/lib/name-matching.ts";
+
+import {
+  withAdminOptions,
+  credentialsOf,
+  runBootstrapWithProgress,
+  withFallbackCredentials,
+  type AdminOptions,
+} from "./bootstrap-commands.ts";
+import { failureOf, readBootstrap } from "./bootstrap-client.ts";
+import { CliError, type Credentials, type Target } from "./api-client.ts";
+import {
+  withConnection,
+  print,
+  targetOf,
+  wholeNumber,
+  type ConnectionOptions,
+} from "./connection-options.ts";
+import { readStatus } from "./agent-status.ts";
+import { createToken } from "./join-tokens.ts";
+
+/** Limit of `--hosts`: a longer list of printed join commands would not be useful. */
+const HOSTS_MAX = 20;
+
+/** Registers `muster up`, which creates a cluster on this host and prints join commands for other hosts. */
+export function upCommand(program: Command): void {
+  withAdminOptions(
+    withConnection(
+      program
+        .command("up")
+        .description(
+          "make a cluster of this host, and tell how others join; in a cluster: tell how others join",
+        ),
+    ),
+  )
+    .argument("[name]", "the cluster's name, such as my.cluster; the host's name when left out")
+    .option("--hosts <n>", "how many hosts there are to be, this one included", wholeNumber(1, HOSTS_MAX), 3)
+    .action(
+      async (name: string | undefined, options: ConnectionOptions & AdminOptions & { hosts: number }) => {
+        const target = await targetOf(options);
+        const given = await credentialsOf(options);
+        const admin = given ?? { username: "admin", password: randomBytes(15).toString("base64url") };
+        const progress = await readBootstrap(target);
+        const isNew = progress !== null && progress.bootstrap_status.state !== "completed";
+        if (isNew) {
+          const body = { cluster: { name: name ?? defaultClusterName() }, node: {} };
+          const failure = failureOf(await runBootstrapWithProgress(options, "create_cluster", admin, body));
+          if (failure !== null) throw new CliError(failure);
+        }
+        const member = withFallbackCredentials(target, isNew ? admin : given);
+        if (!isNew && name !== undefined) await requireClusterName(member, name);
+        const tokens: string[] = [];
+        for (let other = 1; other < options.hosts; other += 1) {
+          tokens.push((await createToken(member, { note: "muster up" })).token);
+        }
+        const generated = isNew && given === null ? admin : null;
+        print(options, { is_new: isNew, admin: generated, tokens }, () => upText(generated, tokens));
+      },
+    );
+}
+
+/**
+ * Rejects with `CliError` if the host is already in a cluster with another name. The user would otherwise mistake the
+ * printed join commands for those of a new cluster.
+ */
+async function requireClusterName(target: Target, name: string): Promise<void> {
+  const { cluster } = await readStatus(target);
+  if (cluster === null || areEquivalentNames(cluster.name, name)) return;
+  const ways = "muster up without a name tells how others join it, muster leave takes this host out";
+  throw new CliError(`this host is in the cluster ${cluster.name} already; ${ways}`);
+}
+
+function upText(generated: Credentials | null, tokens: readonly string[]): string {
+  const lines =
+    generated === null
+      ? []
+      : [`user ${generated.username}, password ${generated.password} (shown this once)`, ""];
+  if (tokens.length > 0) {
+    lines.push(
+      `On ${tokens.length === 1 ? "the other host" : "each other host one of these"}, within a day:`,
+      "",
+    );
+  }
+  return [...lines, ...tokens.map((token) => `sudo muster join ${token}`)].join("\n");
+}
+
+/** Returns the hostname if it is a valid cluster name, otherwise `muster.local`. */
+function defaultClusterName(): string {
+  const name = hostname().toLowerCase();
+  return /^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?(\.[a-z0-9]([a-z0-9-]*[a-z0-9])?)*$/.test(name) &&
+    name.length <= 64
+    ? name
+    : "muster.local";
+}

@@ -1,0 +1,180 @@
+import { type Command, InvalidArgumentError, Option } from "commander";
+
+import { durationMs } from "#shared/lib/duration.ts";
+import { isMistypedAddress } from "#shared/lib/mistyped-ip-address.ts";
+
+import { CliError, type Target } from "./api-client.ts";
+import { promptPassword } from "./prompt.ts";
+import { printLine } from "./terminal-output.ts";
+import { readText } from "./read-text-file.ts";
+
+const DEFAULT_SOCKET = "unix:/run/muster/muster.sock";
+/** Size limit of a password or token file. A larger file is assumed to be the wrong one. */
+const SECRET_BYTES_MAX = 64 * 1024;
+const CA_BYTES_MAX = 1024 * 1024;
+/** Environment variables that supply defaults for CLI flags. The agent ignores them: see agent/config/read.ts. */
+const FLAG_ENV_VARS: Readonly<Record<string, string>> = {
+  url: "MUSTER_URL",
+  user: "MUSTER_USER",
+  passwordFile: "MUSTER_PASSWORD_FILE",
+  loginTokenFile: "MUSTER_LOGIN_TOKEN_FILE",
+  ca: "MUSTER_CA",
+};
+
+/** Flags common to all commands that call an agent. */
+export interface ConnectionOptions {
+  readonly url: string;
+  readonly user?: string;
+  readonly passwordFile?: string;
+  readonly loginTokenFile?: string;
+  readonly ca?: string;
+  readonly insecure?: true;
+  /** Timeout of the whole command, in milliseconds. */
+  readonly timeout?: number;
+  readonly wait?: boolean;
+  readonly json?: true;
+  /** `dryRun` and `yes` exist only on the commands in `RISKY_COMMANDS`. */
+  readonly dryRun?: true;
+  readonly yes?: true;
+}
+
+const flags = (): readonly Option[] => [
+  new Option("--url <url>", "the agent to ask: https://…, http://… or unix:PATH"),
+  new Option("--user <name>", "user name; a terminal asks for the password"),
+  new Option("--password-file <file>", "file with the user's password; - reads it from the input"),
+  new Option("--login-token-file <file>", "file with a login token, in place of a user"),
+  new Option("--ca <file>", "what muster authority prints, or the agent's own certificate"),
+  new Option("--timeout <time>", "give up after so long, such as 30s or 5m").argParser(parseTimeout),
+  new Option("--insecure", "accept a self-signed certificate"),
+  new Option("--json", "print JSON"),
+];
+
+/** Adds the connection, authentication and output flags to a command. */
+export function withConnection(command: Command): Command {
+  for (const flag of flags()) {
+    const variable = FLAG_ENV_VARS[flag.attributeName()];
+    // Treat an empty environment variable as unset.
+    if (variable !== undefined && process.env[variable] !== "") flag.env(variable);
+    command.addOption(flag.attributeName() === "url" ? flag.default(DEFAULT_SOCKET) : flag);
+  }
+  return command;
+}
+
+/** Adds `--wait` and `--no-wait` to a command that submits one job. */
+export function addWaitFlags(command: Command): void {
+  command.option("--wait", "until it is done, as without this flag");
+  command.option("--no-wait", "end as soon as it is ordered");
+}
+
+function parseTimeout(text: string): number {
+  const ms = durationMs(/^\d+$/.test(text) ? `${text}s` : text) ?? 0;
+  if (ms === 0) throw new InvalidArgumentError("a time such as 30s, 5m or 1h.");
+  return ms;
+}
+
+/**
+ * Accepts connection flags before the subcommand name and forwards them to the subcommand. A subcommand without these
+ * flags rejects them.
+ */
+export function allowLeadingConnectionFlags(program: Command): void {
+  for (const flag of flags()) program.addOption(flag.hideHelp());
+  program.hook("preAction", (_program, command) => {
+    for (const { long, name } of flags().map((flag) => ({ long: flag.long, name: flag.attributeName() }))) {
+      const value: unknown = program.getOptionValue(name);
+      if (value === undefined) continue;
+      if (!command.options.some((option) => option.long === long))
+        command.error(`error: unknown option '${long}'`, { code: "commander.unknownOption" });
+      command.setOptionValueWithSource(name, value, "cli");
+    }
+  });
+}
+
+/** Builds the agent endpoint and credentials from the flags. Rejects with `CliError` if they are invalid. */
+export async function targetOf(options: ConnectionOptions): Promise<Target> {
+  const { url, user, passwordFile, loginTokenFile, ca, insecure, timeout, wait } = options;
+  const host = /^https?:\/\/([^/:?#]+)/i.exec(url)?.[1] ?? "";
+  // URL parsing reads an octet such as 010 as octal 8, which would address a different host.
+  if (isMistypedAddress(host))
+    throw new CliError(`${host} is no IP address; write its four numbers without zeros in front`);
+  const credentials = await readCredentials(user, passwordFile, "--user and --password-file");
+  return {
+    url,
+    credentials,
+    ...(credentials === null &&
+      loginTokenFile !== undefined && { token: await readLoginToken(loginTokenFile) }),
+    insecure: insecure === true,
+    ...(ca !== undefined && { ca: await readCaCertificates(ca) }),
+    ...(timeout !== undefined && { deadlineMs: Date.now() + timeout }),
+    ...(wait === false && { waitsForJobs: false }),
+  };
+}
+
+async function readLoginToken(file: string): Promise<string> {
+  const token = (await readSecret(file)).trim();
+  if (!/^[!-~]+$/.test(token)) throw new CliError(`${file} has no login token`);
+  return token;
+}
+
+async function readCaCertificates(file: string): Promise<string> {
+  const text = await readText(file, CA_BYTES_MAX);
+  if (!text.includes("-----BEGIN CERTIFICATE-----")) throw new CliError(`${file} has no certificate in PEM`);
+  return text;
+}
+
+/**
+ * Reads the password from `file`, or prompts for it on a terminal.
+ *
+ * @param flagNames The two flags, for the error message when only one is given.
+ */
+export async function readCredentials(
+  username: string | undefined,
+  file: string | undefined,
+  flagNames: string,
+): Promise<Target["credentials"]> {
+  if (username === undefined && file === undefined) return null;
+  if (username === undefined || (file === undefined && !process.stdin.isTTY))
+    throw new CliError(`${flagNames} go together`);
+  return { username, password: await (file === undefined ? promptPassword(username) : readSecret(file)) };
+}
+
+/**
+ * Reads a secret from a file, or from stdin for `-`. Secrets are never passed as flags, which every user of the host
+ * can see. Rejects with `CliError`.
+ */
+export async function readSecret(file: string): Promise<string> {
+  // Strip trailing blank lines but keep spaces, which may be part of a password.
+  const secret = (await readText(file, SECRET_BYTES_MAX)).replace(/\n\s*$/, "");
+  if (secret === "") throw new CliError(`${file === "-" ? "the input" : file} is empty`);
+  return secret;
+}
+
+/** Prints `value` as JSON if `--json` is set, otherwise as human-readable text. */
+export function print(
+  { json }: Pick<ConnectionOptions, "json">,
+  value: unknown,
+  readable: () => string,
+): void {
+  printLine(json === true ? JSON.stringify(value, null, 2) : readable());
+}
+
+/** Creates a list option that may be comma-separated or repeated. Values cannot contain commas. */
+export function listOption(flags: string, description: string): Option {
+  const read = (text: string, before: readonly string[] = []): readonly string[] => [
+    ...before,
+    ...splitList(text),
+  ];
+  return new Option(flags, `${description}; several with commas`).argParser(read);
+}
+
+export function splitList(text: string): readonly string[] {
+  return text.split(",").flatMap((one) => one.trim() || []);
+}
+
+/** Returns a parser for an integer option within the inclusive bounds. */
+export function wholeNumber(low: number, high: number): (text: string) => number {
+  return (given) => {
+    const value = Number(given);
+    if (Number.isInteger(value) && value >= low && value <= high) return value;
+    throw new InvalidArgumentError(`a whole number from ${low} to ${high}.`);
+  };
+}

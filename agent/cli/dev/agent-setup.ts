@@ -1,0 +1,112 @@
+import { chmod, mkdir, readFile, rename, writeFile } from "node:fs/promises";
+import { randomBytes } from "node:crypto";
+import { createServer } from "node:net";
+import { join, resolve } from "node:path";
+
+import type { Credentials } from "#agent/cli/api-client.ts";
+import { UNIX_PATH_BYTES_MAX } from "#shared/lib/limits.ts";
+
+/** One agent of the development cluster, with its own address, directory and ports. */
+export interface DevAgent {
+  readonly name: string;
+  readonly address: string;
+  readonly apiPort: number;
+  readonly meshPort: number;
+  readonly url: string;
+  readonly dir: string;
+  readonly configFile: string;
+  readonly logFile: string;
+}
+
+/** An expected failure of the development cluster. The message is one sentence for the user. */
+export class DevClusterError extends Error {
+  override readonly name = "DevClusterError";
+}
+
+/** Assigns agent N the address 127.0.0.N, so that all agents can use the same two ports, as on separate hosts. */
+export function planDevAgents(options: {
+  readonly dir: string;
+  readonly agents: number;
+  readonly basePort: number;
+}): readonly DevAgent[] {
+  return Array.from({ length: options.agents }, (_, index) => {
+    const name = `muster-${index + 1}`;
+    const address = `127.0.0.${index + 1}`;
+    const dir = join(resolve(options.dir), name);
+    return {
+      name,
+      address,
+      apiPort: options.basePort,
+      meshPort: options.basePort + 1,
+      url: `https://${address}:${options.basePort}`,
+      dir,
+      configFile: join(dir, "muster.json"),
+      logFile: join(dir, "agent.log"),
+    };
+  });
+}
+
+/** Creates the agent's directory and its muster.json, which can also be used to start it manually. */
+export async function prepareDevAgent(agent: DevAgent): Promise<void> {
+  await mkdir(agent.dir, { recursive: true, mode: 0o700 });
+  const socket = join(agent.dir, "muster.sock");
+  const settings = {
+    name: agent.name,
+    data_dir: join(agent.dir, "data"),
+    api_listen: [agent.url, ...(Buffer.byteLength(socket) > UNIX_PATH_BYTES_MAX ? [] : [`unix:${socket}`])],
+    mesh_listen: [`${agent.address}:${agent.meshPort}`],
+    // Stopping the development cluster must not leave database processes behind.
+    "database.end_with_agent": "on",
+  };
+  await writeFile(agent.configFile, `${JSON.stringify(settings, null, 2)}\n`);
+  await rename(agent.logFile, `${agent.logFile}.1`).catch(() => undefined); // There is no log to rotate on the first start.
+}
+
+/** Throws `DevClusterError` if an agent's ports are in use. */
+export async function checkPorts(agents: readonly DevAgent[]): Promise<void> {
+  for (const { address, apiPort, meshPort } of agents) {
+    for (const port of [apiPort, meshPort]) {
+      const code = await tryListen(address, port);
+      if (code === "EADDRINUSE") {
+        throw new DevClusterError(
+          `${address}:${port} is in use by another process; end it, or choose other ports with --base-port`,
+        );
+      }
+      if (code !== null) throw new DevClusterError(`${address}:${port} cannot be listened on (${code})`);
+    }
+  }
+}
+
+function tryListen(address: string, port: number): Promise<string | null> {
+  return new Promise((done) => {
+    const server = createServer();
+    server.once("error", (error: NodeJS.ErrnoException) => done(error.code ?? error.message));
+    server.listen(port, address, () => server.close(() => done(null)));
+  });
+}
+
+/** Reads the initial administrator's credentials from the directory, or generates them into an owner-only file. */
+export async function loadCredentials(dir: string): Promise<Credentials> {
+  const file = join(resolve(dir), "credentials.json");
+  const text = await readFile(file, "utf8").catch(() => null);
+  if (text === null) {
+    const generated = { username: "admin", password: randomBytes(12).toString("base64url") };
+    await mkdir(resolve(dir), { recursive: true, mode: 0o700 });
+    await writeFile(file, `${JSON.stringify(generated, null, 2)}\n`, { mode: 0o600 });
+    return generated;
+  }
+  await chmod(file, 0o600);
+  const read = parse(text);
+  if (typeof read?.["username"] === "string" && typeof read["password"] === "string") {
+    return { username: read["username"], password: read["password"] };
+  }
+  throw new DevClusterError(`${file} is damaged; remove ${resolve(dir)} to start anew`);
+}
+
+function parse(text: string): Record<string, unknown> | null {
+  try {
+    return JSON.parse(text) as Record<string, unknown> | null;
+  } catch {
+    return null;
+  }
+}

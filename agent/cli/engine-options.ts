@@ -1,0 +1,81 @@
+import type { Command } from "commander";
+
+import { parseLenientJson } from "#shared/lib/lenient-json.ts";
+
+import { CliError } from "./api-client.ts";
+import { listOption } from "./connection-options.ts";
+import { readText } from "./read-text-file.ts";
+
+type Cfg = Readonly<Record<string, unknown>>;
+
+const FILE_BYTES_MAX = 1024 * 1024;
+
+/** Command-line flags for changing a database engine's options. */
+export interface CfgFlags {
+  readonly unset?: readonly string[];
+  readonly file?: string;
+}
+
+/** Adds the arguments and flags that `parseCfgChange` reads. */
+export function withCfgOptions(command: Command): Command {
+  return command
+    .argument("[options...]", "NAME=VALUE each; they are only shown when nothing is to change")
+    .addOption(listOption("--unset <names>", "give options their defaults again"))
+    .option("--file <file>", "a JSON object that takes the place of all options; - reads it from the input");
+}
+
+/**
+ * Returns a function that applies the requested changes to the current engine options, or null if none were requested.
+ * Rejects with `CliError` on invalid input.
+ */
+export async function parseCfgChange(
+  texts: readonly string[],
+  { unset = [], file }: CfgFlags,
+): Promise<((now: Cfg) => Cfg) | null> {
+  if (texts.length === 0 && unset.length === 0 && file === undefined) return null;
+  const set = Object.fromEntries(texts.map((text) => readSetting(text, "--unset removes an option")));
+  const replacement = file === undefined ? null : await readCfg(file);
+  return (now) => {
+    const kept = Object.entries(replacement ?? now).filter(([name]) => !unset.includes(name));
+    return { ...Object.fromEntries(kept), ...set };
+  };
+}
+
+/** Formats engine options as name/value table rows. */
+export function cfgRows(cfg: Cfg): readonly (readonly [string, string])[] {
+  return Object.entries(cfg).map(([name, value]) => [
+    name,
+    typeof value === "string" ? value : JSON.stringify(value),
+  ]);
+}
+
+/** Parses `NAME=VALUE`. Throws `CliError`, including `hint`, if it is malformed. */
+export function readSetting(text: string, hint: string): readonly [string, unknown] {
+  const at = text.indexOf("=");
+  if (at < 1) throw new CliError(`${text} is not of the form NAME=VALUE; ${hint}`);
+  return [text.slice(0, at), parseValue(text.slice(at + 1))];
+}
+
+/** Parses an option value as JSON if possible, otherwise treats it as a string. */
+function parseValue(text: string): unknown {
+  const value = tryParseJson(text);
+  // A number that does not round-trip to the same text stays a string.
+  return value === undefined || (typeof value === "number" && String(value) !== text) ? text : value;
+}
+
+async function readCfg(file: string): Promise<Cfg> {
+  const source = file === "-" ? "the input" : file;
+  const saved = parseLenientJson(await readText(file, FILE_BYTES_MAX));
+  if ("fault" in saved) throw new CliError(`${source}: ${saved.fault}`);
+  const cfg = saved.value;
+  if (typeof cfg === "object" && cfg !== null && !Array.isArray(cfg)) return cfg as Cfg;
+  throw new CliError(`${source} holds no JSON object such as {"readahead": 32640}`);
+}
+
+function tryParseJson(text: string): unknown {
+  try {
+    return JSON.parse(text);
+  } catch {
+    return undefined;
+  }
+}

@@ -1,0 +1,47 @@
+import type { ConfigurationVersion } from "#shared/contract/orchestrator.ts";
+import { epochMs, isoSeconds } from "#shared/lib/time.ts";
+
+import { cfgRows } from "./engine-options.ts";
+import { table } from "./format-table.ts";
+
+/** Formats a configuration version as a table of nodes and their roles. */
+export function configVersionTable(frozen: ConfigurationVersion): string {
+  const { version, created_at_ms: atMs, restores, bucket_count: buckets } = frozen;
+  const again = restores === undefined ? "" : `, which is version ${restores} again`;
+  const sharding = buckets === null ? [] : [`data is spread over ${buckets} buckets`];
+  const rows = rowsOf(frozen);
+  const nodes =
+    rows.length === 0
+      ? "no node is registered"
+      : table(["REPLICASET", "NODE", "HOST", "ROLE", "ZONE", "URI", "OPTIONS"], rows);
+  return [`version ${version} of ${isoSeconds(epochMs(atMs))}${again}`, ...sharding, nodes].join("\n");
+}
+
+/** Returns node rows grouped by replica set, with unassigned nodes last. */
+function rowsOf({
+  zones,
+  nodes,
+  replicasets,
+  routers,
+}: ConfigurationVersion): readonly (readonly string[])[] {
+  const zoneNames = new Map(zones.map(({ id, name }) => [id, name]));
+  const setMembers = Object.entries(replicasets).flatMap(([set, replicas]) =>
+    Object.entries(replicas).map(([uuid, { master, off }]) => {
+      const role = master ? "master" : off ? "off" : "replica";
+      return { set, uuid, role };
+    }),
+  );
+  const memberUuids = new Set(setMembers.map(({ uuid }) => uuid));
+  const others = Object.keys(nodes).filter((uuid) => !memberUuids.has(uuid));
+  return [...setMembers, ...others.map((uuid) => ({ set: "-", uuid, role: null }))].flatMap(
+    ({ set, uuid, role }) => {
+      const node = nodes[uuid];
+      if (node === undefined) return [];
+      const roles = [role, routers.includes(uuid) ? "router" : null].filter((one) => one !== null);
+      const zone = zoneNames.get(node.zone_id) ?? String(node.zone_id);
+      const options = cfgRows(node.cfg).map((row) => row.join("="));
+      const rest = [roles.join(" ") || "-", zone, node.uri, options.join(" ") || "-"];
+      return [[set, node.name, node.hostname, ...rest]];
+    },
+  );
+}

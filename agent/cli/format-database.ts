@@ -1,0 +1,112 @@
+import type { DatabaseAccess } from "#shared/contract/databases.ts";
+import { epochMs, isoSeconds } from "#shared/lib/time.ts";
+import { escapeControls } from "#shared/lib/escape-control-chars.ts";
+
+import { bytes, table } from "./format-table.ts";
+
+type DatabaseNode = DatabaseAccess["nodes"][number];
+
+const STATES: Readonly<Record<DatabaseNode["state"], string>> = {
+  writes: "takes writes",
+  follows: "follows",
+  waits: "follows nobody",
+  off: "off",
+  silent: "does not answer",
+};
+
+/** Formats a database's status, its nodes and its connection details, in that order. */
+export function formatDatabase(access: DatabaseAccess, nowMs: number): string {
+  const { name, engine, promise, nodes, port, closed, user, password, urls, sentinels } = access;
+  const { read_port: reads } = access;
+  const writer = nodes.find((node) => node.takes_writes);
+  const count = nodes.length === 1 ? "one copy" : `${nodes.length} copies`;
+  const head: (readonly [string, string])[] = [
+    ["database", `${name}: ${engine ?? "on no host"}, ${count}, ${promise}`],
+    ["writes", writer === undefined ? "NOBODY TAKES THEM NOW" : `go to ${writer.host}`],
+    ["at risk", riskOf(access, writer)],
+    ["last backup", backupText(access, nowMs)],
+  ];
+  const connectionRows: (readonly [string, string])[] = [
+    ...(port === null ? [] : [["port", `${port} on every host leads to whoever takes the writes`] as const]),
+    ...(reads === null ? [] : [["", `${reads} on every host leads to a copy that only reads`] as const]),
+    ...(user === null ? [] : [["login", user] as const]),
+    ...(password === null ? [] : [["password", password] as const]),
+    ...urls.map((url, i) => [i === 0 ? "connect" : "", url] as const),
+    ...(sentinels.length === 0
+      ? []
+      : [["Sentinel", `${sentinels.join(", ")}, master name ${name}`] as const]),
+  ];
+  const older = nodes.filter(({ installed }) => installed !== null);
+  const notes = [
+    ...older.map(
+      ({ host, version, installed }) => `${host} runs ${version}, and ${installed} is installed there`,
+    ),
+    ...(older.length === 0 ? [] : [`muster databases upgrade ${name} restarts them with that, one by one`]),
+    ...nodes.flatMap(({ host, error, warning }) =>
+      [error, warning].flatMap((text) => (text === null ? [] : [`${host}: ${text}`])),
+    ),
+    ...closed.map(({ host, reason }) => `${host} does not have the port ${port}: ${reason}`),
+  ];
+  const parts = [
+    aligned(head),
+    nodesTable(access),
+    notes.map(escapeControls).join("\n"),
+    aligned(connectionRows),
+  ];
+  return parts.filter((part) => part !== "").join("\n\n");
+}
+
+function nodesTable({ nodes, unit }: DatabaseAccess): string {
+  const behind = ({ lag, lag_s: seconds }: DatabaseNode): string => {
+    if (lag === null) return "-";
+    if (lag === 0) return "nothing";
+    const amount = unit === "bytes" ? bytes(lag) : `${lag} ${unit}`;
+    return seconds === null ? amount : `${amount}, ${seconds.toFixed(1)} s`;
+  };
+  return table(
+    ["HOST", "ADDRESS", "STATE", "BEHIND", "DATA", "VERSION"],
+    nodes.map((node) => [
+      node.host,
+      node.address,
+      STATES[node.state],
+      behind(node),
+      bytes(node.data_bytes),
+      node.version?.replace(/^tarantool /i, "") ?? "-",
+    ]),
+  );
+}
+
+/** Describes the data that would be lost if the primary's host failed. */
+function riskOf(
+  { at_risk: risk, unit, promise, nodes, engine, port }: DatabaseAccess,
+  writer: DatabaseNode | undefined,
+): string {
+  // Redis itself acknowledges writes before replicating them, so only writes through the proxy port are safe.
+  if (risk === 0 && promise === "safe" && engine === "redis")
+    return `nothing that was written at port ${port}; applications must write there, not at the address of a copy`;
+  if (risk === 0 && promise === "safe") return "nothing: each write is answered once others have it";
+  if (risk === 0) return "nothing: another copy has all data, but for the last moment";
+  if (risk !== null)
+    return `${unit === "bytes" ? bytes(risk) : `${risk} ${unit}`} that no other copy has yet`;
+  if (nodes.length === 1) return "all since the last backup: there is no other copy";
+  return writer === undefined ? "nobody can tell" : "all since the last backup: no other copy follows";
+}
+
+function backupText({ backup }: DatabaseAccess, nowMs: number): string {
+  if (backup === null) return "none yet";
+  const { newest_ms: newest, error, late } = backup;
+  const lastBackup =
+    newest === null ? "none yet" : `${isoSeconds(epochMs(newest))}, ${agoText(nowMs - newest)}`;
+  return [lastBackup, ...(late ? ["LATE"] : []), ...(error === null ? [] : [error])].join(": ");
+}
+
+function agoText(ms: number): string {
+  const minutes = Math.max(0, Math.round(ms / 60_000));
+  if (minutes < 120) return `${minutes} min ago`;
+  return minutes < 48 * 60 ? `${Math.round(minutes / 60)} h ago` : `${Math.round(minutes / 1440)} days ago`;
+}
+
+function aligned(rows: readonly (readonly [string, string])[]): string {
+  const width = Math.max(0, ...rows.map(([word]) => word.length)) + 2;
+  return rows.map(([word, text]) => escapeControls(`${word.padEnd(width)}${text}`)).join("\n");
+}

@@ -1,0 +1,77 @@
+import { validOrNull } from "#shared/contract/validate.ts";
+import { GanetiInstance, GanetiErrorBody } from "#shared/contract/instances.ts";
+import type { Job } from "#shared/contract/jobs.ts";
+
+import { call, CliError, responseError, type Method, type Target } from "./api-client.ts";
+import type { ConnectionOptions } from "./connection-options.ts";
+import { waitForJobSuccess } from "./jobs.ts";
+import { reviewLosses } from "./confirm-data-loss.ts";
+
+// Client for Ganeti's remote API, used by the instance, host, network and tag commands.
+
+export const INSTANCES_PATH = "/2/instances";
+export const INSTANCE_HELP = "its name, the first part of it, or its uuid";
+
+/** Submits a job and waits for it to finish. Rejects with `CliError` giving the reason if it fails. */
+export async function runGanetiJob(
+  target: Target,
+  method: Method,
+  path: string,
+  body?: unknown,
+): Promise<Job> {
+  return waitForJobSuccess(
+    target,
+    await callGaneti(target, method, path, (json) => (typeof json === "number" ? json : null), body),
+  );
+}
+
+/** Runs a job after `reviewLosses` has handled `--dry-run` and the confirmation prompt. */
+export async function runRiskyGanetiJob(
+  target: Target,
+  options: ConnectionOptions,
+  method: Method,
+  path: string,
+  body?: unknown,
+): Promise<Job> {
+  await reviewLosses(target, options, { method, path, body });
+  return runGanetiJob(target, method, path, body);
+}
+
+export async function callGaneti<T>(
+  target: Target,
+  method: Method,
+  path: string,
+  read: (body: unknown) => T | null,
+  body?: unknown,
+): Promise<T> {
+  const response = await call(target, method, path, body);
+  if (response.status === 404 && path.startsWith(`${INSTANCES_PATH}/`))
+    throw new CliError("there is no such instance; muster instances lists those there are");
+  if (response.status === 404)
+    throw new CliError(`there is no ${decodeURIComponent(path.split(/[/?]/)[3] ?? path)}`);
+  const refusal = response.status === 401 ? null : validOrNull(GanetiErrorBody, response.json);
+  if (refusal !== null) throw new CliError(unescapeHtml(refusal.message));
+  const found = response.status === 200 ? read(response.json) : null;
+  if (found === null) throw responseError(target, method, path, response);
+  return found;
+}
+
+const ENTITIES = [
+  ["&lt;", "<"],
+  ["&gt;", ">"],
+  ["&quot;", '"'],
+  ["&#x27;", "'"],
+  ["&amp;", "&"],
+] as const;
+
+function unescapeHtml(text: string): string {
+  return ENTITIES.reduce((result, [entity, char]) => result.replaceAll(entity, char), text);
+}
+
+export function asInstance(body: unknown): GanetiInstance | null {
+  return validOrNull(GanetiInstance, body);
+}
+
+export function instancePath(instance: string): string {
+  return `${INSTANCES_PATH}/${encodeURIComponent(instance)}`;
+}

@@ -1,0 +1,136 @@
+import { once } from "node:events";
+import { createServer, type AddressInfo, type Socket } from "node:net";
+import { PassThrough, type Readable, type Writable } from "node:stream";
+
+import type { Command } from "commander";
+
+import { validOrNull } from "#shared/contract/validate.ts";
+import { CONSOLE_INPUT_BYTES_MAX, ConsolePiece, OpenedConsole } from "#shared/contract/instances.ts";
+import { escapeControls } from "#shared/lib/escape-control-chars.ts";
+
+import { callAndParse, CliError, callOrThrow, type Target } from "./api-client.ts";
+import { withConnection, targetOf, wholeNumber, type ConnectionOptions } from "./connection-options.ts";
+import { printError } from "./terminal-output.ts";
+
+/** Ctrl-] detaches from the console, as in telnet and virsh. */
+const ESCAPE_BYTE = 0x1d;
+
+/** Registers `muster instances console`. */
+export function consoleCommand(instances: Command): void {
+  withConnection(
+    instances
+      .command("console")
+      .description("type at the serial port of a virtual machine, or see what another instance prints"),
+  )
+    .argument("<instance>", "its name, the first part of it, or its uuid")
+    .option(
+      "--vnc <port>",
+      "show its screen instead: to one VNC viewer, at this port of 127.0.0.1",
+      wholeNumber(0, 65_535),
+    )
+    .action(async (instance: string, options: ConnectionOptions & { readonly vnc?: number }) => {
+      const target = await targetOf(options);
+      await (options.vnc === undefined
+        ? attachSerial(target, instance)
+        : proxyVnc(target, instance, options.vnc));
+    });
+}
+
+/** Attaches to an instance's serial console. Guest output reaches the terminal unfiltered, as with ssh. */
+async function attachSerial(target: Target, instance: string): Promise<void> {
+  const { path, isReadOnly } = await open(target, instance, "serial");
+  const { stdin, stdout } = process;
+  if (isReadOnly) {
+    printError(`this is what ${instance} prints; it takes no input, and Ctrl-C leaves`);
+    await relay(target, path, { input: new PassThrough(), output: stdout, escapeByte: null });
+    return;
+  }
+  printError(`at the console of ${instance}; press Enter to wake it, and Ctrl-] to leave`);
+  if (stdin.isTTY) stdin.setRawMode(true);
+  try {
+    await relay(target, path, { input: stdin, output: stdout, escapeByte: ESCAPE_BYTE });
+  } finally {
+    if (stdin.isTTY) stdin.setRawMode(false);
+    stdin.destroy();
+    stdout.write("\n");
+  }
+}
+
+/**
+ * Proxies an instance's VNC screen to a local port. The port closes after the first connection, so that other local
+ * users cannot connect.
+ */
+async function proxyVnc(target: Target, instance: string, port: number): Promise<void> {
+  // Open and close a session first, to fail before the user starts a VNC viewer.
+  await callOrThrow(target, "DELETE", (await open(target, instance, "vnc")).path);
+  const server = createServer({ pauseOnConnect: true }).listen(port, "127.0.0.1");
+  await once(server, "listening").catch(() => {
+    throw new CliError(`port ${port} cannot be had; with --vnc 0 any is taken`);
+  });
+  printError(
+    `the screen of ${instance} waits for a viewer at 127.0.0.1:${(server.address() as AddressInfo).port}`,
+  );
+  const [viewer] = (await once(server, "connection")) as [Socket];
+  server.close();
+  viewer.on("error", () => viewer.destroy());
+  try {
+    const { path } = await open(target, instance, "vnc");
+    await relay(target, path, { input: viewer, output: viewer, escapeByte: null });
+  } finally {
+    viewer.destroy();
+  }
+}
+
+async function open(target: Target, instance: string, kind: "serial" | "vnc") {
+  const path = `/muster/v1/instances/${encodeURIComponent(instance)}/console`;
+  const opened = await callAndParse(target, "POST", path, (body) => validOrNull(OpenedConsole, body), {
+    kind,
+  });
+  return { path: `/muster/v1/consoles/${opened.session}`, isReadOnly: opened.read_only === true };
+}
+
+interface RelayStreams {
+  readonly input: Readable;
+  readonly output: Writable;
+  /** Input byte that ends the console session, or null for none. */
+  readonly escapeByte: number | null;
+}
+
+/** Relays console I/O until the input ends. Rejects with `CliError` if the console closes first. */
+async function relay(
+  target: Target,
+  path: string,
+  { input, output, escapeByte }: RelayStreams,
+): Promise<void> {
+  let hasLeft = false;
+  const forwardInput = async (): Promise<void> => {
+    for await (const chunk of input.iterator({ destroyOnReturn: false }) as AsyncIterable<Buffer>) {
+      const end = escapeByte === null ? -1 : chunk.indexOf(escapeByte);
+      const typed = end === -1 ? chunk : chunk.subarray(0, end);
+      for (let at = 0; at < typed.length; at += CONSOLE_INPUT_BYTES_MAX)
+        await callOrThrow(target, "POST", path, {
+          data: typed.toString("base64", at, at + CONSOLE_INPUT_BYTES_MAX),
+        });
+      if (end !== -1) break;
+    }
+    hasLeft = true;
+    await callOrThrow(target, "DELETE", path);
+  };
+  const forwardOutput = async (): Promise<void> => {
+    for (let from = 0; ;) {
+      const { data, next, ended } = await callAndParse(target, "GET", `${path}?from=${from}`, (body) =>
+        validOrNull(ConsolePiece, body),
+      );
+      if (hasLeft) return;
+      if (ended !== null) throw new CliError(`the console is closed: ${escapeControls(ended)}`);
+      await new Promise((resolve) => output.write(Buffer.from(data, "base64"), resolve));
+      from = next;
+    }
+  };
+  await Promise.all([
+    forwardInput(),
+    forwardOutput().catch((error: unknown) => {
+      if (!hasLeft) throw error;
+    }),
+  ]);
+}

@@ -1,0 +1,113 @@
+import { validOrNull } from "#shared/contract/validate.ts";
+import { Envelope } from "#shared/contract/orchestrator.ts";
+
+import { call, CliError, responseError, type ApiResponse, type Method, type Target } from "./api-client.ts";
+
+/** Suggested next steps, keyed by the error names in docs/api/COMMON.md. Other errors include their own advice. */
+const ERROR_HINTS: Readonly<Record<string, string>> = {
+  zone_exists: "muster zones shows it",
+  zone_not_found: "muster zones lists those there are",
+  zone_in_use: "muster nodes change moves them, muster nodes unregister forgets them",
+  node_already_registered: "muster nodes change changes it",
+  node_not_discovered: "muster nodes lists those there are",
+  node_not_registered: "muster nodes register does that",
+  node_in_use: "muster replicasets remove takes it out of that set",
+  cfg_error:
+    "nothing was applied; muster nodes change, muster replicasets and muster sharding change what is staged",
+};
+
+/** Hint printed after a staged change, which takes effect only when a version is applied. */
+export const APPLY_HINT = "muster version apply applies it";
+
+/** Maximum attempts of an update that conflicts with concurrent writes. */
+const TRIES_MAX = 5;
+
+/**
+ * Calls the orchestrator API under /api/v1 and returns the response's `data`, parsed by `read`. Rejects with `CliError`
+ * carrying the agent's message and a suggested next step.
+ */
+export async function callOrchestrator<T>(
+  target: Target,
+  method: Method,
+  path: string,
+  read: (data: unknown) => T | null,
+  body?: unknown,
+): Promise<T> {
+  return dataOf(
+    target,
+    method,
+    path,
+    read,
+    await call(target, method, `/api/v1/${withoutLogins(method, path)}`, body),
+  );
+}
+
+/** Sends a write to the orchestrator API and ignores the response data. */
+export async function writeOrchestrator(
+  target: Target,
+  method: Method,
+  path: string,
+  body?: unknown,
+): Promise<void> {
+  await callOrchestrator(target, method, path, () => true, body);
+}
+
+/** Reads a record and writes back the result of `make`, retrying if the record changed concurrently. */
+export async function readModifyWrite<T>(
+  target: Target,
+  path: string,
+  {
+    read,
+    make,
+    method = "PUT",
+  }: {
+    readonly read: (data: unknown) => T | null;
+    readonly make: (now: T) => unknown;
+    readonly method?: Method;
+  },
+): Promise<void> {
+  const full = `/api/v1/${path}`;
+  const masked = `/api/v1/${withoutLogins("GET", path)}`;
+  for (let tries = 1; ; tries += 1) {
+    const found = await call(target, "GET", masked);
+    const body = make(dataOf(target, "GET", path, read, found));
+    const response = await call(
+      target,
+      method,
+      full,
+      body,
+      found.etag === null ? {} : { ifMatch: found.etag },
+    );
+    if (response.status === 412 && tries < TRIES_MAX) continue;
+    dataOf(target, method, path, () => true, response);
+    return;
+  }
+}
+
+/**
+ * Requests masked logins for a GET without a query. Such callers do not need the logins, and the request then succeeds
+ * even if they are unreadable.
+ */
+function withoutLogins(method: Method, path: string): string {
+  return method === "GET" && !path.includes("?") ? `${path}?logins=masked` : path;
+}
+
+function dataOf<T>(
+  target: Target,
+  method: Method,
+  path: string,
+  read: (data: unknown) => T | null,
+  response: ApiResponse,
+): T {
+  const full = `/api/v1/${path}`;
+  const envelope = validOrNull(Envelope, response.json);
+  if (response.status === 200) {
+    const data = envelope === null ? null : read(envelope.data);
+    if (data === null) throw new CliError(`${target.url}${full} answered in an unknown form`);
+    return data;
+  }
+  if (envelope?.error.details === undefined || response.status === 401)
+    throw responseError(target, method, full, response);
+  const hint = ERROR_HINTS[envelope.error.message];
+  throw new CliError(`${envelope.error.details}${hint === undefined ? "" : `; ${hint}`}`);
+}

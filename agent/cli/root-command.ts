@@ -1,0 +1,233 @@
+import { Command, Option } from "commander";
+
+import { assert } from "#shared/lib/assert.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
+
+import { auditCommand } from "./audit.ts";
+import { authorityCommands } from "./certificate-authority.ts";
+import { backupCommands } from "./backup-commands.ts";
+import { bootstrapCommands } from "./bootstrap-commands.ts";
+import {
+  changeCluster,
+  clusterTable,
+  transferLeadership,
+  leaveCluster,
+  readCluster,
+  yieldCluster,
+  yieldResultTable,
+} from "./cluster.ts";
+import { completionCommand } from "./shell-completion.ts";
+import { configCommands } from "./config-check.ts";
+import { versionCommands } from "./config-versions.ts";
+import {
+  withConnection,
+  allowLeadingConnectionFlags,
+  print,
+  targetOf,
+  addWaitFlags,
+  wholeNumber,
+  type ConnectionOptions,
+} from "./connection-options.ts";
+import { databaseCommands } from "./databases.ts";
+import { debugCommands } from "./debug-bundle.ts";
+import { runDev } from "./dev/run-cluster.ts";
+import { doctorCommand } from "./doctor.ts";
+import { elasticCommands } from "./elastic-clusters.ts";
+import { EXIT_CODES_HELP } from "./exit-codes.ts";
+import { eventAndLogCommands } from "./events-and-logs.ts";
+import { hostCommands } from "./hosts.ts";
+import { instanceMaintenanceCommands } from "./instance-maintenance.ts";
+import { instanceCommands } from "./instances.ts";
+import { jobCommands } from "./jobs.ts";
+import { groupCommands } from "./host-groups.ts";
+import { reviewLosses, RISKY_COMMANDS } from "./confirm-data-loss.ts";
+import { listMembers, membersTable, removeMember } from "./members.ts";
+import { networkCommands } from "./networks.ts";
+import { nodeCommands } from "./database-nodes.ts";
+import { replicaSetCommands } from "./replica-sets.ts";
+import { routerCommands } from "./routers.ts";
+import { shardingCommands } from "./sharding.ts";
+import { statusCommands } from "./status-commands.ts";
+import { tagCommands } from "./tags.ts";
+import { serviceCommands } from "./services.ts";
+import { tokenCommands } from "./join-tokens.ts";
+import { upCommand } from "./cluster-up.ts";
+import { userCommands } from "./users.ts";
+import { weightCommands } from "./zone-weights.ts";
+import { zoneCommands } from "./zones.ts";
+
+interface Settings {
+  readonly candidatePoolSize?: number;
+  readonly failedAfterMs?: number;
+  readonly repairPolicy?: "replace" | "open";
+  readonly automaticFailover?: "on" | "off";
+  readonly copyAfterMs?: number;
+}
+
+/** Commands that run a single, possibly long job, and so accept `--no-wait`. */
+const JOB_COMMANDS = {
+  instances: ["create", "start", "stop", "restart", "move", "migrate", "grow", "export", "delete"],
+  databases: ["create", "scale", "switch", "upgrade", "change", "backup", "restore", "renew", "delete"],
+  elastic: ["create", "resize", "recover", "delete"],
+};
+
+/** Builds the `muster` command with all its subcommands. */
+export function musterCommand(): Command {
+  const program = new Command("muster")
+    .description("Turns a set of Linux hosts into one cluster.")
+    .version(SOFTWARE_VERSION)
+    .addHelpText("after", EXIT_CODES_HELP);
+  allowLeadingConnectionFlags(program);
+
+  // `muster agent` is registered only for the help text: muster.js starts the agent without loading this file.
+  program.command("agent").description("run the agent of this host (muster agent --help)");
+
+  program
+    .command("dev")
+    .description("run a cluster of several agents on this machine, for trying things out")
+    .option("--dir <dir>", "folder for data, logs and credentials", ".muster-dev")
+    .option("--agents <n>", "how many agents", wholeNumber(1, 50), 3)
+    .option("--base-port <port>", "API port; the mesh uses the next one", wholeNumber(1024, 65_534), 9443)
+    .action(async (options: { dir: string; agents: number; basePort: number }) => {
+      process.exitCode = await runDev(options);
+    });
+
+  configCommands(program);
+  upCommand(program);
+  bootstrapCommands(program);
+
+  statusCommands(program);
+  eventAndLogCommands(program);
+  doctorCommand(program);
+  hostCommands(program);
+
+  withConnection(program.command("members").description("list the members of the cluster")).action(
+    async (options: ConnectionOptions) => {
+      const members = await listMembers(await targetOf(options));
+      print(options, members, () => membersTable(members));
+    },
+  );
+
+  withConnection(
+    program.command("remove").description("take a host that is gone out of the cluster for good"),
+  )
+    .argument("<host>", "its name, peer id, uuid or uid")
+    .option("--force", "also a host that is alive, or alone has disks of instances")
+    .action(async (host: string, options: ConnectionOptions & { force?: true }) => {
+      const target = await targetOf(options);
+      await reviewLosses(target, options, {
+        method: "DELETE",
+        path: `/muster/v1/members/${encodeURIComponent(host)}`,
+      });
+      await removeMember(target, host, options.force === true);
+      print(options, { removed: host }, () => `${host} is out of the cluster`);
+    });
+
+  withConnection(program.command("leave").description("take this host out of its cluster"))
+    .option(
+      "--force",
+      "also when it alone has disks of instances, or is the last member, which ends the cluster; a backup stays",
+    )
+    .action(async (options: ConnectionOptions & { force?: true }) => {
+      const target = await targetOf(options);
+      await reviewLosses(target, options, { method: "POST", path: "/muster/v1/leave" });
+      const left = await leaveCluster(target, options.force === true);
+      print(options, left, () => `this host has left ${left.cluster}`);
+    });
+
+  withConnection(program.command("leader").description("hand leadership over to another host"))
+    .option("--to <host>", "who is to lead; the best suited when left out")
+    .action(async (options: ConnectionOptions & { to?: string }) => {
+      const leader = await transferLeadership(await targetOf(options), options.to);
+      print(options, leader, () => `${leader.leader} leads now`);
+    });
+
+  const cluster = program.command("cluster").description("show or change what holds for the whole cluster");
+
+  withConnection(cluster.command("get").description("show the cluster and its settings")).action(
+    async (options: ConnectionOptions) => {
+      const found = await readCluster(await targetOf(options));
+      print(options, found, () => clusterTable(found));
+    },
+  );
+
+  withConnection(cluster.command("set").description("change settings of the cluster"))
+    .option("--candidate-pool-size <n>", "how many members vote or stand by at most", wholeNumber(1, 1024))
+    .option("--failed-after-ms <ms>", "how long a dead member is waited for", wholeNumber(1000, 86_400_000))
+    .addOption(
+      new Option(
+        "--repair-policy <policy>",
+        "who may join while a member has failed: only hosts that take its place, or any",
+      ).choices(["replace", "open"]),
+    )
+    .addOption(
+      new Option(
+        "--automatic-failover <state>",
+        "whether a replica takes the place of a lost master by itself",
+      ).choices(["on", "off"]),
+    )
+    .option(
+      "--copy-after-ms <ms>",
+      "how long a host must have failed before its copies of databases are made anew elsewhere",
+      wholeNumber(1000, 30 * 86_400_000),
+    )
+    .action(async (options: ConnectionOptions & Settings) => {
+      const { candidatePoolSize, failedAfterMs, repairPolicy, automaticFailover, copyAfterMs } = options;
+      const changed = await changeCluster(await targetOf(options), {
+        ...(candidatePoolSize === undefined ? {} : { candidate_pool_size: candidatePoolSize }),
+        ...(failedAfterMs === undefined ? {} : { failed_after_ms: failedAfterMs }),
+        ...(repairPolicy === undefined ? {} : { repair_policy: repairPolicy }),
+        ...(automaticFailover === undefined ? {} : { automatic_failover: automaticFailover === "on" }),
+        ...(copyAfterMs === undefined ? {} : { copy_after_ms: copyAfterMs }),
+      });
+      print(options, changed, () => clusterTable(changed));
+    });
+
+  withConnection(
+    cluster
+      .command("yield")
+      .description("end a split: all hosts on this side give way to the other incarnation of the cluster"),
+  ).action(async (options: ConnectionOptions) => {
+    const target = await targetOf(options);
+    await reviewLosses(target, options, { method: "POST", path: "/muster/v1/cluster/yield" });
+    const yielded = await yieldCluster(target);
+    print(options, yielded, () => yieldResultTable(yielded));
+  });
+
+  userCommands(program);
+  auditCommand(program);
+  authorityCommands(program);
+  instanceCommands(program);
+  instanceMaintenanceCommands(subcommand(program, "instances"));
+  elasticCommands(program);
+  networkCommands(program);
+  tagCommands(program);
+  jobCommands(program);
+  tokenCommands(program);
+  weightCommands(zoneCommands(program));
+  nodeCommands(program);
+  replicaSetCommands(program);
+  databaseCommands(program);
+  routerCommands(program);
+  shardingCommands(program);
+  versionCommands(program);
+  groupCommands(program);
+  serviceCommands(program);
+  backupCommands(program);
+  debugCommands(program);
+  completionCommand(program);
+  for (const [group, names] of Object.entries(JOB_COMMANDS))
+    for (const name of names) addWaitFlags(subcommand(subcommand(program, group), name));
+  for (const path of RISKY_COMMANDS)
+    path
+      .reduce(subcommand, program)
+      .option("--dry-run", "show what would be lost, and change nothing")
+      .option("-y, --yes", "do not ask at a terminal");
+  return program;
+}
+
+function subcommand(command: Command, name: string): Command {
+  const found = command.commands.find((child) => child.name() === name);
+  assert(found !== undefined, `there is no command ${name}`);
+  return found;
+}

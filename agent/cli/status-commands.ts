@@ -1,0 +1,130 @@
+import { setTimeout as sleep } from "node:timers/promises";
+
+import type { Command } from "commander";
+
+import { validOrNull } from "#shared/contract/validate.ts";
+import { Overview } from "#shared/contract/issues.ts";
+import type { AgentStatus } from "#shared/contract/native.ts";
+import { epochMs, isoSeconds } from "#shared/lib/time.ts";
+import { escapeControls } from "#shared/lib/escape-control-chars.ts";
+
+import { call, CliError, responseError, type Target } from "./api-client.ts";
+import { withConnection, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
+import { EXIT } from "./exit-codes.ts";
+import { hostsText, issuesText, formatHostState } from "./format-issues.ts";
+import { agentTable, readStatus, readStatusWithOverdueBackups, statusTable } from "./agent-status.ts";
+import { printLine } from "./terminal-output.ts";
+
+const PATH = "/muster/v1/overview";
+const WATCH_INTERVAL_MS = 2000;
+const CLEAR = "\u001b[H\u001b[2J";
+
+/** Registers `muster status` and `muster watch`. */
+export function statusCommands(program: Command): void {
+  withConnection(
+    program.command("status").description("tell whether the cluster is well, and if not, what to do"),
+  )
+    .option("--all", "every host and every issue, however many there are")
+    .option("--check", `exit code ${EXIT.unhealthy} when anything is wrong`)
+    .action(async (options: ConnectionOptions & { readonly all?: true; readonly check?: true }) => {
+      const target = await targetOf(options);
+      const overview = await readOverview(target);
+      if (overview === null && options.check === true) throw tooOld(target);
+      // Listing overdue backups queries every database host, so skip it when the printed issue list covers them.
+      const needsOverdueBackups = options.json === true || overview === null;
+      const { status, late } = needsOverdueBackups
+        ? await readStatusWithOverdueBackups(target)
+        : { status: await readStatus(target), late: [] };
+      const { hosts = null, issues = null } = overview ?? {};
+      print(options, { ...status, late_databases: late, hosts, issues }, () =>
+        overview === null ? statusTable(status, late) : screenText(status, overview, options),
+      );
+      if (options.check === true && (status.cluster === null || issues?.length !== 0))
+        process.exitCode = EXIT.unhealthy;
+    });
+
+  withConnection(
+    program.command("watch").description("show the status, and keep it up to date until Ctrl-C"),
+  ).action(async (options: ConnectionOptions) => watch(await targetOf(options), options.json === true));
+}
+
+/** Returns the cluster overview, or null if the agent is too old to provide one. */
+async function readOverview(target: Target): Promise<Overview | null> {
+  const response = await call(target, "GET", PATH);
+  if (response.status === 404) return null;
+  const overview = response.status === 200 ? validOrNull(Overview, response.json) : null;
+  if (overview === null) throw responseError(target, "GET", PATH, response);
+  return overview;
+}
+
+export async function requireOverview(target: Target): Promise<Overview> {
+  const overview = await readOverview(target);
+  if (overview === null) throw tooOld(target);
+  return overview;
+}
+
+function tooOld({ url }: Target): CliError {
+  return new CliError(`the agent at ${url} is too old for that; upgrade it, or name another one with --url`);
+}
+
+/** Formats the status with issues last, so that they stay visible when the terminal scrolls. */
+function screenText(status: AgentStatus, overview: Overview, display: { readonly all?: boolean }): string {
+  if (status.cluster === null) return statusTable(status);
+  const { hosts, issues } = overview;
+  return [agentTable(status, hosts), hostsText(hosts, issues, display), issuesText(overview, display)].join(
+    "\n\n",
+  );
+}
+
+/**
+ * Polls the cluster status. A terminal is redrawn; a pipe gets output only when an issue, role or host state changes.
+ * Keeps polling while the agent restarts.
+ */
+async function watch(target: Target, asJson: boolean): Promise<void> {
+  const { deadlineMs = Infinity, ...withoutDeadline } = target;
+  const redraws = process.stdout.isTTY && !asJson;
+  let before: string | null = null;
+  for (
+    ;
+    Date.now() < deadlineMs;
+    await sleep(Math.min(WATCH_INTERVAL_MS, Math.max(0, deadlineMs - Date.now())))
+  ) {
+    const now: Frame = await frameOf(withoutDeadline).catch((error: unknown) => {
+      if (before === null || !(error instanceof CliError)) throw error;
+      const { message } = error;
+      return { changeKey: message, value: { error: message }, text: escapeControls(message) };
+    });
+    if (!redraws && now.changeKey === before) continue;
+    before = now.changeKey;
+    const text = `${isoSeconds(epochMs(Date.now()))}\n${now.text}`;
+    if (redraws) process.stdout.write(CLEAR);
+    printLine(asJson ? JSON.stringify(now.value) : redraws ? truncateToTerminal(text) : `${text}\n`);
+  }
+}
+
+interface Frame {
+  readonly changeKey: string;
+  readonly value: object;
+  readonly text: string;
+}
+
+/** Builds one frame of `muster watch`. Issues come first, because the view cannot be scrolled. */
+async function frameOf(target: Target): Promise<Frame> {
+  const [status, overview] = await Promise.all([readStatus(target), requireOverview(target)]);
+  const { hosts, issues } = overview;
+  const changeKey = [
+    issues.map(({ kind, subject }) => [kind, subject]),
+    hosts.map((host) => [host.name, host.role, formatHostState(host)]),
+  ];
+  const parts = status.cluster === null ? [] : [issuesText(overview), hostsText(hosts, issues)];
+  return {
+    changeKey: JSON.stringify(changeKey),
+    value: overview,
+    text: [...parts, agentTable(status, hosts)].join("\n\n"),
+  };
+}
+
+function truncateToTerminal(text: string): string {
+  const { rows } = process.stdout;
+  return rows > 2 ? text.split("\n", rows - 2).join("\n") : text;
+}

@@ -1,0 +1,77 @@
+import { randomUUID } from "node:crypto";
+
+import { rollBack } from "./roll-back.ts";
+import type { BootstrapDeps } from "#agent/cluster/bootstrap/attempt/deps.ts";
+import { preflight } from "#agent/cluster/bootstrap/preflight/preflight.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import type { ClusterIdentity } from "#agent/ports/store.ts";
+import type { BootstrapRequest } from "#shared/cluster/bootstrap/request-types.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
+import type { CommandOf } from "#shared/registry/commands.ts";
+import { POLICY_DEFAULT } from "#shared/registry/records/cluster.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+
+/** Timeout for the new cluster's first commit, for which this agent is the only voter. */
+const COMMIT_MS_MAX = 15_000;
+
+/**
+ * Creates a cluster with this host as its first member and the caller as its administrator. Resolves once that is committed. Undoes
+ * its changes when it fails.
+ */
+export async function createCluster(
+  deps: BootstrapDeps,
+  request: BootstrapRequest,
+  signal: AbortSignal,
+): Promise<ClusterIdentity> {
+  const { runtime, passwords, step, newClusterId = randomUUID } = deps;
+  const { clusterName, credentials, rackAware, policy, license, dnsSuffixes } = request;
+  const { username, password } = credentials;
+  if (clusterName === undefined)
+    throw new AppError("config_error", { field: "cluster.name", rule: "is required" });
+  const { member, chosen } = await step("preflight", () => preflight(deps, request, signal));
+  const verifier = await step("hash", () => passwords.derive(password));
+  signal.throwIfAborted();
+
+  const identity: ClusterIdentity = {
+    clusterId: newClusterId(),
+    incarnation: 1,
+    uid: 1,
+    contacts: [],
+    ...chosen,
+  };
+  const command: CommandOf<"cluster.create"> = {
+    type: "cluster.create",
+    cluster_id: identity.clusterId,
+    name: clusterName,
+    member,
+    admin: { name: username, verifier },
+    rack_aware: rackAware,
+    policy: { ...POLICY_DEFAULT, ...policy },
+    dns_suffixes: [...dnsSuffixes],
+    ...(license === undefined ? {} : { license }),
+  };
+  try {
+    await step("found", () => runtime.found(identity));
+    signal.throwIfAborted();
+    await step("commit", async () => {
+      const { result } = await runtime.registry.submit(command, {
+        by: username,
+        timeoutMs: COMMIT_MS_MAX,
+        signal,
+      });
+      if (!result.ok) throw AppError.of(result.refusal);
+      await raiseLevel(runtime.registry, signal);
+    });
+    return identity;
+  } catch (error) {
+    await rollBack(deps);
+    throw error;
+  }
+}
+
+/** Raises the rules level to the highest this version supports; a new cluster has no older members. */
+async function raiseLevel(registry: Registry, signal: AbortSignal): Promise<void> {
+  for (let to = registry.state.level + 1; to <= SUPPORTED_LEVEL; to += 1) {
+    await registry.submit({ type: "level.raise", to }, { by: "agent", timeoutMs: COMMIT_MS_MAX, signal });
+  }
+}

@@ -1,0 +1,93 @@
+import type { JoinHello } from "#agent/cluster/bootstrap/protocol/join-messages.ts";
+import { isSameClusterName } from "#shared/cluster/bootstrap/cluster-name.ts";
+import { isOlder, isRedisEnterpriseVersion } from "#shared/lib/compare-versions.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { epochMs, type EpochMs } from "#shared/lib/time.ts";
+import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
+import { tokenStateOf } from "#shared/registry/queries/tokens.ts";
+import type { Member } from "#shared/registry/records/member.ts";
+import type { JoinToken } from "#shared/registry/records/token.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+
+export interface ClusterView {
+  readonly state: Readonly<RegistryState>;
+  readonly isAlive: (peer: MemberId) => boolean;
+}
+
+/**
+ * Checks the join conditions that shared/registry/reducers/join-admission.ts cannot: the cluster name and version that the
+ * joiner expects, and whether a member to be replaced is alive. Throws `config_error` or `node_config_mismatch`.
+ */
+export function refuseIneligible(
+  { state, isAlive }: ClusterView,
+  { member, cluster_name, required_version, want_uid }: JoinHello,
+): void {
+  const name = state.cluster?.name ?? "";
+  if (cluster_name !== undefined && !isSameClusterName(cluster_name, name)) {
+    throw new AppError("config_error", {
+      field: "cluster.name",
+      rule: `the cluster there is called ${name}`,
+    });
+  }
+  if (required_version !== undefined && !isRedisEnterpriseVersion(required_version))
+    refuseOldMembers(state, required_version);
+  const replaced = membersByUid(state).find(({ uid, peer }) => uid === want_uid && peer !== member.peer);
+  // A host that rejoins with a new key, e.g. after missing a recovery, may still appear alive under its old key.
+  const isSameHost = replaced?.uuid === member.uuid;
+  if (replaced !== undefined && replaced.failedAt === null && !state.members.has(member.peer)) {
+    const silentS = Math.ceil((state.cluster?.settings.failedAfterMs ?? 0) / 1000);
+    const rule = `the node ${replaced.uid} (${replaced.name}) has not failed; only a failed one is replaced, and a host counts as failed after ${silentS} s of silence`;
+    throw new AppError("config_error", { field: "node.identity.uid", rule });
+  }
+  if (replaced !== undefined && !isSameHost && replaced.failedAt !== null && isAlive(replaced.peer)) {
+    const rule = `the node ${replaced.uid} (${replaced.name}) answers again; its mark as failed goes in a moment`;
+    throw new AppError("config_error", { field: "node.identity.uid", rule });
+  }
+}
+
+/**
+ * Returns the error for a joiner whose name belongs to an unresponsive member, usually the same host before a
+ * reinstall.
+ */
+export function unresponsiveNameHolderError({
+  name,
+  uid,
+}: Pick<Member, "name" | "uid">): AppError<"config_error"> {
+  const rule = `${name} is the node ${uid} of the cluster, which does not answer; if this host takes its place, as after it was installed anew, join with node.identity.uid ${uid} (\`muster join HOST --uid ${uid}\`) once \`muster members\` calls it failed, or take it out first (\`muster remove ${name}\`)`;
+  return new AppError("config_error", { field: "node.identity.uid", rule });
+}
+
+/** Returns an error if the join token is revoked, expired or used by another peer, otherwise null. */
+export function tokenRefusal(
+  state: Readonly<RegistryState>,
+  token: JoinToken | undefined,
+  peer: string,
+  at: EpochMs,
+): AppError | null {
+  const denied = (text: string): AppError => new AppError("access_denied", {}, text);
+  if (token === undefined)
+    return denied("this join token was revoked; an administrator can make another one");
+  if (token.usedBy === peer) return null;
+  if (token.usedBy !== null) {
+    const name = nameOf(state, token.usedBy);
+    return denied(`this join token was used by ${name} already; each host needs its own`);
+  }
+  return tokenStateOf(token, logTime(state, at)) === "expired"
+    ? denied("this join token has expired; an administrator can make another one")
+    : null;
+}
+
+/** Returns the timestamp that a log entry written now would get. Log time never decreases. */
+export function logTime(state: Readonly<RegistryState>, now: EpochMs): EpochMs {
+  return epochMs(Math.max(state.at, now));
+}
+
+function refuseOldMembers(state: Readonly<RegistryState>, required: string): void {
+  const old = membersByUid(state).find(({ software_version }) => isOlder(software_version, required));
+  if (old === undefined) return;
+  const { name, software_version: actual } = old;
+  const facts = { setting: "required_version", expected: required, actual };
+  const text = `required_version is ${required}, and ${name} of the cluster runs ${actual}; upgrade the cluster first, or ask for less`;
+  throw new AppError("node_config_mismatch", facts, text);
+}

@@ -1,0 +1,271 @@
+import { Value } from "typebox/value";
+
+import { rankedContacts } from "./member-contacts.ts";
+import { logTime, refuseIneligible, unresponsiveNameHolderError, tokenRefusal } from "./join-eligibility.ts";
+import { refuseKnownKey, type KnownKeyDeps } from "./duplicate-key-check.ts";
+import { authRateLimitKeys } from "./auth-rate-limits.ts";
+import { proofCheckerFor, WrongProof, type Authenticated } from "./verify-token-or-login.ts";
+import { requireServingCluster, type ServedClusterDeps } from "./require-serving-cluster.ts";
+import { joinBinding } from "#agent/cluster/bootstrap/protocol/channel-binding.ts";
+import {
+  AnyVersion,
+  JOIN_PROTOCOL_VERSION,
+  JoinHello,
+  JoinProof,
+  type JoinAcceptance,
+  type JoinChallenge,
+  type JoinDryRunResult,
+  type JoinResult,
+} from "#agent/cluster/bootstrap/protocol/join-messages.ts";
+import { receive } from "#agent/cluster/bootstrap/protocol/receive-message.ts";
+import type { Clock } from "#agent/ports/clock.ts";
+import type { LoginThrottle, JoinProofs, Scram } from "#agent/ports/credentials.ts";
+import type { Log } from "#agent/ports/log.ts";
+import type { ClusterIdentity } from "#agent/ports/store.ts";
+import type { NonMemberChannel } from "#agent/ports/mesh-transport.ts";
+import { clockOffsetMs } from "#shared/cluster/bootstrap/clock-offset.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import type { Refusal } from "#shared/errors/kinds.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { JOIN_CLOCK_OFFSET_MS_MAX, JOIN_FRAME_BYTES_MAX } from "#shared/lib/limits.ts";
+import type { CommandOf } from "#shared/registry/commands.ts";
+import type { Expectation } from "#shared/registry/envelope.ts";
+import { membersByUid } from "#shared/registry/queries/members.ts";
+import { NewMember } from "#shared/registry/records/member.ts";
+import { checkAdmission } from "#shared/registry/reducers/join-admission.ts";
+import { versionOf } from "#shared/registry/record-versions.ts";
+
+/** Timeout for the joiner's authentication proof, which requires computing a password hash. */
+const PROOF_MS_MAX = 10_000;
+/**
+ * Timeout from authentication to the admission result, including the commit. Shorter than the joiner's timeout, but
+ * long enough for a leader change.
+ */
+const VERDICT_MS_MAX = 12_000;
+
+export interface JoinServerDeps extends ServedClusterDeps, KnownKeyDeps {
+  /** This agent's own peer id. */
+  readonly self: MemberId;
+  readonly scram: Scram;
+  readonly proofs: JoinProofs;
+  /** Rate limiter for failed authentications by non-members. */
+  readonly guesses: LoginThrottle;
+  readonly clock: Clock;
+  readonly log: Log;
+  /** Whether this agent sees the member alive. */
+  readonly isAlive: (peer: MemberId) => boolean;
+}
+
+export interface JoinServerOptions {
+  /** Maximum allowed clock offset between the joining host and this host. */
+  readonly clockLimitMs?: number;
+}
+
+/** Server side of the join protocol (the sponsor): admits hosts that hold a password, join token or certificate. */
+export class JoinServer {
+  readonly #deps: JoinServerDeps;
+  readonly #clockLimitMs: number;
+
+  constructor(deps: JoinServerDeps, { clockLimitMs = JOIN_CLOCK_OFFSET_MS_MAX }: JoinServerOptions = {}) {
+    this.#deps = deps;
+    this.#clockLimitMs = clockLimitMs;
+  }
+
+  /**
+   * Handles a join from its first message. Resolves when the host is admitted or passes a dry run; rejects with the
+   * refusal.
+   */
+  async handle(channel: NonMemberChannel, opening: unknown): Promise<void> {
+    const { clock, registry, log } = this.#deps;
+    const heardAt = clock.now();
+    const hello = parseHello(channel, opening);
+    const cluster = await requireServingCluster(this.#deps);
+    const { authenticated, offset } = await this.#authenticate(channel, hello, { cluster, heardAt });
+    const { by, login, token, signature } = authenticated;
+    await channel.send({
+      accepted: true,
+      ...(signature === undefined ? {} : { server_signature: signature }),
+    } satisfies JoinAcceptance);
+
+    if (Math.abs(offset) > this.#clockLimitMs) {
+      throw new AppError("time_not_sync", { offset_ms: offset, limit_ms: this.#clockLimitMs });
+    }
+    const command = commandOf(hello, token);
+    const until = clock.monotonicMs() + VERDICT_MS_MAX;
+    if (hello.rehearse === true) {
+      await this.#checkAdmission(hello, command, until);
+      await channel.send({ rehearsed: true } satisfies JoinDryRunResult);
+      log.info({ joiner: channel.remote, by }, "join dry run passed");
+      return;
+    }
+    const as = { by, ...(login === undefined ? {} : { login }) };
+    const { index, uid } = await this.#admit(hello, command, as, until);
+    const { lineage } = cluster;
+    await channel.send({
+      uid,
+      cluster_name: registry.state.cluster?.name ?? "",
+      ...(lineage === undefined ? {} : { lineage }),
+      contacts: this.#contactsFor(channel.remote),
+      join_index: index,
+    } satisfies JoinResult);
+    log.info({ joiner: channel.remote, uid, index, by, tokenId: token }, "admitted a joining host");
+  }
+
+  /** Checks the joiner's proof. `offset`: how far its clock is ahead of this host's, in milliseconds. */
+  async #authenticate(
+    channel: NonMemberChannel,
+    hello: JoinHello,
+    { cluster, heardAt }: { readonly cluster: ClusterIdentity; readonly heardAt: number },
+  ): Promise<{ readonly authenticated: Authenticated; readonly offset: number }> {
+    const { clock, self } = this.#deps;
+    const joiner = channel.remote;
+    const checker = await proofCheckerFor(this.#deps, hello);
+    const { clusterId, incarnation } = cluster;
+    const challenge: JoinChallenge = { ...checker.challenge, cluster_id: clusterId, incarnation };
+    const serverSentAt = clock.now();
+    await channel.send(challenge);
+    const { proof, clock_ms } = await receive(channel, JoinProof, { timeoutMs: PROOF_MS_MAX });
+    const found = await this.#deps.guesses.attempt(
+      authRateLimitKeys(channel, hello.means.by),
+      () => checker.check(proof, joinBinding(joiner, self, hello, challenge)).catch(catchWrongProof),
+      (one) => one instanceof WrongProof,
+    );
+    if (found instanceof WrongProof) throw found.refusal;
+    const offset = clockOffsetMs({
+      clientSentAt: hello.clock_ms,
+      serverReceivedAt: heardAt,
+      serverSentAt,
+      clientReceivedAt: clock_ms,
+    });
+    return { authenticated: found, offset };
+  }
+
+  /**
+   * Checks admission with the same rules that apply at commit. The local registry may lag, so it is refreshed before a
+   * refusal or a dry-run result. Resolves with the version of the member record that was checked.
+   */
+  async #checkAdmission(
+    hello: JoinHello,
+    command: CommandOf<"member.add">,
+    until: number,
+  ): Promise<Expectation> {
+    const { registry, clock, isAlive } = this.#deps;
+    const check = async (): Promise<Expectation> => {
+      const { peer: id } = hello.member;
+      const checkedVersion: Expectation = {
+        topic: "members",
+        id,
+        version: versionOf(registry.state, "members", id),
+      };
+      await refuseKnownKey(this.#deps, hello.member);
+      const { state } = registry;
+      refuseIneligible({ state, isAlive }, hello);
+      const admitted = checkAdmission(state, command, logTime(state, clock.now()));
+      if (!admitted.ok) throw await this.#explainRefusal(admitted.refusal, command);
+      return checkedVersion;
+    };
+    if (hello.rehearse !== true) {
+      try {
+        return await check();
+      } catch {
+        // Checked again below, after the registry is refreshed.
+      }
+    }
+    await registry.readBarrier({ timeoutMs: until - clock.monotonicMs() });
+    return check();
+  }
+
+  /**
+   * Commits `member.add`, checking again if the member record changed meanwhile: two clones of a host may join
+   * concurrently.
+   */
+  async #admit(
+    hello: JoinHello,
+    command: CommandOf<"member.add">,
+    as: Pick<Authenticated, "by" | "login">,
+    until: number,
+  ): Promise<{ readonly index: number; readonly uid: number }> {
+    const { registry, clock } = this.#deps;
+    for (;;) {
+      const expect = await this.#checkAdmission(hello, command, until);
+      const timeoutMs = until - clock.monotonicMs();
+      const { index, result } = await registry.submit(command, { ...as, expect, timeoutMs });
+      if (result.ok) return { index, uid: result.value.uid };
+      if (result.refusal.kind !== "precondition_failed")
+        throw await this.#explainRefusal(result.refusal, command);
+    }
+  }
+
+  /** Converts a registry refusal to an error, adding why a token is invalid or which member holds the name. */
+  async #explainRefusal(refusal: Refusal, { token, member }: CommandOf<"member.add">): Promise<AppError> {
+    const { registry, clock, transport, self } = this.#deps;
+    const { state } = registry;
+    if (refusal.kind === "member_name_exists") {
+      const holder = membersByUid(state).find(({ name }) => name === refusal.facts.name);
+      const isThere =
+        holder === undefined || holder.peer === self || (await transport.isResponsive(holder.peer));
+      return isThere ? AppError.of(refusal) : unresponsiveNameHolderError(holder);
+    }
+    const explained =
+      refusal.kind === "access_denied" && token !== undefined
+        ? tokenRefusal(state, state.tokens.get(token), member.peer, clock.now())
+        : null;
+    return explained ?? AppError.of(refusal);
+  }
+
+  /** Members from which the new one can pull the registry, as many as fit into a frame. */
+  #contactsFor(joiner: MemberId): JoinResult["contacts"] {
+    const { registry, self } = this.#deps;
+    const { voters } = registry.status().config;
+    const contacts: JoinResult["contacts"] = [];
+    let bytes = 0;
+    for (const { peer, meshAddrs } of rankedContacts(registry.state, { self, voters, without: joiner })) {
+      const one = { peer, mesh_addrs: [...meshAddrs] };
+      bytes += JSON.stringify(one).length;
+      if (bytes > JOIN_FRAME_BYTES_MAX / 2 && contacts.length > 0) break;
+      contacts.push(one);
+    }
+    return contacts;
+  }
+}
+
+function catchWrongProof(error: unknown): WrongProof {
+  if (error instanceof WrongProof) return error;
+  throw error;
+}
+
+/**
+ * Validates the first message and its claimed peer id. Throws `peer_refused`, `node_config_mismatch` or
+ * `access_denied`.
+ */
+function parseHello(channel: NonMemberChannel, opening: unknown): JoinHello {
+  if (!Value.Check(JoinHello, opening)) {
+    const version = Value.Check(AnyVersion, opening) ? opening.v : JOIN_PROTOCOL_VERSION;
+    if (version === JOIN_PROTOCOL_VERSION) {
+      const reason = "it does not keep to the join protocol";
+      throw new AppError("peer_refused", { peer: channel.remote, reason });
+    }
+    throw new AppError("node_config_mismatch", {
+      setting: "join protocol version",
+      expected: String(JOIN_PROTOCOL_VERSION),
+      actual: String(version),
+    });
+  }
+  if (opening.member.peer !== channel.remote) {
+    throw new AppError("access_denied", {}, "the joiner does not have the peer id that it claims");
+  }
+  return opening;
+}
+
+function commandOf(
+  { member, want_uid, override_rack_id }: JoinHello,
+  token: string | undefined,
+): CommandOf<"member.add"> {
+  return {
+    type: "member.add",
+    member: Value.Clean(NewMember, structuredClone(member)) as NewMember,
+    ...(want_uid === undefined ? {} : { want_uid }),
+    ...(override_rack_id === undefined ? {} : { override_rack_id }),
+    ...(token === undefined ? {} : { token }),
+  };
+}

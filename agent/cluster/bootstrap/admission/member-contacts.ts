@@ -1,0 +1,22 @@
+import type { PeerAddresses } from "#agent/ports/mesh-transport.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { membersByUid } from "#shared/registry/queries/members.ts";
+import type { Member } from "#shared/registry/records/member.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+
+/** All members as contacts for a new host, best first: this agent, the voters, the other members, and failed members last. */
+export function rankedContacts(
+  state: Readonly<RegistryState>,
+  {
+    self,
+    voters,
+    without,
+  }: { readonly self: MemberId; readonly voters: readonly MemberId[]; readonly without?: MemberId },
+): PeerAddresses[] {
+  const rank = ({ peer, failedAt }: Member): number =>
+    peer === self ? 0 : failedAt !== null ? 3 : voters.includes(peer) ? 1 : 2;
+  return membersByUid(state)
+    .filter(({ peer }) => peer !== without)
+    .toSorted((a, b) => rank(a) - rank(b))
+    .map(({ peer, mesh_addrs }) => ({ peer, meshAddrs: [...mesh_addrs] }));
+}

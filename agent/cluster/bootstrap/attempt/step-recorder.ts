@@ -1,0 +1,59 @@
+import type { Clock } from "#agent/ports/clock.ts";
+import type { BootstrapStepRecord } from "#shared/cluster/bootstrap/state-machine.ts";
+import { BOOTSTRAP_STEPS_MAX } from "#shared/lib/limits.ts";
+
+/** Runs one step of an attempt and records it under the name that users see in the progress. Rejects as the work does. */
+export type RunStep = <T>(name: string, work: () => Promise<T>) => Promise<T>;
+
+/** Runs a bootstrap step without recording it, for dry runs. */
+export const runUnrecorded: RunStep = (_name, work) => work();
+
+/**
+ * Records the steps of one attempt. Steps may overlap. A step that is tried again gets a record of its own, and beyond
+ * BOOTSTRAP_STEPS_MAX the oldest records are dropped.
+ */
+export class StepRecorder {
+  readonly #clock: Clock;
+  readonly #onChange: () => void;
+  #steps: readonly BootstrapStepRecord[] = [];
+
+  /** `onChange`: called after a step has begun and after it has ended. */
+  constructor(deps: { readonly clock: Clock; readonly onChange: () => void }) {
+    this.#clock = deps.clock;
+    this.#onChange = deps.onChange;
+  }
+
+  /** The recorded steps in start order. Every change creates a new array. */
+  get steps(): readonly BootstrapStepRecord[] {
+    return this.#steps;
+  }
+
+  readonly step: RunStep = async (name, work) => {
+    let record: BootstrapStepRecord = { name, state: "running", start: this.#clock.now(), end: null };
+    const end = (state: "done" | "failed"): void => {
+      const ended = { ...record, state, end: this.#clock.now() };
+      this.#set(this.#steps.map((one) => (one === record ? ended : one)));
+      record = ended;
+    };
+    this.#set([...this.#steps, record].slice(-BOOTSTRAP_STEPS_MAX));
+    try {
+      const result = await work();
+      end("done");
+      return result;
+    } catch (error) {
+      end("failed");
+      throw error;
+    }
+  };
+
+  /** Ends the record: steps still running count as failed and get no end time. Does not call `onChange`; the caller reports the end. */
+  close(): readonly BootstrapStepRecord[] {
+    this.#steps = this.#steps.map((one) => (one.state === "running" ? { ...one, state: "failed" } : one));
+    return this.#steps;
+  }
+
+  #set(steps: readonly BootstrapStepRecord[]): void {
+    this.#steps = steps;
+    this.#onChange();
+  }
+}

@@ -1,0 +1,113 @@
+import {
+  CHAIN_CHARS_MAX,
+  JoinChallenge,
+  PasswordChallenge,
+  type JoinAuthMethod,
+} from "#agent/cluster/bootstrap/protocol/join-messages.ts";
+import { decodeToken, type TokenContent } from "#agent/cluster/bootstrap/protocol/join-token-encoding.ts";
+import type { JoinProofs, Scram, ScramBinding } from "#agent/ports/credentials.ts";
+import type { JoinCredentials } from "#shared/cluster/bootstrap/request-types.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+
+/** The joiner's authentication proof, and a function that verifies the server's signature. */
+interface Proof {
+  readonly proof: string;
+  readonly confirmedBy: (serverSignature: string | undefined) => boolean;
+}
+
+/** Client-side state of one authentication exchange. */
+interface Handshake {
+  readonly means: JoinAuthMethod;
+  readonly nonce: string;
+  /** Schema of the challenge expected from the admitting member. */
+  readonly challenge: typeof JoinChallenge | typeof PasswordChallenge;
+  /** Rejects with access_denied when these credentials are for another cluster. */
+  prove(challenge: JoinChallenge | PasswordChallenge, binding: ScramBinding): Promise<Proof>;
+}
+
+/** Proves the right to join, by a token, a certificate or a password. */
+export interface JoinProver {
+  /** The decoded join token, or null for other credentials. With a token, only its listed peers may be contacted. */
+  readonly token: TokenContent | null;
+  /** Starts an authentication exchange. Call once per connection. */
+  begin(): Handshake;
+}
+
+/** Throws config_error when the credentials cannot be used. */
+export function createJoinProver(
+  deps: { readonly scram: Scram; readonly proofs: JoinProofs },
+  credentials: JoinCredentials,
+): JoinProver {
+  const { token, clientCert, clientKey = "", trustedCa } = credentials;
+  if (isGiven(trustedCa)) deps.proofs.certificates.requireAuthorities(trustedCa);
+  if (isGiven(token)) return byToken(deps, decodeToken(token));
+  if (isGiven(clientCert)) return byCertificate(deps, clientCert, clientKey);
+  return { token: null, begin: () => byPassword(deps, credentials) };
+}
+
+/** Returns whether the join credentials allow contacting this peer. */
+export function mayContact({ token }: JoinProver, peer: MemberId): boolean {
+  return token === null || token.peers.some((one) => one.peer === peer);
+}
+
+function isGiven(text: string | undefined): text is string {
+  return text !== undefined && text !== "";
+}
+
+function byPassword({ scram }: { readonly scram: Scram }, credentials: JoinCredentials): Handshake {
+  const client = scram.client(credentials);
+  return {
+    means: { by: "password", username: client.first.username },
+    nonce: client.first.nonce,
+    challenge: PasswordChallenge,
+    prove: async (challenge, binding) => {
+      if (!("salt" in challenge)) throw new AppError("access_denied", {});
+      const { proof, confirmedBy } = await client.prove(challenge, binding);
+      return { proof, confirmedBy: (signature) => signature !== undefined && confirmedBy(signature) };
+    },
+  };
+}
+
+function byToken({ proofs }: { readonly proofs: JoinProofs }, token: TokenContent): JoinProver {
+  const begin = (): Handshake => ({
+    means: { by: "token", id: token.id },
+    nonce: proofs.nonce(),
+    challenge: JoinChallenge,
+    prove: async (challenge, binding) => {
+      if (challenge.cluster_id !== token.clusterId) {
+        throw new AppError(
+          "access_denied",
+          {},
+          "the agent there is in another cluster than the token is for",
+        );
+      }
+      const { proof, confirmedBy } = proofs.tokens.prove(token.secret, binding);
+      return { proof, confirmedBy: (signature) => signature !== undefined && confirmedBy(signature) };
+    },
+  });
+  return { token, begin };
+}
+
+function byCertificate(
+  { proofs }: { readonly proofs: JoinProofs },
+  certificate: string,
+  key: string,
+): JoinProver {
+  const holder = proofs.certificates.holder({ certificate, key });
+  if (holder.chain.length > CHAIN_CHARS_MAX) {
+    const rule = `may have at most ${CHAIN_CHARS_MAX} characters`;
+    throw new AppError("config_error", { field: "credentials.client_cert", rule });
+  }
+  const begin = (): Handshake => ({
+    means: { by: "certificate", chain: holder.chain },
+    nonce: proofs.nonce(),
+    challenge: JoinChallenge,
+    prove: async (_challenge, binding) => ({
+      proof: holder.sign(binding),
+      // In a certificate join, only the API's TLS certificate authenticates the cluster; see `resolvePeer`.
+      confirmedBy: () => true,
+    }),
+  });
+  return { token: null, begin };
+}

@@ -1,0 +1,168 @@
+import { queryMembership } from "./membership-client.ts";
+import type { MembershipQuery } from "#agent/cluster/bootstrap/protocol/membership-messages.ts";
+import type { Clock } from "#agent/ports/clock.ts";
+import type { Log } from "#agent/ports/log.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import type { IdentityStore } from "#agent/ports/store.ts";
+import type { JoinTransport, Transport } from "#agent/ports/mesh-transport.ts";
+import {
+  isRemoved,
+  findNewerIncarnation,
+  type MembershipResponse,
+} from "#shared/cluster/bootstrap/removal-confirmation.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import type { Member } from "#shared/registry/records/member.ts";
+
+/** Interval between checks for lost cluster contact, and the initial delay between membership queries. */
+const POLL_INTERVAL_MS = 3000;
+/**
+ * Maximum backoff between queries. Every agent of a leaderless cluster queries, and the load must not hinder an
+ * election.
+ */
+const PAUSE_MS_MAX = 12_000;
+/** Staleness of the local registry beyond which contact with the cluster counts as lost. */
+const STALE_MS = 5000;
+/** Members queried per iteration. The next iteration continues with others. */
+const PROBED_MAX = 4;
+/** Members queried for confirmation once one of them reports that this host was removed. */
+const QUERIED_MAX = 16;
+
+interface Deps {
+  readonly self: MemberId;
+  readonly transport: Pick<JoinTransport, "openJoin"> & Pick<Transport, "refusing">;
+  readonly registry: Registry;
+  readonly identity: Pick<IdentityStore, "cluster">;
+  readonly clock: Clock;
+  readonly log: Log;
+  /** Whether this host is a member according to its local state. */
+  readonly isMember: () => boolean;
+  /** Called when enough members report that this host was removed. */
+  readonly onRemoved: () => Promise<void>;
+  /** Called when a member reports that the cluster was recovered without this host. */
+  readonly onSuperseded: (peer: MemberId, incarnation: number) => void;
+}
+
+/**
+ * Detects that this host was removed, or the cluster recovered, while it was offline. Such a host never receives the
+ * relevant log entry, so after losing contact for a while it queries members over the join channel.
+ * shared/cluster/bootstrap/removal-confirmation.ts decides which responses suffice.
+ *
+ * It probes members that are reachable but refuse a mesh link. Links exist only within one incarnation, so a linked
+ * peer still regards this host as a member.
+ */
+export class RemovalDetector implements AsyncDisposable {
+  readonly #deps: Deps;
+  readonly #stop = new AbortController();
+  #ticking: Disposable | null = null;
+  #round: Promise<void> | null = null;
+  #rotation = 0;
+  /** When contact with the cluster was lost. Monotonic. */
+  #lostSinceMs: number | null = null;
+  #pauseMs = POLL_INTERVAL_MS;
+  /** Earliest monotonic time for the next membership queries. */
+  #nextMs = 0;
+
+  constructor(deps: Deps) {
+    this.#deps = deps;
+  }
+
+  start(): void {
+    const { clock } = this.#deps;
+    this.#ticking = clock.every(POLL_INTERVAL_MS, () => {
+      const nowMs = clock.monotonicMs();
+      if (!this.#isLost()) {
+        this.#lostSinceMs = null;
+        this.#pauseMs = POLL_INTERVAL_MS;
+        this.#nextMs = nowMs;
+        return;
+      }
+      this.#lostSinceMs ??= nowMs;
+      if (this.#round !== null || nowMs < this.#nextMs) return;
+      this.#nextMs = nowMs + this.#pauseMs;
+      this.#pauseMs = Math.min(2 * this.#pauseMs, PAUSE_MS_MAX);
+      this.#round = this.#queryMembers()
+        .catch((error: unknown) => {
+          if (!this.#stop.signal.aborted)
+            this.#deps.log.warn({ err: error }, "failed to query this host's membership");
+        })
+        .finally(() => {
+          this.#round = null;
+        });
+    });
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#ticking?.[Symbol.dispose]();
+    this.#stop.abort();
+    await this.#round;
+  }
+
+  #isLost(): boolean {
+    const { registry, isMember, self } = this.#deps;
+    if (!isMember() || !registry.state.members.has(self) || registry.state.members.size < 2) return false;
+    const { leader, ageMs, halted } = registry.status();
+    return leader === null && halted === null && (ageMs === null || ageMs > STALE_MS);
+  }
+
+  async #queryMembers(): Promise<void> {
+    const { registry, identity, self, clock, log, onRemoved, onSuperseded } = this.#deps;
+    const cluster = await identity.cluster();
+    if (cluster === null) return;
+    const others = [...registry.state.members.values()].filter(({ peer }) => peer !== self);
+    const rotated = this.#rotated(others);
+    const { clusterId, incarnation } = cluster;
+    const question: MembershipQuery = { v: 1, ask: "membership", cluster_id: clusterId, incarnation };
+    const query = async (members: readonly Member[]): Promise<MembershipResponse[]> => {
+      const responses = await Promise.all(members.map((member) => this.#queryMember(member, question)));
+      return responses.filter((response) => response !== null);
+    };
+    const probed = this.#pickProbeTargets(rotated);
+    let replies = await query(probed);
+    if (replies.some(({ removedAt }) => removedAt !== null)) {
+      const rest = rotated.slice(0, QUERIED_MAX).filter((member) => !probed.includes(member));
+      replies = [...replies, ...(await query(rest))];
+    }
+    const own = {
+      clusterId,
+      incarnation,
+      index: registry.state.index,
+      others: new Set(others.map(({ peer }) => peer)),
+      lostForMs: clock.monotonicMs() - (this.#lostSinceMs ?? clock.monotonicMs()),
+    };
+    if (this.#stop.signal.aborted) return;
+    const outlived = findNewerIncarnation(own, replies);
+    if (outlived !== null) {
+      onSuperseded(outlived.peer, outlived.incarnation);
+      return;
+    }
+    if (!isRemoved(own, replies)) return;
+    log.warn({ cluster: clusterId, witnesses: replies.length }, "members report that this host was removed");
+    await onRemoved();
+  }
+
+  /** Rotates the member list to start with those not queried last time. */
+  #rotated(others: readonly Member[]): readonly Member[] {
+    const from = this.#rotation % others.length;
+    return [...others.slice(from), ...others.slice(0, from)];
+  }
+
+  /** Returns the first few members that refuse a mesh link. */
+  #pickProbeTargets(rotated: readonly Member[]): readonly Member[] {
+    const refusing = new Set(this.#deps.transport.refusing());
+    const probed = rotated.filter(({ peer }) => refusing.has(peer)).slice(0, PROBED_MAX);
+    const last = probed.at(-1);
+    if (last !== undefined) this.#rotation = (this.#rotation + rotated.indexOf(last) + 1) % rotated.length;
+    return probed;
+  }
+
+  /** Queries one member. Returns null without a valid response. */
+  async #queryMember(
+    { peer, mesh_addrs: meshAddrs }: Member,
+    question: MembershipQuery,
+  ): Promise<MembershipResponse | null> {
+    const reply = await queryMembership(this.#deps, { peer, meshAddrs }, question, this.#stop.signal);
+    if (reply === null) return null;
+    const { cluster_id: clusterId, incarnation, removed_at: removedAt } = reply;
+    return { peer, clusterId, incarnation, removedAt };
+  }
+}

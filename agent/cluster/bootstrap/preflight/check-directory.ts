@@ -1,0 +1,120 @@
+import { randomUUID } from "node:crypto";
+import { access, constants, lstat, open, rm, stat } from "node:fs/promises";
+import { dirname, join, resolve } from "node:path";
+
+import { makeDirectory } from "#agent/lib/files/make-directory.ts";
+import { readDiskSpace } from "#agent/lib/files/disk-space.ts";
+import type { CheckDirectory } from "#agent/cluster/bootstrap/attempt/deps.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+
+/** Minimum free disk space; the registry log alone needs this much. */
+const FREE_BYTES_MIN = 16 * 1024 * 1024;
+/** Access for the agent and its group only. */
+const DIRECTORY_MODE = 0o750;
+
+/** Creates the directory if allowed, writes, syncs and deletes a test file in it, and checks the free space. */
+export const probeDirectory: CheckDirectory = (path, { mayCreate }) =>
+  withPathError(path, async () => {
+    if (mayCreate) await makeDirectory(path, DIRECTORY_MODE);
+    else await requireDirectory(path);
+    const probe = join(path, `.muster-${randomUUID()}`);
+    try {
+      await using file = await open(probe, "wx", 0o600);
+      await file.writeFile("muster was here to see whether it can write\n");
+      await file.sync();
+    } finally {
+      await rm(probe, { force: true });
+    }
+    return checkSpace(path);
+  });
+
+/** Checks permissions and free space where the directory is or would be, without writing. Used for dry runs. */
+export const inspectDirectory: CheckDirectory = (path, { mayCreate }) =>
+  withPathError(path, async () => {
+    if (!mayCreate) await requireDirectory(path);
+    const directory = await nearestDirectory(resolve(path));
+    await access(directory, constants.W_OK | constants.X_OK);
+    return checkSpace(directory);
+  });
+
+/**
+ * Throws unless the directory exists. It may be on an unmounted disk, and creating it would fill the parent file
+ * system.
+ */
+async function requireDirectory(path: string): Promise<void> {
+  if (!(await stat(path)).isDirectory()) throw new PathProblem("ENOTDIR", `${path} is no folder`);
+}
+
+/** Returns the directory itself or its nearest existing ancestor. */
+async function nearestDirectory(path: string): Promise<string> {
+  try {
+    const found = await stat(path);
+    if (found.isDirectory()) return path;
+    throw new PathProblem("ENOTDIR", `${path} is no folder`);
+  } catch (error) {
+    if (errnoOf(error) !== "ENOENT" || dirname(path) === path) throw error;
+    const dangling = await lstat(path).catch(() => null);
+    if (dangling !== null) throw new PathProblem("ENOENT", `${path} is a link that leads nowhere`);
+    return nearestDirectory(dirname(path));
+  }
+}
+
+/** Resolves with the size of the file system in bytes. */
+async function checkSpace(directory: string): Promise<{ totalBytes: number }> {
+  const { totalBytes, freeBytes, hasFreeFiles } = await readDiskSpace(directory);
+  if (totalBytes === 0) throw new PathProblem("ENOENT", "nothing can be stored on its file system");
+  if (freeBytes < FREE_BYTES_MIN) {
+    const text = `${freeBytes} bytes are free on its file system, and at least ${FREE_BYTES_MIN} are needed`;
+    throw new PathProblem("ENOSPC", text);
+  }
+  if (!hasFreeFiles) throw new PathProblem("ENOSPC", "no more files can be made on its file system");
+  return { totalBytes };
+}
+
+/** A problem found before any system call fails for it, with the error code that the call would give. */
+class PathProblem extends Error {
+  readonly code: string;
+
+  constructor(code: string, text: string) {
+    super(`${code}: ${text}`);
+    this.code = code;
+  }
+}
+
+/** Turns any failure into a path_error with advice for the operator. */
+async function withPathError<T>(path: string, work: () => Promise<T>): Promise<T> {
+  try {
+    return await work();
+  } catch (error) {
+    const errno = errnoOf(error);
+    const advice = ADVICE[errno ?? ""] ?? "choose another path";
+    const facts = { path, cause: causeOf(error), ...(errno === null ? {} : { errno }) };
+    throw new AppError("path_error", facts, `${path}: ${facts.cause}; ${advice}`);
+  }
+}
+
+function errnoOf(error: unknown): string | null {
+  return error instanceof Error && "code" in error && typeof error.code === "string" ? error.code : null;
+}
+
+function causeOf(error: unknown): string {
+  if (!(error instanceof Error)) return String(error);
+  // Strip the system call and path from `EACCES: permission denied, mkdir '/x/y'`; the message already has the path.
+  return error.message.replace(/, \w+ '.*$/s, "");
+}
+
+const PERMISSION_ADVICE = "give it to the user that the agent runs as, or choose another path";
+const NO_SPACE_ADVICE = "make room there, or choose another path";
+const FILE_EXISTS_ADVICE = "a file is in the way: choose another path";
+
+/** Advice for the operator, by errno. */
+const ADVICE: Readonly<Record<string, string>> = {
+  ENOENT: "mount its disk or make the folder, or choose another path",
+  EACCES: PERMISSION_ADVICE,
+  EPERM: PERMISSION_ADVICE,
+  EROFS: "mount it for writing, or choose another path",
+  ENOSPC: NO_SPACE_ADVICE,
+  EDQUOT: NO_SPACE_ADVICE,
+  EEXIST: FILE_EXISTS_ADVICE,
+  ENOTDIR: FILE_EXISTS_ADVICE,
+};

@@ -1,0 +1,32 @@
+import { memberRecordOf, type MemberRecordDeps } from "./member-record.ts";
+import { storagePathsOf } from "./storage-paths.ts";
+import { parseNodeAddress } from "#agent/cluster/bootstrap/discovery/node-address.ts";
+import { requestError } from "#shared/cluster/bootstrap/validate-request.ts";
+import type { BootstrapRequest } from "#shared/cluster/bootstrap/request-types.ts";
+import type { BootstrapAction } from "#shared/cluster/bootstrap/state-machine.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+
+/**
+ * Makes every check that needs neither disk nor network, so that a request which cannot succeed never begins an attempt. Throws
+ * config_error or invalid_license.
+ */
+export function checkRequest(
+  deps: MemberRecordDeps,
+  action: BootstrapAction,
+  request: BootstrapRequest,
+  host: { readonly member: boolean },
+): void {
+  const wrong = requestError(action, request, host);
+  if (wrong !== null) throw wrong;
+  for (const node of request.nodes) {
+    try {
+      parseNodeAddress(node, request.apiPort);
+    } catch (error) {
+      const rule = `${node} ${error instanceof Error ? error.message : "is no address"}`;
+      throw new AppError("config_error", { field: "cluster.nodes", rule });
+    }
+  }
+  // Called only for validation: both throw if the request does not match this host.
+  memberRecordOf(deps, request);
+  storagePathsOf(deps, request);
+}

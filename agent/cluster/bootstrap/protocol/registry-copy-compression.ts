@@ -1,0 +1,64 @@
+import { createHash } from "node:crypto";
+import { promisify } from "node:util";
+import { zstdCompress, zstdDecompress } from "node:zlib";
+
+import { COPY_CHUNK_BYTES, type CopyChunk } from "./registry-copy-messages.ts";
+import type { CopyCompression } from "#agent/cluster/bootstrap/attempt/deps.ts";
+import type { Clock } from "#agent/ports/clock.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import { SNAPSHOT_BYTES_MAX } from "#shared/lib/limits.ts";
+import { stateFromBytes, stateToBytes } from "#shared/registry/snapshot-async.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+
+const compress = promisify(zstdCompress);
+const decompress = promisify(zstdDecompress);
+
+/** Asynchronous, because compressing a large state would block the main thread. */
+export const ZSTD: CopyCompression = {
+  pack: (text) => compress(text),
+  unpack: (packed, bytes) => decompress(packed, { maxOutputLength: bytes }),
+};
+
+/** A compressed registry copy, ready for transfer. */
+export interface PackedCopy {
+  /** Size and SHA-256 (hex) of the unpacked state. */
+  readonly bytes: number;
+  readonly sha256: string;
+  readonly packed: Uint8Array;
+}
+
+/** Rejects with too_large when the state is larger than any agent accepts. */
+export async function packCopy(
+  state: Readonly<RegistryState>,
+  packing: CopyCompression,
+  clock: Clock,
+  { bytesMax = SNAPSHOT_BYTES_MAX } = {},
+): Promise<PackedCopy> {
+  const text = await stateToBytes(state, clock);
+  if (text.length > bytesMax) {
+    throw new AppError("too_large", { what: "the copy of the registry", limit_bytes: bytesMax });
+  }
+  return { bytes: text.length, sha256: sha256(text), packed: await packing.pack(text) };
+}
+
+/** Returns the chunk at this byte offset of the compressed registry, or null past the end. */
+export function chunkAt({ bytes, sha256: hash, packed }: PackedCopy, offset: number): CopyChunk | null {
+  if (offset >= packed.length) return null;
+  const data = Buffer.from(packed.subarray(offset, offset + COPY_CHUNK_BYTES)).toString("base64");
+  return { bytes, sha256: hash, packed_bytes: packed.length, data };
+}
+
+/** Decompresses, verifies and parses a registry copy. Rejects with an Error describing any damage. */
+export async function unpackCopy(
+  { bytes, sha256: hash, packed }: PackedCopy,
+  packing: CopyCompression,
+  clock: Clock,
+): Promise<RegistryState> {
+  const text = await packing.unpack(packed, bytes);
+  if (text.length !== bytes || sha256(text) !== hash) throw new Error("it does not match its hash");
+  return stateFromBytes(text, clock);
+}
+
+function sha256(text: Uint8Array): string {
+  return createHash("sha256").update(text).digest("hex");
+}

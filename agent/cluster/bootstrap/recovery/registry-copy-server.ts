@@ -1,0 +1,234 @@
+import { authRateLimitKeys } from "#agent/cluster/bootstrap/admission/auth-rate-limits.ts";
+import type { CopyCompression } from "#agent/cluster/bootstrap/attempt/deps.ts";
+import { copyBinding } from "#agent/cluster/bootstrap/protocol/channel-binding.ts";
+import {
+  COPY_PROTOCOL_VERSION,
+  CopyHello,
+  CopyProof,
+  CopyPull,
+  type CopyChallenge,
+  type CopyHead,
+  type CopyQuery,
+  type CopyReply,
+} from "#agent/cluster/bootstrap/protocol/registry-copy-messages.ts";
+import {
+  packCopy,
+  chunkAt,
+  ZSTD,
+  type PackedCopy,
+} from "#agent/cluster/bootstrap/protocol/registry-copy-compression.ts";
+import { receive } from "#agent/cluster/bootstrap/protocol/receive-message.ts";
+import type { Clock } from "#agent/ports/clock.ts";
+import type { LoginThrottle, Scram } from "#agent/ports/credentials.ts";
+import type { Log } from "#agent/ports/log.ts";
+import type { ClusterRuntime, LocalRegistryCopy } from "#agent/ports/registry.ts";
+import type { ClusterIdentity, IdentityStore } from "#agent/ports/store.ts";
+import type { NonMemberChannel } from "#agent/ports/mesh-transport.ts";
+import { AppError, isKind } from "#shared/errors/app-error.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { usersByUid } from "#shared/registry/queries/users.ts";
+import type { ClusterInfo } from "#shared/registry/records/cluster.ts";
+import type { User } from "#shared/registry/records/user.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+
+/** Timeout for each client message; the proof requires computing a password hash. */
+const CLIENT_TIMEOUT_MS = 10_000;
+/** How long the users are cached before they are read from the disk again. Milliseconds. */
+const USERS_CACHED_MS = 60_000;
+
+interface Deps {
+  /** This agent's own peer id. */
+  readonly self: MemberId;
+  readonly runtime: Pick<ClusterRuntime, "copy" | "registry">;
+  readonly identity: Pick<IdentityStore, "cluster">;
+  readonly scram: Scram;
+  /** Rate limiter for failed password attempts by non-members. */
+  readonly guesses: LoginThrottle;
+  readonly clock: Clock;
+  readonly log: Log;
+  /** Whether this host is a member. A join or create in progress can still be rolled back. */
+  readonly isMember: () => boolean;
+  /** Whether this host itself is recovering the cluster now. */
+  readonly isRecovering: () => boolean;
+  readonly packing?: CopyCompression;
+}
+
+/**
+ * Serves the local registry to a host that is recovering the cluster. The cluster id and leader status are public. The
+ * registry contains password verifiers, so it is sent only to administrators, and only while there is no leader.
+ *
+ * Unauthenticated clients cause at most one disk read per minute, and failed proofs are rate-limited.
+ */
+export class RegistryCopyServer {
+  readonly #deps: Deps;
+  #users: { readonly users: RegistryState["users"]; readonly atMs: number } | null = null;
+  #reading: Promise<LocalRegistryCopy> | null = null;
+
+  constructor(deps: Deps) {
+    this.#deps = deps;
+  }
+
+  /**
+   * Handles a registry download from its first message. Resolves when the client disconnects; rejects with the refusal.
+   */
+  async handle(channel: NonMemberChannel, question: CopyQuery): Promise<void> {
+    if (question.v !== COPY_PROTOCOL_VERSION) {
+      throw new AppError("node_config_mismatch", {
+        setting: "copy protocol version",
+        expected: String(COPY_PROTOCOL_VERSION),
+        actual: String(question.v),
+      });
+    }
+    const { clock, log } = this.#deps;
+    const identity = await this.#cluster();
+    const reply = this.#reply(identity);
+    await channel.send(reply);
+    if (reply.leader || reply.recovering) return;
+    try {
+      const copy = await this.#authenticate(channel, identity);
+      if (copy === null) return;
+      const began = clock.monotonicMs();
+      const bytes = await this.#sendChunks(channel, copy);
+      if (bytes === 0) return;
+      const tookMs = Math.round(clock.monotonicMs() - began);
+      log.warn({ asker: channel.remote, bytes, tookMs }, "sent a copy of the registry for a recovery");
+    } catch (error) {
+      // A disconnect only means that the client needs nothing more.
+      if (!isKind(error, "peer_unreachable")) throw error;
+    }
+  }
+
+  /** Returns this host's cluster identity. Rejects with `not_in_cluster` if it is not a member. */
+  async #cluster(): Promise<ClusterIdentity> {
+    const { isMember, identity } = this.#deps;
+    const cluster = isMember() ? await identity.cluster() : null;
+    if (cluster === null) throw new AppError("not_in_cluster", {});
+    return cluster;
+  }
+
+  #reply({ clusterId, incarnation, lineage }: ClusterIdentity): CopyReply {
+    const { runtime, isRecovering } = this.#deps;
+    const { leader, ageMs } = runtime.registry.status();
+    return {
+      cluster_id: clusterId,
+      incarnation,
+      ...(lineage === undefined ? {} : { lineage }),
+      leader: leader !== null,
+      recovering: isRecovering(),
+      age_ms: ageMs,
+    };
+  }
+
+  /** Verifies the client's administrator password and sends it a description of the registry copy. */
+  async #authenticate(
+    channel: NonMemberChannel,
+    { clusterId, incarnation }: ClusterIdentity,
+  ): Promise<LocalRegistryCopy | null> {
+    const { scram, self, guesses } = this.#deps;
+    const client = channel.remote;
+    const hello = await receive(channel, CopyHello, { timeoutMs: CLIENT_TIMEOUT_MS });
+    const users = await this.#knownUsers();
+    const user = users.get(hello.username) ?? null;
+    const server = scram.server(
+      { username: hello.username, nonce: hello.client_nonce },
+      user?.verifier ?? null,
+      referenceVerifier(users),
+    );
+    const challenge: CopyChallenge = { ...server.challenge, cluster_id: clusterId, incarnation };
+    await channel.send(challenge);
+
+    const { proof } = await receive(channel, CopyProof, { timeoutMs: CLIENT_TIMEOUT_MS });
+    const signature = await guesses.attempt(
+      authRateLimitKeys(channel, "password"),
+      async () => server.check(proof, copyBinding(client, self, hello, challenge)),
+      (found) => found === null,
+    );
+    if (signature === null) throw new AppError("access_denied", {});
+    if (user?.role !== "admin") {
+      throw new AppError("access_denied", {}, "only an administrator may have a copy of the registry");
+    }
+    // Read from disk, not the cache: a short-lived leader may have written entries since.
+    const copy = await this.#read();
+    this.#requireNoLeader();
+    const { term, index, at } = copy.state;
+    const head: CopyHead = {
+      server_signature: signature,
+      cluster_name: requireClusterInfo(copy).name,
+      term,
+      index,
+      at_ms: at,
+    };
+    await channel.send(head);
+    return copy;
+  }
+
+  /** Serves chunk requests until the client disconnects. Resolves with the number of bytes sent. */
+  async #sendChunks(channel: NonMemberChannel, copy: LocalRegistryCopy): Promise<number> {
+    const { packing = ZSTD, clock } = this.#deps;
+    let packed: PackedCopy | null = null;
+    let bytes = 0;
+    for (;;) {
+      let offset: number;
+      try {
+        ({ offset } = await receive(channel, CopyPull, { timeoutMs: CLIENT_TIMEOUT_MS }));
+      } catch (error) {
+        if (isKind(error, "peer_unreachable")) return bytes;
+        throw error;
+      }
+      packed ??= await packCopy(copy.state, packing, clock);
+      const chunk = chunkAt(packed, offset);
+      if (chunk === null) throw new AppError("not_found", { what: "a piece of the copy beyond its end" });
+      await channel.send(chunk);
+      bytes += chunk.data.length;
+    }
+  }
+
+  async #knownUsers(): Promise<RegistryState["users"]> {
+    const now = this.#deps.clock.monotonicMs();
+    if (this.#users === null || now - this.#users.atMs >= USERS_CACHED_MS) {
+      const { state } = await this.#read();
+      this.#users = { users: state.users, atMs: now };
+    }
+    return this.#users.users;
+  }
+
+  /**
+   * Reads the registry from disk, sharing one read among concurrent callers. Rejects with `not_in_cluster` if there is
+   * none.
+   */
+  #read(): Promise<LocalRegistryCopy> {
+    this.#reading ??= this.#readOnce().finally(() => {
+      this.#reading = null;
+    });
+    return this.#reading;
+  }
+
+  async #readOnce(): Promise<LocalRegistryCopy> {
+    const copy = await this.#deps.runtime.copy();
+    if (copy === null) throw new AppError("not_in_cluster", {});
+    requireClusterInfo(copy);
+    return copy;
+  }
+
+  #requireNoLeader(): void {
+    if (this.#deps.runtime.registry.status().leader === null) return;
+    throw new AppError(
+      "already_in_cluster",
+      {},
+      "the cluster has a leader again; nothing has to be recovered",
+    );
+  }
+}
+
+/** Throws not_in_cluster when this host joined but had not received the registry yet. */
+function requireClusterInfo({ state }: LocalRegistryCopy): ClusterInfo {
+  if (state.cluster === null) throw new AppError("not_in_cluster", {});
+  return state.cluster;
+}
+
+/** The `reference` of Scram.server: the verifier of the first user, which is the same on all agents. Throws not_in_cluster without users. */
+function referenceVerifier(users: RegistryState["users"]): User["verifier"] {
+  const [first] = usersByUid({ users });
+  if (first === undefined) throw new AppError("not_in_cluster", {});
+  return first.verifier;
+}

@@ -1,0 +1,86 @@
+import type { Link } from "./peer-link.ts";
+import type { ByeReason, WireHello } from "./wire-protocol.ts";
+import type { Log } from "#agent/ports/log.ts";
+import type { PeerEvent } from "#agent/ports/mesh-transport.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+
+/** Refusal reasons that rarely resolve themselves, so a quick redial is pointless. */
+const PERSISTENT_REASONS: readonly string[] = [
+  "other_cluster",
+  "other_incarnation",
+  "other_lineage",
+  "other_protocol",
+  "identity_in_use",
+  "violation",
+];
+
+export function isPersistentRefusal(reason: string): boolean {
+  return PERSISTENT_REASONS.includes(reason);
+}
+
+interface Deps {
+  readonly self: MemberId;
+  readonly log: Log;
+  readonly emit: (event: PeerEvent) => void;
+}
+
+/**
+ * Reports refused links to one peer. Refusals repeat on every dial, so each reason is logged once until `clear`; events
+ * are emitted every time.
+ */
+export class LinkRefusals {
+  readonly #deps: Deps;
+  readonly #peer: MemberId;
+  readonly #logged = new Set<string>();
+
+  constructor(deps: Deps, options: { readonly peer: MemberId }) {
+    this.#deps = deps;
+    this.#peer = options.peer;
+  }
+
+  /** Resets log deduplication, so the next refusal is logged again. */
+  clear(): void {
+    this.#logged.clear();
+  }
+
+  /**
+   * Ends a link to a peer of a different cluster. If only the incarnation or lineage differs, sends the hello first so
+   * that both sides can determine which is outdated.
+   */
+  refuse(link: Link, reason: ByeReason, ours: WireHello, theirs: WireHello): void {
+    const { log, emit } = this.#deps;
+    const peer = this.#peer;
+    const isOtherIncarnation = reason === "other_incarnation" || reason === "other_lineage";
+    if (isOtherIncarnation && !link.dialed) link.sendHello(ours);
+    link.end(reason);
+    const { incarnation } = theirs;
+    const fields = { peer, remote: link.remoteAddr, reason, incarnation };
+    if (reason === "other_incarnation" && incarnation < ours.incarnation) {
+      this.#logOnce(reason, () => log.info(fields, "a member is still in an earlier incarnation"));
+      return;
+    }
+    this.#logOnce(reason, () => log.warn(fields, "member refused"));
+    if (reason === "other_incarnation") emit({ type: "outlived", peer, incarnation });
+    if (reason === "other_lineage") emit({ type: "apart", peer, incarnation });
+  }
+
+  /** Handles the peer refusing or ending a link. */
+  onRefusedByPeer(link: Link, reason: string): void {
+    const { log, self } = this.#deps;
+    const fields = { peer: this.#peer, remote: link.remoteAddr, reason };
+    if (reason === "identity_in_use") {
+      const text = "refused: another live host has this agent's key (a cloned disk?)";
+      this.#logOnce(reason, () => log.error({ ...fields, self }, text));
+    } else if (isPersistentRefusal(reason)) {
+      // If the peer's hello arrived, this side refuses the link too and logs more detail.
+      if (link.hello !== null && reason !== "violation") return;
+      this.#logOnce(reason, () => log.warn(fields, "refused by a member"));
+    }
+  }
+
+  #logOnce(reason: string, writeLog: () => void): void {
+    if (this.#logged.has(reason)) return;
+    this.#logged.add(reason);
+    writeLog();
+  }
+}

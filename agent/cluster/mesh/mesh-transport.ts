@@ -1,0 +1,473 @@
+import type { Connection, Stream } from "@libp2p/interface";
+import type { Multiaddr } from "@multiformats/multiaddr";
+import type { Clock } from "#agent/ports/clock.ts";
+import type { SocketAddress } from "#agent/ports/listen-address.ts";
+import type { Log } from "#agent/ports/log.ts";
+import type {
+  PeerAddresses,
+  PeerEvent,
+  NonMemberChannel,
+  JoinTransport,
+  StreamClass,
+  Transport,
+  Wire,
+} from "#agent/ports/mesh-transport.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import type { MeshIdentity } from "./peer-key.ts";
+import type { Link } from "./peer-link.ts";
+import { type PeerDeps, Peer } from "./peer-connection-manager.ts";
+import { type WireHello, BULK_PROTOCOL, CONTROL_PROTOCOL, JOIN_PROTOCOL } from "./wire-protocol.ts";
+import { randomInt, randomUUID } from "node:crypto";
+import { AppError } from "#shared/errors/app-error.ts";
+import { assert } from "#shared/lib/assert.ts";
+import { HOST_ADDRESSES_MAX, MESH_HANDSHAKES_MAX } from "#shared/lib/limits.ts";
+import { Prng } from "#shared/lib/prng.ts";
+import { MESH_PROTOCOL_VERSION } from "#shared/lib/version.ts";
+import { dialMultiaddr, listenMultiaddr, notListening, reachableAddrs } from "./multiaddrs.ts";
+import { DialQueue } from "./dial-queue.ts";
+import { PeerDiscovery } from "./peer-discovery.ts";
+import { MeshHandlers } from "./message-handlers.ts";
+import { JoinChannel } from "./join-channel.ts";
+import { InboundLimiter } from "./inbound-connection-limiter.ts";
+import { createLibp2pNode, type MeshNode } from "./libp2p-node.ts";
+import { createDiscoveryMethods, type DiscoveryOptions } from "./discovery-methods.ts";
+import { peerUnreachableError } from "./dial-errors.ts";
+
+/** Addresses of one peer that a single dial tries. */
+const DIAL_ADDRESSES_MAX = 16;
+const CONNECT_TIMEOUT_MS = 3000;
+/** Total timeout for dialing all of a peer's addresses, including time in libp2p's queue. */
+const DIAL_MS_MAX = 30_000;
+
+const PROTOCOLS = { control: CONTROL_PROTOCOL, bulk: BULK_PROTOCOL } as const satisfies Record<
+  StreamClass,
+  string
+>;
+
+interface MeshDeps {
+  readonly log: Log;
+  readonly clock: Clock;
+  readonly identity: MeshIdentity;
+}
+
+interface MeshOptions extends DiscoveryOptions {
+  readonly listen: readonly SocketAddress[];
+  /** Addresses advertised instead of the listen addresses, for hosts behind NAT. */
+  readonly advertise?: readonly SocketAddress[];
+  /** This agent's software version, for its hello. */
+  readonly software: string;
+  /** Maximum concurrent inbound handshakes. Defaults to `MESH_HANDSHAKES_MAX`. */
+  readonly handshakesMax?: number;
+}
+
+/**
+ * The libp2p mesh transport. One instance lasts for the whole process; while the host is not in a cluster it has no
+ * members and serves only the join protocol.
+ */
+export class Mesh implements Transport, JoinTransport {
+  readonly self: MemberId;
+  readonly #deps: MeshDeps;
+  readonly #options: MeshOptions;
+  readonly #handlers: MeshHandlers;
+  readonly #peerDeps: PeerDeps;
+  readonly #inbound = new InboundLimiter();
+  readonly #peers = new Map<MemberId, Peer>();
+  readonly #listeners = new Set<(event: PeerEvent) => void>();
+  readonly #boot = randomUUID();
+  /** Outbound connections already claimed by a dial. */
+  readonly #dialled = new WeakSet<Connection>();
+  #bound: readonly string[] = [];
+  #node: MeshNode | null = null;
+  #discovery: PeerDiscovery | null = null;
+  #cluster: Parameters<Transport["setCluster"]>[0] = null;
+  /** Peers with a persistent link; null means all members. */
+  #persistentPeers: ReadonlySet<MemberId> | null = null;
+  #joinHandler: ((channel: NonMemberChannel) => Promise<void>) | null = null;
+
+  constructor(deps: MeshDeps, options: MeshOptions) {
+    this.#deps = deps;
+    this.#options = options;
+    this.self = deps.identity.peerId;
+    this.#handlers = new MeshHandlers({ log: deps.log }, { self: this.self });
+    this.#peerDeps = {
+      self: this.self,
+      clock: deps.clock,
+      log: deps.log,
+      prng: new Prng(randomInt(2 ** 32)),
+      handlers: this.#handlers,
+      dialQueue: new DialQueue(deps),
+      hello: () => this.#hello(),
+      dial: (peer, addresses, signal, onConnected) => this.#dial(peer, addresses, signal, onConnected),
+      openStream: (connection, kind) => connection.newStream(PROTOCOLS[kind]),
+      emit: (event) => this.#emit(event),
+    };
+  }
+
+  /** Listens. Throws config_error when an address cannot be listened on. */
+  async start(): Promise<void> {
+    assert(this.#node === null, "a mesh is started once");
+    this.#bound = this.#options.listen.map(listenMultiaddr);
+    const node = await createLibp2pNode({
+      identity: this.#deps.identity,
+      listen: this.#bound,
+      handshakesMax: this.#options.handshakesMax ?? MESH_HANDSHAKES_MAX,
+      isMember: (peer) => this.#peers.has(peer),
+      refuses: (peer, source) => !this.#inbound.hasCapacity(source) && !this.#peers.has(peer),
+    });
+    node.addEventListener("connection:open", ({ detail }) => this.#connectionOpened(detail));
+    node.addEventListener("connection:close", ({ detail }) => this.#connectionClosed(detail));
+    await node.handle(
+      CONTROL_PROTOCOL,
+      (stream, connection) => this.#memberStream("control", stream, connection),
+      {
+        maxInboundStreams: 1,
+        maxOutboundStreams: 1,
+      },
+    );
+    await node.handle(BULK_PROTOCOL, (stream, connection) => this.#memberStream("bulk", stream, connection), {
+      maxInboundStreams: 1,
+      maxOutboundStreams: 1,
+    });
+    await node.handle(JOIN_PROTOCOL, (stream, connection) => this.#joinStream(stream, connection), {
+      maxInboundStreams: 1,
+      maxOutboundStreams: 1,
+    });
+    try {
+      await node.start();
+    } catch (error) {
+      throw new AppError("config_error", {
+        field: "mesh_listen",
+        rule: `cannot listen: ${listenCause(error)}`,
+      });
+    }
+    const missing = notListening(this.#bound, node.services.listening());
+    if (missing.length > 0) {
+      await node.stop();
+      const rule = `cannot listen on ${missing.join(", ")}: that is no address of this host, or its port is taken`;
+      throw new AppError("config_error", { field: "mesh_listen", rule });
+    }
+    this.#node = node;
+    this.#deps.log.info({ peer: this.self, addresses: this.listenAddrs() }, "mesh is listening");
+    for (const peer of this.#peers.values()) peer.scheduleDial();
+    this.#discovery = this.#startDiscovery();
+  }
+
+  /** Sends a `bye` to all members and stops listening. */
+  async close(): Promise<void> {
+    const node = this.#node;
+    this.#node = null;
+    this.#discovery?.[Symbol.dispose]();
+    for (const peer of this.#peers.values()) peer.close("stopping");
+    this.#peers.clear();
+    this.#inbound.close();
+    await node?.stop();
+  }
+
+  send(to: MemberId, stream: StreamClass, topic: string, body: Wire): boolean {
+    return this.#peers.get(to)?.link?.send(stream, topic, body) ?? false;
+  }
+
+  onMessage(topic: string, handler: (from: MemberId, body: Wire) => void): void {
+    this.#handlers.onMessage(topic, handler);
+  }
+
+  async request(
+    to: MemberId,
+    stream: StreamClass,
+    method: string,
+    body: Wire,
+    options: { readonly timeoutMs: number; readonly signal?: AbortSignal },
+  ): Promise<Wire> {
+    options.signal?.throwIfAborted();
+    const endMs = this.#deps.clock.monotonicMs() + options.timeoutMs;
+    const link = this.#peers.get(to)?.link ?? (await this.#openTemporaryLink(to, options));
+    if (link === null) throw new AppError("peer_unreachable", { peer: to });
+    const timeoutMs = Math.max(0, endMs - this.#deps.clock.monotonicMs());
+    return link.request(stream, method, body, { ...options, timeoutMs });
+  }
+
+  onRequest(
+    method: string,
+    handler: (from: MemberId, body: Wire, signal: AbortSignal) => Promise<Wire>,
+  ): void {
+    this.#handlers.onRequest(method, handler);
+  }
+
+  connected(): readonly MemberId[] {
+    return [...this.#peers.values()].filter(({ link }) => link !== null).map(({ id }) => id);
+  }
+
+  refusing(): readonly MemberId[] {
+    return [...this.#peers.values()].filter(({ isRefusing }) => isRefusing).map(({ id }) => id);
+  }
+
+  lastReceivedMsAgo(peer: MemberId): number {
+    return this.#peers.get(peer)?.link?.heardMsAgo ?? Infinity;
+  }
+
+  async isResponsive(peer: MemberId): Promise<boolean> {
+    return (await this.#peers.get(peer)?.isResponsive()) ?? false;
+  }
+
+  dropIfUnresponsive(peer: MemberId): void {
+    void this.#peers.get(peer)?.dropIfUnresponsive();
+  }
+
+  onPeer(listener: (event: PeerEvent) => void): Disposable {
+    this.#listeners.add(listener);
+    return { [Symbol.dispose]: () => void this.#listeners.delete(listener) };
+  }
+
+  setMembers(members: readonly PeerAddresses[]): void {
+    const desired = new Map(members.map((member) => [member.peer, member.meshAddrs]));
+    desired.delete(this.self);
+    for (const [id, peer] of this.#peers) {
+      if (desired.has(id)) continue;
+      this.#peers.delete(id);
+      peer.close("not_a_member");
+    }
+    for (const [id, addresses] of desired) {
+      let peer = this.#peers.get(id);
+      if (peer === undefined) {
+        peer = new Peer(this.#peerDeps, { id, isPersistent: this.#persistentPeers?.has(id) ?? true });
+        this.#peers.set(id, peer);
+      }
+      peer.setAddresses(addresses);
+    }
+    this.#discovery?.wake();
+  }
+
+  setLinks(peers: ReadonlySet<MemberId> | null): void {
+    this.#persistentPeers = peers;
+    for (const peer of this.#peers.values()) peer.setPersistent(peers?.has(peer.id) ?? true);
+    this.#discovery?.wake();
+  }
+
+  setCluster(cluster: Parameters<Transport["setCluster"]>[0]): void {
+    const before = this.#cluster;
+    const same =
+      cluster?.clusterId === before?.clusterId &&
+      cluster?.incarnation === before?.incarnation &&
+      cluster?.lineage === before?.lineage;
+    if (same) return;
+    this.#cluster = cluster;
+    for (const peer of this.#peers.values()) peer.restart("cluster_changed");
+  }
+
+  async openJoin(target: PeerAddresses, signal: AbortSignal): Promise<NonMemberChannel> {
+    try {
+      const connection = await this.#dial(target.peer, target.meshAddrs, signal);
+      try {
+        const stream = await connection.newStream(JOIN_PROTOCOL, { signal });
+        return new JoinChannel({ connection, stream });
+      } catch (error) {
+        connection.abort(error instanceof Error ? error : new Error("no join stream"));
+        throw error;
+      }
+    } catch (error) {
+      this.#deps.log.info(
+        { peer: target.peer, addresses: target.meshAddrs, err: error },
+        "failed to open a join channel",
+      );
+      throw peerUnreachableError(target.peer, error);
+    }
+  }
+
+  onJoin(handler: (channel: NonMemberChannel) => Promise<void>): void {
+    assert(this.#joinHandler === null, "one handler of the join protocol");
+    this.#joinHandler = handler;
+  }
+
+  listenAddrs(): readonly string[] {
+    const advertised = this.#options.advertise ?? [];
+    if (advertised.length > 0) return advertised.map(listenMultiaddr);
+    return reachableAddrs(this.#bound, this.#node?.services.listening() ?? []);
+  }
+
+  #hello(): WireHello | null {
+    if (this.#cluster === null || this.#node === null) return null;
+    const { clusterId, incarnation, lineage } = this.#cluster;
+    return {
+      cluster_id: clusterId,
+      incarnation,
+      ...(lineage === undefined ? {} : { lineage }),
+      protocol: MESH_PROTOCOL_VERSION,
+      software: this.#options.software,
+      clock_ms: this.#deps.clock.now(),
+      mesh_addrs: this.listenAddrs().slice(0, HOST_ADDRESSES_MAX),
+      boot: this.#boot,
+    };
+  }
+
+  /**
+   * Opens a temporary link to a member that has no persistent one. Returns null on failure or timeout; rejects on
+   * abort.
+   */
+  async #openTemporaryLink(
+    to: MemberId,
+    { timeoutMs, signal }: { readonly timeoutMs: number; readonly signal?: AbortSignal },
+  ): Promise<Link | null> {
+    const peer = this.#peers.get(to);
+    if (peer === undefined || peer.isMissing) return null;
+    const { promise: givenUp, resolve, reject } = Promise.withResolvers<null>();
+    const over = new AbortController();
+    signal?.addEventListener("abort", () => reject(signal.reason), { signal: over.signal });
+    void this.#deps.clock.sleep(timeoutMs, over.signal).then(
+      () => resolve(null),
+      () => undefined,
+    );
+    try {
+      return await Promise.race([peer.connectIfNeeded(), givenUp]);
+    } finally {
+      over.abort();
+    }
+  }
+
+  /** Dials the peer and returns a dedicated connection, never a shared one. */
+  async #dial(
+    peer: MemberId,
+    addresses: readonly string[],
+    signal: AbortSignal,
+    onConnected?: () => void,
+  ): Promise<Connection> {
+    const node = this.#node;
+    const targets = addresses
+      .map((address) => dialMultiaddr(address, peer))
+      .filter((target) => target !== null)
+      .slice(0, DIAL_ADDRESSES_MAX);
+    if (node === null || targets.length === 0) throw new AppError("peer_unreachable", { peer });
+    const deadline = AbortSignal.any([signal, AbortSignal.timeout(DIAL_MS_MAX)]);
+    let failure: unknown;
+    for (const target of targets) {
+      try {
+        return await this.#dialOne(node, target, deadline, onConnected);
+      } catch (error) {
+        failure = error;
+        if (deadline.aborted) break;
+      }
+    }
+    throw failure;
+  }
+
+  /** Dials one address with a short connect timeout, so that a dead address does not delay the next. */
+  async #dialOne(
+    node: MeshNode,
+    target: Multiaddr,
+    deadline: AbortSignal,
+    onConnected?: () => void,
+  ): Promise<Connection> {
+    for (;;) {
+      const timeout = new AbortController();
+      const timer = setTimeout(
+        () => timeout.abort(new Error("no machine answers there")),
+        CONNECT_TIMEOUT_MS,
+      );
+      timer.unref();
+      try {
+        const connection = await node.dial(target, {
+          force: true,
+          signal: AbortSignal.any([deadline, timeout.signal]),
+          onProgress: ({ type }) => {
+            if (type !== "upgrader:encrypt-outbound-connection") return;
+            clearTimeout(timer);
+            onConnected?.();
+          },
+        });
+        // libp2p shares one connection among concurrent dials to a peer, and the first user to finish would close it
+        // for all.
+        if (this.#dialled.has(connection)) continue;
+        this.#dialled.add(connection);
+        return connection;
+      } finally {
+        clearTimeout(timer);
+      }
+    }
+  }
+
+  #startDiscovery(): PeerDiscovery {
+    const { log, clock } = this.#deps;
+    const discovery = new PeerDiscovery(
+      {
+        log,
+        clock,
+        prng: this.#peerDeps.prng,
+        hasMissingPeers: () => [...this.#peers.values()].some(({ isMissing }) => isMissing),
+      },
+      {
+        searches: createDiscoveryMethods(
+          {
+            log,
+            self: this.self,
+            node: () => this.#node,
+            hint: (id, address) => {
+              const peer = this.#peers.get(id);
+              peer?.hint(address);
+              // With no links at all, connect to any member found: it has the addresses of the others.
+              if (this.connected().length === 0) void peer?.connectIfNeeded();
+            },
+          },
+          this.#options,
+        ),
+      },
+    );
+    discovery.start();
+    return discovery;
+  }
+
+  #connectionOpened(connection: Connection): void {
+    if (connection.direction !== "inbound") return;
+    this.#inbound.track(connection, !this.#peers.has(connection.remotePeer.toString()));
+  }
+
+  #connectionClosed(connection: Connection): void {
+    this.#inbound.untrack(connection);
+    const { remotePeer } = connection;
+    if (this.#peers.has(remotePeer.toString())) return;
+    // libp2p would otherwise retain every non-member that ever connected.
+    this.#node?.peerStore.delete(remotePeer).catch((error: unknown) => {
+      this.#deps.log.debug({ err: error }, "failed to remove a non-member from the peer store");
+    });
+  }
+
+  #memberStream(kind: StreamClass, stream: Stream, connection: Connection): void {
+    const peer = this.#peers.get(connection.remotePeer.toString());
+    if (peer === undefined || connection.direction !== "inbound") {
+      connection.abort(new Error("not a member"));
+      return;
+    }
+    this.#inbound.untrack(connection);
+    peer.takeStream(connection, kind, stream);
+  }
+
+  async #joinStream(stream: Stream, connection: Connection): Promise<void> {
+    const handler = this.#joinHandler;
+    if (handler === null) {
+      connection.abort(new Error("nobody may join here now"));
+      return;
+    }
+    this.#inbound.startJoin(connection);
+    await using channel = new JoinChannel({ connection, stream });
+    try {
+      await handler(channel);
+    } catch (error) {
+      this.#deps.log.info({ peer: channel.remote, err: error }, "join protocol exchange failed");
+    }
+  }
+
+  #emit(event: PeerEvent): void {
+    if (event.type === "down") this.#discovery?.wake();
+    for (const listener of this.#listeners) {
+      try {
+        listener(event);
+      } catch (error) {
+        this.#deps.log.error({ peer: event.peer, err: error }, "peer listener failed"); // A listener's error must not break the link.
+      }
+    }
+  }
+}
+
+/** Extracts the OS error (`listen EADDRINUSE: address already in use 10.0.0.1:9444`) from libp2p's message. */
+function listenCause(error: unknown): string {
+  const text = error instanceof Error ? error.message : String(error);
+  return /\blisten E[^\n]*/.exec(text)?.[0] ?? text;
+}

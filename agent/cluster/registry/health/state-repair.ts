@@ -1,0 +1,123 @@
+import type { Clock } from "#agent/ports/clock.ts";
+import type { Log } from "#agent/ports/log.ts";
+import type { Stores } from "#agent/ports/store.ts";
+import type { Transport } from "#agent/ports/mesh-transport.ts";
+import type { ConsensusLoop } from "#agent/cluster/registry/log/consensus-loop.ts";
+import { METHOD, requireSchema, check, toWire } from "#agent/cluster/registry/protocol/rpc-schemas.ts";
+import type { Snapshotter } from "#agent/cluster/registry/snapshots/snapshotter.ts";
+import {
+  fetchSnapshot,
+  invalidPeerDataError,
+  type SnapshotCompression,
+} from "#agent/cluster/registry/snapshots/transfer.ts";
+import type { StateMachine } from "#agent/cluster/registry/state/state-machine.ts";
+import type { Freshness } from "#agent/cluster/registry/state/staleness-tracker.ts";
+import { decodeConfig } from "#shared/cluster/consensus/voter-config-change.ts";
+import type { SnapshotMeta, VoterConfig } from "#shared/cluster/consensus/raft-messages.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { emptyState } from "#shared/registry/empty-state.ts";
+import { applyEntry } from "#shared/registry/apply-entry.ts";
+import { stateToBytes } from "#shared/registry/snapshot-async.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+
+const PULL_MS = 5000;
+/** Delay before pulling again from a peer that lacks the newest entries. */
+const PAUSE_MS = 100;
+const REBUILD_TIMEOUT_MS = 120_000;
+
+interface Deps {
+  readonly transport: Pick<Transport, "request">;
+  readonly stores: Pick<Stores, "snapshots">;
+  readonly clock: Clock;
+  readonly log: Log;
+  readonly loop: Pick<ConsensusLoop, "do" | "status" | "ended">;
+  readonly machine: StateMachine;
+  readonly snapshotter: Snapshotter;
+  readonly freshness: Freshness;
+  readonly packing?: SnapshotCompression | undefined;
+}
+
+interface Copy {
+  readonly state: RegistryState;
+  readonly config: VoterConfig;
+}
+
+/**
+ * Replaces a damaged registry state with one rebuilt solely from another member's snapshot and committed entries. The
+ * local Raft log and votes are unchanged.
+ */
+export class StateRepair {
+  readonly #deps: Deps;
+
+  constructor(deps: Deps) {
+    this.#deps = deps;
+  }
+
+  /** Resolves when the rebuilt state is installed in memory and on disk. Rejects if the peer cannot supply it. */
+  async restoreFrom(peer: MemberId, signal: AbortSignal): Promise<void> {
+    const { snapshotter, stores, clock, log } = this.#deps;
+    const copy = await this.#rebuild(peer, signal);
+    const { index, term } = copy.state;
+    const meta: SnapshotMeta = { index, term, config: copy.config };
+    const body = await stateToBytes(copy.state, clock);
+    // Save a snapshot so that a restart uses the repaired state, not the data that produced the damaged one.
+    await snapshotter.idle();
+    await stores.snapshots.save(meta, body);
+    await this.#swap(copy.state);
+    snapshotter.installed(body.length);
+    log.warn({ peer, index }, "this agent's registry was replaced by a copy of another member's");
+  }
+
+  async #rebuild(peer: MemberId, signal: AbortSignal): Promise<Copy> {
+    const { transport, clock, loop, packing } = this.#deps;
+    const endMs = clock.monotonicMs() + REBUILD_TIMEOUT_MS;
+    let state = emptyState();
+    let config: VoterConfig = { voters: [], outgoing: [], learners: [] };
+    while (clock.monotonicMs() < endMs) {
+      const body = await transport.request(
+        peer,
+        "bulk",
+        METHOD.pull,
+        toWire({ from: state.index + 1, waitMs: 0 }),
+        { timeoutMs: PULL_MS, signal },
+      );
+      const response = requireSchema(check.pullResponse, body, METHOD.pull);
+      if (response.snapshot) {
+        const fetched = await fetchSnapshot({ transport, clock }, peer, signal, packing);
+        if (fetched.meta.index <= state.index) throw invalidPeerDataError(peer, "an old snapshot");
+        state = fetched.state;
+        config = fetched.meta.config;
+        continue;
+      }
+      for (const entry of response.entries) {
+        if (applyEntry(state, entry).halted !== null)
+          throw invalidPeerDataError(peer, "an entry of a newer version");
+        if (entry.kind !== "config") continue;
+        const decoded = decodeConfig(entry.data);
+        if (decoded === null) throw invalidPeerDataError(peer, "a configuration of an unknown shape");
+        config = decoded;
+      }
+      if (state.index >= loop.status.applied) return { state, config };
+      if (response.entries.length === 0) await clock.sleep(PAUSE_MS, signal);
+    }
+    throw new AppError("peer_timeout", { peer });
+  }
+
+  /** Installs the rebuilt state. Rejects if it lacks entries that were skipped locally in the meantime. */
+  async #swap(state: RegistryState): Promise<void> {
+    const { loop, machine, freshness } = this.#deps;
+    const swapped = Promise.withResolvers<void>();
+    if (loop.ended) swapped.reject(new Error("consensus has stopped on this agent"));
+    loop.do((core) => {
+      if (core.status().applied > state.index) {
+        swapped.reject(new Error("more was committed meanwhile"));
+        return;
+      }
+      machine.replace(state);
+      freshness.appliedTo(state.index);
+      swapped.resolve();
+    });
+    await swapped.promise;
+  }
+}

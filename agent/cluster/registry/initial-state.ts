@@ -1,0 +1,116 @@
+import { StoreDamaged, type StoredClusterState, type Stores } from "#agent/ports/store.ts";
+import type { Entry, SnapshotMeta } from "#shared/cluster/consensus/raft-messages.ts";
+import type { CoreStart, HardState } from "#shared/cluster/consensus/raft-interface.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { emptyState } from "#shared/registry/empty-state.ts";
+import { decodeState, encodeState, SnapshotTooNewError } from "#shared/registry/snapshot.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+
+const ADVICE =
+  "stop this agent, move its data directory away and join it to the cluster again; the other members hold the registry";
+
+/** A member's startup state: the Raft core's input and the registry as of `core.applied`. */
+export interface InitialState {
+  readonly core: CoreStart;
+  readonly state: RegistryState;
+  /** Size of the loaded snapshot, or 0 if there is none. */
+  readonly snapshotBytes: number;
+}
+
+/** Index of the oldest entry on the disk, or of the next one where there is none. */
+export function firstEntryOf({ core: { entries, snapshot } }: InitialState): number {
+  return entries[0]?.index ?? (snapshot?.index ?? 0) + 1;
+}
+
+/**
+ * Returns a new cluster's first log entry, which holds the voter configuration. It counts as committed in term 1, which
+ * has no elected leader.
+ */
+export function initialConfigEntry(self: MemberId): { readonly entry: Entry; readonly hardState: HardState } {
+  const config = { voters: [self], outgoing: [], learners: [] };
+  return {
+    entry: { index: 1, term: 1, kind: "config", data: JSON.stringify(config) },
+    hardState: { term: 1, vote: null, commit: 1 },
+  };
+}
+
+/** Returns the initial snapshot and hard state for the sole voter of a recovered cluster. */
+export function recoveredStoreContents(
+  self: MemberId,
+  state: RegistryState,
+): { readonly meta: SnapshotMeta; readonly body: Uint8Array; readonly hardState: HardState } {
+  const { index, term } = state;
+  return {
+    meta: { index, term, config: { voters: [self], outgoing: [], learners: [] } },
+    body: Buffer.from(encodeState(state)),
+    hardState: { term, vote: null, commit: index },
+  };
+}
+
+/**
+ * Loads the stores and checks for gaps between snapshot, log and commit index. The Raft core drops a log superseded by
+ * a snapshot (after a crash between saving it and clearing the log). Rejects with `StoreDamaged`.
+ *
+ * @param previousState State applied before the stores were reopened. It is committed, and is reused so that readers
+ *   never see the state go backwards.
+ */
+export async function loadInitialState(
+  stores: Stores,
+  previousState: Readonly<RegistryState> | null = null,
+): Promise<InitialState> {
+  const snapshot = await stores.snapshots.load();
+  return initialStateOf({ ...(await stores.log.load()), snapshot }, previousState);
+}
+
+/** Builds the initial state from store contents that are already loaded. Throws `StoreDamaged`. */
+export function initialStateOf(
+  stored: Omit<StoredClusterState, "identity">,
+  previousState: Readonly<RegistryState> | null = null,
+): InitialState {
+  const { snapshot, entries } = stored;
+  const meta = snapshot?.meta ?? null;
+  const at = meta?.index ?? 0;
+  const reusesState = previousState !== null && previousState.index >= at;
+  const state = reusesState
+    ? previousState
+    : snapshot === null
+      ? emptyState()
+      : decode(snapshot.body, snapshot.meta);
+  const hardState = {
+    ...stored.hardState,
+    commit: Math.max(stored.hardState.commit, reusesState ? previousState.index : 0),
+  };
+  const first = entries[0]?.index ?? at + 1;
+  if (first > at + 1) {
+    throw new StoreDamaged(`log entries ${at + 1} to ${first - 1} are missing`, ADVICE);
+  }
+  const last = Math.max(at, entries.at(-1)?.index ?? 0);
+  if (hardState.commit > last) {
+    throw new StoreDamaged(
+      `log entries ${last + 1} to ${hardState.commit} were committed and are missing`,
+      ADVICE,
+    );
+  }
+  return {
+    core: { hardState, snapshot: meta, entries, applied: state.index },
+    state,
+    snapshotBytes: snapshot?.body.length ?? 0,
+  };
+}
+
+function decode(body: Uint8Array, meta: SnapshotMeta): RegistryState {
+  let state: RegistryState;
+  try {
+    state = decodeState(Buffer.from(body.buffer, body.byteOffset, body.byteLength).toString("utf8"));
+  } catch (error) {
+    if (error instanceof SnapshotTooNewError) throw new StoreDamaged(error.message, "nothing is lost");
+    throw new StoreDamaged(
+      `the snapshot at ${meta.index} cannot be read (${(error as Error).message})`,
+      ADVICE,
+    );
+  }
+  if (state.index !== meta.index || state.term !== meta.term) {
+    throw new StoreDamaged(`the snapshot at ${meta.index} holds the state at ${state.index}`, ADVICE);
+  }
+  return state;
+}

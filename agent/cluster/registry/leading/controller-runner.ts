@@ -1,0 +1,106 @@
+import type { LeaderView, VoterReconciler } from "./voter-reconciler.ts";
+import { Debouncer } from "#agent/lib/clock/debounce.ts";
+import type { Clock } from "#agent/ports/clock.ts";
+import type { Controller, ControllerView } from "#agent/ports/controllers.ts";
+import type { Log } from "#agent/ports/log.ts";
+import type { ConsensusLoop } from "#agent/cluster/registry/log/consensus-loop.ts";
+import type { StateMachine } from "#agent/cluster/registry/state/state-machine.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+
+const RUN_INTERVAL_MS = 200;
+
+interface Deps {
+  readonly loop: Pick<ConsensusLoop, "status" | "ended" | "do">;
+  readonly machine: Pick<StateMachine, "state" | "halted">;
+  readonly clock: Clock;
+  readonly log: Log;
+  readonly isAlive: (peer: MemberId) => boolean;
+  readonly voterReconciler: Pick<VoterReconciler, "run" | "reset">;
+  readonly controllers: readonly Controller[];
+}
+
+/** Runs the controllers several times a second while this agent is the leader. */
+export class ControllerRunner {
+  readonly #deps: Deps;
+  readonly #self: MemberId;
+  #nextRunMs = 0;
+  /** The term in which this agent is leader, and when that was first observed. */
+  #lead = { term: -1, sinceMs: 0 };
+  /** Time of each member's last read index request. */
+  readonly #readIndexRequestMs = new Map<MemberId, number>();
+  /** Debounces requests to run the controllers ahead of schedule. */
+  readonly #earlyRun: Debouncer;
+  #wasLeader = false;
+
+  constructor(deps: Deps, options: { readonly self: MemberId }) {
+    this.#deps = deps;
+    this.#self = options.self;
+    this.#earlyRun = new Debouncer(deps, () => {
+      this.#nextRunMs = 0;
+      deps.loop.do(() => undefined);
+    });
+  }
+
+  /** Returns the leader's current view of the cluster. */
+  view(): LeaderView & ControllerView {
+    const { loop, machine, clock, isAlive } = this.#deps;
+    const { status } = loop;
+    const nowMs = clock.monotonicMs();
+    if (status.role === "leader" && status.term !== this.#lead.term)
+      this.#lead = { term: status.term, sinceMs: nowMs };
+    const alive = new Set<MemberId>([this.#self]);
+    for (const peer of machine.state.members.keys()) {
+      if (status.progress.get(peer)?.active === true || isAlive(peer)) alive.add(peer);
+    }
+    return {
+      status,
+      state: machine.state,
+      nowMs,
+      alive,
+      term: status.term,
+      lastBarrierMs: (peer) =>
+        peer === this.#self
+          ? clock.monotonicMs()
+          : Math.max(this.#lead.sinceMs, this.#readIndexRequestMs.get(peer) ?? 0),
+      runAgain: (inMs) => this.#earlyRun.schedule(inMs),
+    };
+  }
+
+  /** Records a member's read index request. Must be called before responding. */
+  recordReadIndexRequest(peer: MemberId): void {
+    this.#readIndexRequestMs.set(peer, this.#deps.clock.monotonicMs());
+  }
+
+  onTurn(): void {
+    const { loop, machine, clock, voterReconciler, controllers } = this.#deps;
+    if (loop.status.role !== "leader" || loop.ended) {
+      if (!this.#wasLeader) return;
+      voterReconciler.reset(loop.status);
+      this.stop();
+      return;
+    }
+    this.#wasLeader = true;
+    const now = clock.monotonicMs();
+    if (now < this.#nextRunMs || machine.halted !== null) return;
+    this.#nextRunMs = now + RUN_INTERVAL_MS;
+    const view = this.view();
+    voterReconciler.run(view);
+    for (const controller of controllers) this.#run(controller, view);
+  }
+
+  /** Resets the controllers, which are reused when consensus restarts. */
+  stop(): void {
+    this.#wasLeader = false;
+    this.#earlyRun.cancel();
+    for (const controller of this.#deps.controllers) controller.reset();
+  }
+
+  /** Runs one controller, logging any error so that it stops neither other controllers nor consensus. */
+  #run(controller: Controller, view: ControllerView): void {
+    try {
+      controller.run(view);
+    } catch (error) {
+      this.#deps.log.error({ err: error }, "leader controller failed");
+    }
+  }
+}

@@ -1,0 +1,43 @@
+import type { Clock } from "#agent/ports/clock.ts";
+import type { StateMachine } from "#agent/cluster/registry/state/state-machine.ts";
+import { holdsClearLogins, loginKeyOf } from "#shared/registry/queries/logins.ts";
+
+/** How often a large state is searched for logins that are not encrypted yet. Milliseconds. */
+const SEARCH_EVERY_MS = 1000;
+
+/**
+ * Tracks plaintext database logins, written by agents that could not encrypt them, that remain in old log entries and
+ * snapshots. Once the state has none left, a new snapshot replaces that data.
+ */
+export class PlaintextPurge {
+  readonly #machine: Pick<StateMachine, "state">;
+  readonly #clock: Clock;
+  /** Log index up to which entries and snapshots have been removed from disk. */
+  #purgedUntil: number;
+  #searchAtMs = 0;
+
+  /** @param firstEntry Index of the oldest log entry on disk, or of the next entry if there is none. */
+  constructor(
+    deps: { readonly machine: Pick<StateMachine, "state">; readonly clock: Clock },
+    { firstEntry }: { readonly firstEntry: number },
+  ) {
+    this.#machine = deps.machine;
+    this.#clock = deps.clock;
+    this.#purgedUntil = firstEntry - 1;
+  }
+
+  /** Returns the log index up to which stored data must now be purged, or null if no purge is due. */
+  dueIndex(): number | null {
+    const { state } = this.#machine;
+    const until = loginKeyOf(state)?.clearUntil ?? 0;
+    if (until <= this.#purgedUntil) return null;
+    const nowMs = this.#clock.monotonicMs();
+    if (nowMs < this.#searchAtMs) return null;
+    this.#searchAtMs = nowMs + SEARCH_EVERY_MS;
+    return holdsClearLogins(state) ? null : until;
+  }
+
+  markPurged(until: number): void {
+    this.#purgedUntil = until;
+  }
+}

@@ -1,0 +1,102 @@
+import type { ClusterView, Controller } from "#agent/ports/controllers.ts";
+import type { Log } from "#agent/ports/log.ts";
+import type { Membership } from "#agent/ports/membership.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { SETTINGS_DEFAULT } from "#shared/registry/records/cluster.ts";
+import type { Member } from "#shared/registry/records/member.ts";
+import { canDetectFailures } from "./leader-health.ts";
+
+/** How long a failed member must be alive before its mark is cleared, so a flapping one stays failed. */
+const RECOVERY_MS = 5000;
+/** Cap on the elapsed time counted per run. A longer gap means that the leader itself stalled. */
+const STEP_MS_MAX = 1000;
+/** Limit on concurrent commits of `failed` marks, since a whole site can go down at once. */
+const MARKS_MAX = 16;
+
+interface Deps {
+  readonly registry: Pick<Registry, "submit" | "status">;
+  readonly membership: Pick<Membership, "self">;
+  readonly log: Log;
+}
+
+/**
+ * Marks members `failed` after a prolonged outage and clears the mark when they return. Repair relies on the mark
+ * because it is committed, whereas liveness is local to each agent.
+ *
+ * Time counts only while this leader is healthy and has quorum, and a new leader starts from zero. A stalled or
+ * partitioned leader therefore never blames other members.
+ */
+export class FailedMemberController implements Controller {
+  readonly #deps: Deps;
+  readonly #absentMs = new Map<MemberId, number>();
+  readonly #backMs = new Map<MemberId, number>();
+  readonly #marking = new Set<MemberId>();
+  #lastRunMs: number | null = null;
+
+  constructor(deps: Deps) {
+    this.#deps = deps;
+  }
+
+  run({ state, nowMs, alive }: ClusterView): void {
+    const elapsedMs = this.#lastRunMs === null ? 0 : Math.min(nowMs - this.#lastRunMs, STEP_MS_MAX);
+    this.#lastRunMs = nowMs;
+    if (!canDetectFailures(this.#deps)) return;
+    const { failedAfterMs } = state.cluster?.settings ?? SETTINGS_DEFAULT;
+    for (const counts of [this.#absentMs, this.#backMs]) {
+      for (const peer of counts.keys()) if (!state.members.has(peer)) counts.delete(peer);
+    }
+    for (const member of state.members.values()) {
+      if (member.status !== "active") continue;
+      const isAlive = alive.has(member.peer);
+      const absent = accumulateDuration(this.#absentMs, member.peer, !isAlive, elapsedMs);
+      const back = accumulateDuration(
+        this.#backMs,
+        member.peer,
+        isAlive && member.failedAt !== null,
+        elapsedMs,
+      );
+      if (member.failedAt === null && absent >= failedAfterMs) this.#mark(member, true);
+      if (member.failedAt !== null && back >= RECOVERY_MS) this.#mark(member, false);
+    }
+  }
+
+  reset(): void {
+    this.#absentMs.clear();
+    this.#backMs.clear();
+    this.#lastRunMs = null;
+  }
+
+  #mark({ peer, name }: Member, failed: boolean): void {
+    const { log, registry } = this.#deps;
+    if (this.#marking.has(peer) || this.#marking.size >= MARKS_MAX) return;
+    this.#marking.add(peer);
+    log.warn(
+      { peer, member: name, failed },
+      failed ? "marking member as failed" : "failed member has recovered",
+    );
+    void registry
+      .submit({ type: "member.set_failed", peer, failed }, { by: "agent" })
+      .catch((error: unknown) =>
+        log.warn({ peer, failed, err: error }, "could not commit the member's failure status"),
+      )
+      .finally(() => this.#marking.delete(peer));
+  }
+}
+
+/** Returns how long the condition has held for the peer without interruption, adding `elapsedMs`. */
+function accumulateDuration(
+  counts: Map<MemberId, number>,
+  peer: MemberId,
+  holds: boolean,
+  elapsedMs: number,
+): number {
+  if (!holds) {
+    counts.delete(peer);
+    return 0;
+  }
+  const before = counts.get(peer);
+  const held = before === undefined ? 0 : before + elapsedMs;
+  counts.set(peer, held);
+  return before === undefined ? 0 : held;
+}

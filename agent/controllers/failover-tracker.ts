@@ -1,0 +1,89 @@
+import type { ControllerView } from "#agent/ports/controllers.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+
+/** Delay between elections when primaries keep failing. Doubles up to `BACKOFF_MS_MAX`. */
+const BACKOFF_INITIAL_MS = 1000;
+const BACKOFF_MS_MAX = 30_000;
+/** A primary that lasts this long resets the election backoff. */
+const STABLE_AFTER_MS = 60_000;
+
+/**
+ * This leader's observations of a replica set's primary or an instance's host, used to bound the lease that it may hold
+ * (see `LeaseManager`). Times are monotonic.
+ */
+export class FailoverTracker {
+  /** When the primary record last changed. */
+  sinceMs: number;
+  /** When the primary was named or last known to accept writes. */
+  provenMs: number;
+  isChanging = false;
+  /** When to retry a failed commit. */
+  retryAtMs = 0;
+  nextElectionAtMs = 0;
+  #mark: number;
+  /** Number of consecutive elections at short intervals, and the time of the last one. */
+  #rapidElections = 0;
+  #lastElectionMs = -Infinity;
+  /** This leader's last release of the role: the resulting mark, the Raft term and the lease expiry. */
+  #release: { readonly mark: number; readonly term: number; endsMs: number | null } | null = null;
+
+  constructor(mark: number, nowMs: number) {
+    this.#mark = mark;
+    this.sinceMs = nowMs;
+    this.provenMs = nowMs;
+  }
+
+  /**
+   * @param mark The primary's term. Without a primary, the negated configuration version, because the set may have had
+   *   one between two versions.
+   */
+  observe(mark: number, nowMs: number): void {
+    if (this.#mark === mark) return;
+    this.#mark = mark;
+    this.sinceMs = nowMs;
+    this.provenMs = nowMs;
+  }
+
+  /** Records a committed release that this agent submitted as leader in `term`. */
+  recordRelease(mark: number, term: number): void {
+    this.#release = { mark, term, endsMs: null };
+  }
+
+  /**
+   * Returns the time by which all leases granted before the last record change have expired.
+   *
+   * @param host The possible lease holder, or null if unknown.
+   */
+  freeFromMs(
+    view: Pick<ControllerView, "term" | "lastBarrierMs">,
+    { host, leaseMs }: { readonly host: MemberId | null; readonly leaseMs: number },
+  ): number {
+    const provenMs = host === null ? null : this.#leaseEndsMs(view, host, leaseMs);
+    return Math.min(this.sinceMs + leaseMs, provenMs ?? Infinity);
+  }
+
+  /** Records an election and delays the next one, unless this is the first after a stable period. */
+  recordElection(nowMs: number): void {
+    const isLate = nowMs - this.#lastElectionMs >= STABLE_AFTER_MS;
+    this.#rapidElections = isLate ? 0 : this.#rapidElections + 1;
+    this.#lastElectionMs = nowMs;
+    const waitMs = Math.min(BACKOFF_INITIAL_MS * 2 ** (this.#rapidElections - 1), BACKOFF_MS_MAX);
+    this.nextElectionAtMs = nowMs + (this.#rapidElections === 0 ? 0 : waitMs);
+  }
+
+  /**
+   * Returns the expiry of the last lease that `host` could have obtained before the release, or null if unknown. The
+   * expiry is known only while this agent leads in the term of the release: it has then received every earlier lease
+   * request, except those served before its election.
+   */
+  #leaseEndsMs(
+    { term, lastBarrierMs }: Pick<ControllerView, "term" | "lastBarrierMs">,
+    host: MemberId,
+    leaseMs: number,
+  ): number | null {
+    const release = this.#release;
+    if (release === null || release.mark !== this.#mark) return null;
+    if (release.endsMs === null && release.term === term) release.endsMs = lastBarrierMs(host) + leaseMs;
+    return release.endsMs;
+  }
+}

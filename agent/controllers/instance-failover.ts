@@ -1,0 +1,162 @@
+import type { Controller, ControllerView } from "#agent/ports/controllers.ts";
+import type { Log } from "#agent/ports/log.ts";
+import type { Membership } from "#agent/ports/membership.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import { allocate } from "#shared/instances/host-allocation.ts";
+import { nextFailoverStep } from "#shared/instances/failover.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { INSTANCE_LEASE_MS } from "#shared/lib/limits.ts";
+import type { CommandOf } from "#shared/registry/commands.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import { canDetectFailures } from "./leader-health.ts";
+import { PlacementLock } from "./placement-lock.ts";
+import { FailoverTracker } from "./failover-tracker.ts";
+
+/** Limit on concurrent instance reassignments, since a whole site can go down at once. */
+const CHANGES_MAX = 64;
+/** Retry delay when a commit fails or no host is found. */
+const RETRY_MS = 2000;
+/** How long after its last lease request a host may still use the lease, allowing for clock drift. */
+export const INSTANCE_RELEASE_MS_MAX = INSTANCE_LEASE_MS + 300;
+
+type HostCommand = CommandOf<"instance.release"> | CommandOf<"instance.place">;
+
+interface Deps {
+  readonly registry: Pick<Registry, "submit" | "status">;
+  readonly membership: Pick<Membership, "self" | "view">;
+  readonly log: Log;
+  readonly placing?: PlacementLock;
+}
+
+/**
+ * Assigns a host to instances that have none or whose host is lost, as decided by shared/instances/failover.ts. An
+ * instance is reassigned only after its former host confirms that it stopped, or its lease expires by this leader's
+ * clock.
+ */
+export class InstanceFailoverController implements Controller {
+  readonly #deps: Deps;
+  readonly #placing: PlacementLock;
+  /** Instances with no host or a lost host. */
+  readonly #watched = new Map<string, FailoverTracker>();
+  /** Instances for which the lack of a suitable host has been logged. */
+  readonly #warned = new Set<string>();
+  /** Instances whose migration is being aborted. */
+  readonly #aborting = new Set<string>();
+  #changes = 0;
+
+  constructor(deps: Deps) {
+    this.#deps = deps;
+    this.#placing = deps.placing ?? new PlacementLock();
+  }
+
+  run(view: ControllerView): void {
+    const { state, alive, nowMs } = view;
+    for (const uuid of this.#watched.keys()) if (!state.instances.has(uuid)) this.#watched.delete(uuid);
+    const trustsLiveness = canDetectFailures(this.#deps);
+    const unplaced: Instance[] = [];
+    for (const instance of state.instances.values()) {
+      const { uuid, host, term } = instance;
+      this.#abortStalledMigration(instance, view);
+      if (host !== null && alive.has(host) && state.members.has(host)) {
+        if (this.#watched.delete(uuid)) this.#warned.delete(uuid);
+        continue;
+      }
+      const watched = this.#watched.get(uuid) ?? new FailoverTracker(term, nowMs);
+      this.#watched.set(uuid, watched);
+      watched.observe(term, nowMs);
+      if (watched.isChanging || nowMs < watched.retryAtMs || this.#changes + unplaced.length >= CHANGES_MAX)
+        continue;
+      const step = nextFailoverStep(instance, {
+        registry: state,
+        isMember: (peer) => state.members.has(peer),
+        // A host counts as lost only once its lease has expired. A restarting agent returns sooner.
+        isLost: (peer) =>
+          trustsLiveness && !alive.has(peer) && view.lastBarrierMs(peer) + INSTANCE_RELEASE_MS_MAX <= nowMs,
+        hasLeaseExpired: freeFromMs(instance, watched, view) <= nowMs,
+      });
+      if (step !== null) unplaced.push(instance);
+    }
+    if (unplaced.length > 0 && this.#placing.isFree(this)) this.#place(unplaced, view);
+  }
+
+  reset(): void {
+    this.#watched.clear();
+    this.#warned.clear();
+  }
+
+  /** Aborts a migration if one side is unresponsive, so the other does not hang. Aborting is always safe. */
+  #abortStalledMigration({ uuid, host, migration }: Instance, { alive }: ControllerView): void {
+    if (migration === undefined || (alive.has(host ?? "") && alive.has(migration.to))) return;
+    if (this.#aborting.has(uuid) || !canDetectFailures(this.#deps)) return;
+    this.#aborting.add(uuid);
+    void this.#deps.registry
+      .submit({ type: "instance.stays", uuid, migration: migration.index }, { by: "agent" })
+      .catch(() => undefined) // The next run retries.
+      .finally(() => this.#aborting.delete(uuid));
+  }
+
+  #place(unplaced: readonly Instance[], view: ControllerView): void {
+    const { membership, log } = this.#deps;
+    const { state, nowMs, alive } = view;
+    const found = allocate({ registry: state, membership }, unplaced, { ignorePolicy: true });
+    for (const [i, { uuid, name, host, next, source, term }] of unplaced.entries()) {
+      const place = found[i];
+      const watched = this.#watched.get(uuid) as FailoverTracker;
+      // Prefer the host that still has the disks, then an already chosen target.
+      const known = source ?? (next !== null && alive.has(next) ? next : null);
+      const chosen: MemberId | null = known ?? place?.host?.peer ?? null;
+      if (chosen === null || !alive.has(chosen)) {
+        watched.retryAtMs = nowMs + RETRY_MS;
+        const reasons = place?.host === null ? place.reasons : [];
+        if (!this.#warned.has(uuid)) log.warn({ name, reasons }, "no host can take an instance");
+        this.#warned.add(uuid);
+        continue;
+      }
+      const command: HostCommand =
+        host === null
+          ? { type: "instance.place", uuid, term, host: chosen }
+          : { type: "instance.release", uuid, term, next: chosen };
+      this.#change(command, watched, view);
+    }
+  }
+
+  #change(command: HostCommand, watched: FailoverTracker, { nowMs, term, runAgain }: ControllerView): void {
+    watched.isChanging = true;
+    watched.retryAtMs = nowMs + RETRY_MS;
+    this.#changes += 1;
+    this.#placing.acquire(this);
+    void this.#commit(command, (index) => {
+      watched.retryAtMs = 0;
+      if (command.type === "instance.release") watched.recordRelease(index, term);
+    }).finally(() => {
+      watched.isChanging = false;
+      this.#changes -= 1;
+      this.#placing.release();
+      runAgain(0);
+    });
+  }
+
+  /** Never rejects. */
+  async #commit(command: HostCommand, done: (index: number) => void): Promise<void> {
+    const { log, registry } = this.#deps;
+    try {
+      const { index, result } = await registry.submit(command, { by: "agent" });
+      // Rejected because the record changed. The next run sees the new state.
+      if (!result.ok) return;
+      const text =
+        command.type === "instance.place"
+          ? "an instance gets another host"
+          : "an instance leaves a lost host";
+      log.info({ ...command }, text);
+      done(index);
+    } catch (error) {
+      log.warn({ instance: command.uuid, err: error }, "failed to reassign an instance");
+    }
+  }
+}
+
+/** Returns the time from which an unassigned instance cannot be running on any host. */
+function freeFromMs({ host, former }: Instance, watched: FailoverTracker, view: ControllerView): number {
+  if (host !== null || former === null) return Infinity;
+  return watched.freeFromMs(view, { host: former, leaseMs: INSTANCE_RELEASE_MS_MAX });
+}

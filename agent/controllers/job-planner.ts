@@ -1,0 +1,113 @@
+import { randomInt } from "node:crypto";
+
+import type { Clock } from "#agent/ports/clock.ts";
+import type { Controller, ControllerView } from "#agent/ports/controllers.ts";
+import type { Log } from "#agent/ports/log.ts";
+import type { Membership } from "#agent/ports/membership.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import { Prng } from "#shared/lib/prng.ts";
+import { isKind } from "#shared/errors/app-error.ts";
+import type { Refusal } from "#shared/errors/kinds.ts";
+import { plansFor, type Plans } from "#shared/planner/planner.ts";
+import type { CommandOf } from "#shared/registry/commands.ts";
+import type { Expectation } from "#shared/registry/envelope.ts";
+import { awaitedStep, liveJobs } from "#shared/registry/queries/jobs.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { PlacementLock } from "./placement-lock.ts";
+
+/** First rules level that can plan several orders in one log entry. */
+const BATCH_PLANNING_LEVEL = 3;
+/**
+ * After this many conflicts with concurrent changes, plans are submitted without preconditions. Their commands are
+ * still validated individually.
+ */
+const CONFLICTS_MAX = 8;
+
+interface Deps {
+  readonly registry: Pick<Registry, "submit" | "state" | "onChange">;
+  readonly membership: Pick<Membership, "view">;
+  readonly clock: Pick<Clock, "now">;
+  readonly log: Log;
+  readonly placing?: PlacementLock;
+}
+
+/**
+ * Expands a job's order into concrete steps when the job reaches it. One log entry replaces orders with their plans, so
+ * planning is atomic and never repeated after a leader change.
+ */
+export class Planner implements Controller {
+  readonly #deps: Deps;
+  readonly #placing: PlacementLock;
+  #isChanging = false;
+  #conflicts = 0;
+  /** Null while this agent is not the leader. */
+  #runAgain: ControllerView["runAgain"] | null = null;
+
+  constructor(deps: Deps) {
+    this.#deps = deps;
+    this.#placing = deps.placing ?? new PlacementLock();
+    deps.registry.onChange((changes) => {
+      const isRelevant = changes.some(({ topic }) => topic === "jobs" || topic === "elasticClusters");
+      if (isRelevant && this.#runAgain !== null && hasOrders(deps.registry.state)) this.#runAgain(0);
+    });
+  }
+
+  run({ state, runAgain }: Pick<ControllerView, "state" | "runAgain">): void {
+    this.#runAgain = runAgain;
+    if (this.#isChanging || !this.#placing.isFree(this) || !hasOrders(state)) return;
+    const { membership, clock } = this.#deps;
+    const clusterView = { registry: state, membership };
+    const found = plansFor({ clusterView, at: clock.now(), random: new Prng(randomInt(2 ** 32)) });
+    if (found === null) return;
+    const expect = this.#conflicts < CONFLICTS_MAX ? found.expect : [];
+    this.#isChanging = true;
+    this.#placing.acquire(this);
+    void this.#plan({ plans: found.plans, expect }, state.level >= BATCH_PLANNING_LEVEL).finally(() => {
+      this.#isChanging = false;
+      this.#placing.release();
+      this.#runAgain?.(0);
+    });
+  }
+
+  reset(): void {
+    this.#runAgain = null;
+    this.#conflicts = 0;
+  }
+
+  async #plan(all: Plans, isBatched: boolean): Promise<void> {
+    const refusal = isBatched ? await this.#submit({ type: "job.plans", ...all }) : null;
+    if (isBatched && (refusal === null || refusal.kind === "precondition_failed")) return;
+    // Submit plans one at a time, as older agents require. This also isolates the invalid plan of a batch.
+    const [plan] = all.plans;
+    if (plan === undefined) return;
+    const { id, turn, steps } = plan;
+    const unchanged = all.expect.find(({ topic }) => topic === "elasticClusters");
+    const why = await this.#submit({ type: "job.plan", id, turn, steps }, unchanged);
+    if (why === null || why.kind === "precondition_failed") return;
+    await this.#submit({ type: "job.plan", id, turn, steps: [{ do: "fail", error: why }] });
+  }
+
+  /** Returns the command's refusal, or null. Never rejects: a later run retries a failed commit. */
+  async #submit(
+    command: CommandOf<"job.plan"> | CommandOf<"job.plans">,
+    expect?: Expectation,
+  ): Promise<Refusal | null> {
+    const { registry, log } = this.#deps;
+    try {
+      const { result } = await registry.submit(command, {
+        by: "agent",
+        ...(expect === undefined ? {} : { expect }),
+      });
+      this.#conflicts = result.ok ? 0 : this.#conflicts + 1;
+      return result.ok ? null : result.refusal;
+    } catch (error) {
+      if (isKind(error, "too_large") || isKind(error, "bad_request")) return error.toRefusal();
+      log.warn({ err: error }, "failed to commit a job plan");
+      return null;
+    }
+  }
+}
+
+function hasOrders(state: Readonly<RegistryState>): boolean {
+  return liveJobs(state).some((job) => awaitedStep(job)?.do === "plan");
+}

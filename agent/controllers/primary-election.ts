@@ -1,0 +1,238 @@
+import type { ControllerView, Controller } from "#agent/ports/controllers.ts";
+import type { EngineReports } from "#agent/ports/database-engines.ts";
+import type { Log } from "#agent/ports/log.ts";
+import type { Membership } from "#agent/ports/membership.ts";
+import type { Registry, SubmitOptions } from "#agent/ports/registry.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import type { EngineReport } from "#shared/model/engine-status.ts";
+import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
+import type { ConfigVersion } from "#shared/registry/records/config-version.ts";
+import type { Primary } from "#shared/registry/records/primary.ts";
+import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { currentGenerationReport } from "#shared/databases/ha/restore-generations.ts";
+import { nextStep, releaseMsOf } from "#shared/databases/ha/primary-decisions.ts";
+import { supportsWriteQuorum, quorumOf } from "#shared/databases/ha/write-quorum.ts";
+import { nodeLocationsOf, setMembersOf, usedBefore } from "#shared/databases/ha/set-members.ts";
+import type { PrimaryCommand, SetMember } from "#shared/databases/ha/replica-set-view.ts";
+import { EngineStatusPoller } from "./engine-status-poller.ts";
+import { canDetectFailures } from "./leader-health.ts";
+import { FailoverTracker } from "./failover-tracker.ts";
+
+/** Limit on concurrent commits of primary changes, since a whole site can go down at once. */
+const CHANGES_MAX = 64;
+/** How long a new leader waits before treating a host that it has never seen alive as dead. */
+const UNSEEN_HOST_GRACE_MS = 10_000;
+/** How long a database report stays valid while its replica set has a primary. */
+const REPORT_TTL_MS = 15_000;
+/** Minimum interval between queries to a host while a replica set has no primary. */
+const ELECTION_POLL_INTERVAL_MS = 250;
+/** Interval between checks that each primary accepts writes. */
+const PRIMARY_POLL_INTERVAL_MS = 10_000;
+/** Retry delay after a failed commit. */
+const RETRY_MS = 1000;
+
+interface Deps {
+  readonly registry: Pick<Registry, "submit" | "status">;
+  readonly membership: Pick<Membership, "self">;
+  readonly reports: EngineReports;
+  readonly log: Log;
+}
+
+/** Applied replica sets and their members, cached until the cluster members or configuration change. */
+interface AppliedSets {
+  readonly state: Readonly<RegistryState>;
+  readonly members: number;
+  readonly applied: ConfigVersion;
+  readonly setMembers: ReadonlyMap<string, readonly SetMember[]>;
+  /** Cached result of `usedBefore`. */
+  readonly used: ReadonlySet<string> | null;
+}
+
+/**
+ * Assigns each applied replica set a primary: the configured one or, if that has failed, the replica with the most
+ * data. The decisions are in shared/databases/ha/primary-decisions.ts. A new primary is named only after the old one confirms that
+ * it accepts no writes, or its lease expires by this leader's clock.
+ */
+export class PrimaryController implements Controller {
+  readonly #deps: Deps;
+  readonly #poller: EngineStatusPoller;
+  readonly #watched = new Map<string, FailoverTracker>();
+  readonly #seenAlive = new Set<MemberId>();
+  #sets: AppliedSets | null = null;
+  #leadsSinceMs: number | null = null;
+  #changes = 0;
+
+  constructor(deps: Deps) {
+    this.#deps = deps;
+    this.#poller = new EngineStatusPoller(deps.reports);
+  }
+
+  run(view: ControllerView): void {
+    const { state, nowMs, alive } = view;
+    this.#leadsSinceMs ??= nowMs;
+    for (const peer of alive) this.#seenAlive.add(peer);
+    const sets = this.#setsOf(state);
+    if (sets === null) return;
+    for (const replicaset of this.#watched.keys())
+      if (!sets.setMembers.has(replicaset)) this.#watched.delete(replicaset);
+    const trustsLiveness = canDetectFailures(this.#deps);
+    for (const set of sets.applied.replicaSets) this.#reconcileSet(set, sets, view, trustsLiveness);
+  }
+
+  reset(): void {
+    this.#watched.clear();
+    this.#seenAlive.clear();
+    this.#poller.reset();
+    this.#sets = null;
+    this.#leadsSinceMs = null;
+  }
+
+  #reconcileSet(
+    set: ReplicaSet,
+    { applied, setMembers, used }: AppliedSets,
+    view: ControllerView,
+    trustsLiveness: boolean,
+  ): void {
+    const { state, nowMs, alive } = view;
+    const own = setMembers.get(set.uuid) ?? [];
+    const master = state.masters.get(set.uuid) ?? null;
+    if (own.length === 0 && master === null) return;
+    const mark = master?.term ?? -applied.version;
+    const watched = this.#watched.get(set.uuid) ?? new FailoverTracker(mark, nowMs);
+    this.#watched.set(set.uuid, watched);
+    watched.observe(mark, nowMs);
+    if (watched.isChanging || this.#changes >= CHANGES_MAX) return;
+
+    const peers = new Map(own.map(({ node, peer }) => [node, peer]));
+    const isVacant = master === null || master.node === null;
+    /** Host of the current or previous primary. */
+    const host = master?.host ?? null;
+    const leaseMs = releaseMsOf(master);
+    const isOver = hasNoPossibleWriter(set, master, used);
+    const leaseEndsMs = watched.freeFromMs(view, { host, leaseMs });
+    const freeFromMs = isOver ? Math.min(watched.sinceMs, leaseEndsMs) : leaseEndsMs;
+    const lapsesMs =
+      isVacant || host === null ? Infinity : Math.max(view.lastBarrierMs(host), watched.sinceMs) + leaseMs;
+    const isLapsed = lapsesMs <= nowMs;
+    const nextMs = isVacant ? freeFromMs : lapsesMs;
+    if (nextMs > nowMs && nextMs < Infinity) view.runAgain(nextMs - nowMs);
+
+    // Reports from before the current primary was named are stale.
+    const reportsValidFromMs = isVacant ? freeFromMs : Math.max(watched.sinceMs, nowMs - REPORT_TTL_MS);
+    const reportOf = (node: string): EngineReport | null => {
+      const peer = peers.get(node) ?? null;
+      return peer === null
+        ? null
+        : currentGenerationReport(master, this.#poller.reportOf(peer, node, reportsValidFromMs));
+    };
+    const pollNodes = (nodes: Iterable<string>): void => {
+      for (const node of nodes) {
+        const peer = peers.get(node) ?? null;
+        if (peer === null || !alive.has(peer)) continue;
+        if (isVacant || isLapsed)
+          this.#poller.poll(peer, nowMs, ELECTION_POLL_INTERVAL_MS, () => view.runAgain(0));
+        else this.#poller.poll(peer, nowMs);
+      }
+    };
+    if (!isVacant) {
+      if (reportOf(master.node)?.takesWrites === true) watched.provenMs = nowMs;
+      if (host !== null && alive.has(host)) this.#poller.poll(host, nowMs, PRIMARY_POLL_INTERVAL_MS);
+    }
+
+    const step = nextStep({
+      replicaset: set.uuid,
+      version: applied.version,
+      configuredPrimary: set.master,
+      setMembers: own,
+      master,
+      vacantMs: nowMs - freeFromMs,
+      idleMs: trustsLiveness ? nowMs - watched.provenMs : 0,
+      recordAgeMs: nowMs - watched.sinceMs,
+      isLeaseExpired: trustsLiveness && isLapsed,
+      isUp: (peer) => alive.has(peer),
+      isDown: (peer) => trustsLiveness && !alive.has(peer) && this.#isLivenessKnown(peer, nowMs),
+      quorum: supportsWriteQuorum(own[0]?.engine, set) ? quorumOf(applied, set) : null,
+      failover: state.cluster?.settings.automaticFailover ?? true,
+      reportOf,
+      isPending: (node) => this.#poller.isPending(peers.get(node) ?? "", reportsValidFromMs),
+    });
+    if (step === null) return;
+    if (step.type === "ask") return pollNodes(step.nodes);
+    if (step.type === "rivals") return pollNodes(peers.keys());
+    if (step.type === "master.grant" && nowMs < watched.nextElectionAtMs)
+      return view.runAgain(watched.nextElectionAtMs - nowMs);
+    // Poll the nodes early: their reports are needed as soon as the change commits.
+    if (isLapsed) pollNodes(peers.keys());
+    // The absence of a writer is established only up to the current configuration version.
+    const version = state.topicVersions.configVersions;
+    const options = master === null ? { expect: { topic: "configVersions", id: "", version } as const } : {};
+    this.#change(step, options, watched, view);
+  }
+
+  #change(
+    command: PrimaryCommand,
+    options: Pick<SubmitOptions, "expect">,
+    watched: FailoverTracker,
+    { nowMs, term, runAgain }: ControllerView,
+  ): void {
+    if (nowMs < watched.retryAtMs) return;
+    watched.retryAtMs = nowMs + RETRY_MS;
+    watched.isChanging = true;
+    this.#changes += 1;
+    void this.#commit(command, options, (index) => {
+      watched.retryAtMs = 0;
+      if (command.type === "master.grant") watched.recordElection(nowMs);
+      else watched.recordRelease(index, term);
+    }).finally(() => {
+      watched.isChanging = false;
+      this.#changes -= 1;
+      runAgain(0);
+    });
+  }
+
+  /** Never rejects. */
+  async #commit(
+    command: PrimaryCommand,
+    options: Pick<SubmitOptions, "expect">,
+    done: (index: number) => void,
+  ): Promise<void> {
+    const { log, registry } = this.#deps;
+    const { type, replicaset } = command;
+    try {
+      const { index, result } = await registry.submit(command, { ...options, by: "agent" });
+      // Rejected because the record changed. The next run sees the new state.
+      if (!result.ok) return;
+      const text = type === "master.grant" ? "a replica set gets a master" : "a master is to end its writes";
+      log.info({ ...command }, text);
+      done(index);
+    } catch (error) {
+      log.warn({ replicaset, err: error }, "failed to change the primary of a replica set");
+    }
+  }
+
+  #setsOf(state: Readonly<RegistryState>): AppliedSets | null {
+    const applied = appliedConfiguration(state);
+    if (applied === null) return null;
+    const members = state.topicVersions.members;
+    const known = this.#sets;
+    if (known?.state === state && known.members === members && known.applied === applied) return known;
+    const setMembers = setMembersOf(applied, nodeLocationsOf(state));
+    this.#sets = { state, members, applied, setMembers, used: usedBefore(state, applied) };
+    return this.#sets;
+  }
+
+  #isLivenessKnown(peer: MemberId, nowMs: number): boolean {
+    return this.#seenAlive.has(peer) || nowMs - (this.#leadsSinceMs ?? nowMs) >= UNSEEN_HOST_GRACE_MS;
+  }
+}
+
+/** Returns whether a set without a primary is certain to have no writer: it is new or was released. */
+function hasNoPossibleWriter(
+  { uuid, nodes }: ReplicaSet,
+  primary: Primary | null,
+  used: ReadonlySet<string> | null,
+): boolean {
+  const isNew = used !== null && !used.has(uuid) && !nodes.some((node) => used.has(node.uuid));
+  return primary === null ? isNew : primary.released;
+}

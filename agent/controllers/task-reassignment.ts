@@ -1,0 +1,55 @@
+import type { ClusterView, Controller } from "#agent/ports/controllers.ts";
+import type { Log } from "#agent/ports/log.ts";
+import type { Membership } from "#agent/ports/membership.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import type { CommandOf } from "#shared/registry/commands.ts";
+import { awaitedStep, liveJobs } from "#shared/registry/queries/jobs.ts";
+import { canDetectFailures } from "./leader-health.ts";
+
+interface Deps {
+  readonly registry: Pick<Registry, "submit" | "status">;
+  readonly membership: Pick<Membership, "self">;
+  readonly log: Log;
+}
+
+/** Reassigns job tasks that can run on any host when their host becomes unresponsive. */
+export class TaskReassignmentController implements Controller {
+  readonly #deps: Deps;
+  #isChanging = false;
+
+  constructor(deps: Deps) {
+    this.#deps = deps;
+  }
+
+  /** Handles one job at a time. Later runs handle the rest. */
+  run({ state, alive }: ClusterView): void {
+    const { leader } = this.#deps.registry.status();
+    if (this.#isChanging || leader === null) return;
+    for (const job of liveJobs(state)) {
+      const step = awaitedStep(job);
+      if (job.status !== "running" || step?.do !== "hosts" || step.lenient !== true) continue;
+      const lost = step.tasks.filter(({ peer, outcome }) => outcome === null && !alive.has(peer));
+      if (lost.length === 0 || !canDetectFailures(this.#deps)) continue;
+      const from = lost.map(({ peer }) => peer);
+      void this.#move({ type: "job.move", id: job.id, turn: job.turn, from, to: leader });
+      return;
+    }
+  }
+
+  reset(): void {
+    // Nothing to reset: decisions depend only on the registry and current liveness.
+  }
+
+  /** Never rejects. A later run retries if the commit fails. */
+  async #move(command: CommandOf<"job.move">): Promise<void> {
+    const { registry, log } = this.#deps;
+    this.#isChanging = true;
+    log.info({ job: command.id, from: command.from }, "reassigning the tasks of a lost host");
+    try {
+      await registry.submit(command, { by: "agent" });
+    } catch (error) {
+      log.warn({ job: command.id, err: error }, "failed to reassign a job step");
+    }
+    this.#isChanging = false;
+  }
+}

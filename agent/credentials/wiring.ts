@@ -1,0 +1,82 @@
+import type { Clock } from "#agent/ports/clock.ts";
+import type { LoginThrottle, JoinProofs, Passwords, Scram } from "#agent/ports/credentials.ts";
+import type { Log } from "#agent/ports/log.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import type { Transport } from "#agent/ports/mesh-transport.ts";
+import { GanetiUsers } from "./ganeti-users.ts";
+import { QueuedLoginThrottle } from "./login-throttle.ts";
+import { joinProofs } from "./join-proofs.ts";
+import { ScryptQueue } from "./kdf.ts";
+import { LoginKeyExchange } from "./login-key-exchange.ts";
+import { LoginKeyFiles } from "./login-key-files.ts";
+import { ScryptPasswords } from "./passwords.ts";
+import { clampScryptN, SCRYPT_N_MIN, ScramSha256 } from "./scram.ts";
+import { LoginEncryption } from "./login-encryption.ts";
+
+/**
+ * Delay after a failed join proof from a throttled host. Short, because a joining host waits at most 15 s and many may
+ * join at once.
+ */
+const FAILED_PROOF_DELAY_MS = 500;
+
+interface Deps {
+  readonly clock: Clock;
+  readonly log: Log;
+}
+
+/** Authentication services for users and hosts. */
+export interface Credentials {
+  readonly passwords: Passwords;
+  readonly scram: Scram;
+  readonly proofs: JoinProofs;
+  /** Throttles failed authentication attempts by other hosts. */
+  readonly proofThrottle: LoginThrottle;
+  /** Throttles failed password logins at the REST API. */
+  readonly loginThrottle: LoginThrottle;
+  /** Absent if this host has no Ganeti users file. */
+  readonly ganetiUsers?: GanetiUsers;
+}
+
+/** @param options `scryptN`: password hashing cost; `ganetiUsers`: path of the users file, or null. */
+export function createCredentials(
+  { clock, log }: Deps,
+  { scryptN, ganetiUsers: path }: { readonly scryptN: number; readonly ganetiUsers: string | null },
+): Credentials {
+  const n = clampScryptN(scryptN);
+  if (n !== scryptN) {
+    const text =
+      "password.scrypt_n is out of the range in which hosts can join by password; the nearest is used";
+    log.warn({ given: scryptN, used: n }, text);
+  }
+  const kdf = new ScryptQueue();
+  return {
+    passwords: new ScryptPasswords({ kdf }, { n }),
+    // If a lower scrypt cost is configured, existing password hashes may still use it.
+    scram: new ScramSha256({ kdf }, { nMin: Math.min(scryptN, SCRYPT_N_MIN) }),
+    proofs: joinProofs(),
+    proofThrottle: new QueuedLoginThrottle({ clock }, { penaltyMs: FAILED_PROOF_DELAY_MS }),
+    loginThrottle: new QueuedLoginThrottle({ clock }),
+    ...(path === null ? {} : { ganetiUsers: new GanetiUsers({ log }, { path }) }),
+  };
+}
+
+interface LoginKeys {
+  /** Fetches missing login encryption keys from other hosts. */
+  readonly exchange: LoginKeyExchange;
+  /** Returns an accessor for the encrypted database logins in a registry. */
+  readonly loginsIn: (registry: Registry) => LoginEncryption;
+}
+
+/** @param directory Where this host stores the keys that encrypt database logins. */
+export async function openLoginKeys(
+  deps: Deps & { readonly transport: Transport },
+  directory: string,
+): Promise<LoginKeys> {
+  const files = new LoginKeyFiles(directory, deps);
+  await files.read();
+  const exchange = new LoginKeyExchange({ ...deps, files });
+  return {
+    exchange,
+    loginsIn: (registry) => new LoginEncryption({ registry, files, exchange, clock: deps.clock }),
+  };
+}

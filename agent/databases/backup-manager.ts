@@ -1,0 +1,128 @@
+import { BackupDirectory } from "#agent/lib/files/backup-directory.ts";
+import type { Clock } from "#agent/ports/clock.ts";
+import type { BucketSetting, DatabaseBackupSetting } from "#agent/ports/database-backups.ts";
+import type { HostTask } from "#agent/ports/jobs.ts";
+import type { Log } from "#agent/ports/log.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import type { MeshDatabaseBackups } from "./backups/peer-transfer.ts";
+import { DirectoryStore } from "./backups/directory-store.ts";
+import { BackupScheduler } from "./backups/scheduler.ts";
+import type { BackupSource, BackupStore } from "./backups/store-interface.ts";
+import type { Database } from "./database.ts";
+import type { PeerDatabases } from "#agent/databases/ha/peer-status.ts";
+
+const LIST_MS_MAX = 4000;
+
+interface Deps {
+  readonly registry: Registry;
+  /** This host's member id. */
+  readonly self: MemberId;
+  readonly clock: Clock;
+  readonly log: Log;
+  /** Absent if this host does not serve its backups over the mesh. */
+  readonly backups?: MeshDatabaseBackups;
+  readonly neighbours: Pick<PeerDatabases, "statusOf">;
+}
+
+type Setting = DatabaseBackupSetting & { readonly dataDir: string };
+
+/** Schedules this host's database backups and gives access to the backup store. */
+export class BackupManager implements Disposable {
+  readonly #deps: Deps;
+  /** Null if backups are disabled. */
+  readonly #setting: Setting | null;
+  #scheduler: BackupScheduler | null = null;
+  /** The backup store, opened on first use. */
+  #store: Promise<BackupStore> | null = null;
+  readonly #stack = new DisposableStack();
+
+  constructor(deps: Deps, setting: Setting | null) {
+    this.#deps = deps;
+    this.#setting = setting;
+  }
+
+  /** Serves backups over the mesh. A host without databases may still have backups of deleted ones. */
+  serve(hasDatabases: () => boolean): void {
+    const { backups } = this.#deps;
+    const setting = this.#setting;
+    if (setting === null || backups === undefined) return;
+    // Records the mount, which may be gone before this host's first backup. That backup reports any failure.
+    if (setting.bucket === undefined)
+      void new BackupDirectory({ path: setting.place, dataDir: setting.dataDir })
+        .requireMounted()
+        .catch(() => {});
+    const store = (): Promise<BackupStore> => this.#storeOf(setting);
+    const list = async () =>
+      this.#scheduler?.list() ?? (await store()).list(AbortSignal.timeout(LIST_MS_MAX));
+    const source = {
+      readChunk: async (...args: Parameters<BackupStore["readChunk"]>) => (await store()).readChunk(...args),
+    };
+    const statuses = () => this.#scheduler?.setStatuses ?? new Map<string, never>();
+    // Peers can list an S3 bucket themselves, so a host without databases does not list it for them.
+    const listsForPeers = () => setting.bucket === undefined || hasDatabases();
+    this.#stack.use(backups.serve({ list, source, statuses, listsForPeers }));
+  }
+
+  /** Starts scheduled backups of `databases`. Returns the scheduler, or null if backups are disabled. */
+  async startScheduler(databases: readonly Database[]): Promise<BackupScheduler | null> {
+    const { registry, self, clock, log, neighbours } = this.#deps;
+    if (this.#setting === null) return null;
+    const store = await this.#storeOf(this.#setting);
+    const statusOf = (uuid: string) => neighbours.statusOf(uuid);
+    const scheduler = new BackupScheduler(
+      { registry, self, clock, log, store, statusOf },
+      databases,
+      this.#setting,
+    );
+    scheduler.start();
+    this.#scheduler = scheduler;
+    return scheduler;
+  }
+
+  /** Backs up a database immediately, for a job task. */
+  async take({ uuid }: Database, { job, signal }: HostTask): Promise<unknown> {
+    const what = "back it up";
+    try {
+      const backup = await this.#scheduler?.take(uuid, job, signal);
+      return { id: backup?.id, bytes: backup?.bytes, checked: backup?.checked };
+    } catch (error) {
+      signal.throwIfAborted();
+      if (error instanceof AppError) throw error;
+      throw new AppError("change_refused", {
+        what,
+        reason: error instanceof Error ? error.message : String(error),
+      });
+    }
+  }
+
+  get encryptionKeyFile(): string | undefined {
+    return this.#setting?.encryptionKeyFile;
+  }
+
+  /** Returns a reader for the backups that `peer` can access. Throws `not_found`. */
+  sourceAt(peer: MemberId): BackupSource {
+    const { backups } = this.#deps;
+    if (backups === undefined) throw new AppError("not_found", { what: "a place for backups on this host" });
+    return backups.sourceAt(peer);
+  }
+
+  [Symbol.dispose](): void {
+    this.#stack.dispose();
+  }
+
+  #storeOf({ place: directory, bucket, dataDir }: Setting): Promise<BackupStore> {
+    this.#store ??=
+      bucket === undefined
+        ? Promise.resolve(new DirectoryStore({ directory, dataDir }))
+        : openBucket(this.#deps, bucket);
+    return this.#store;
+  }
+}
+
+/** Imports the S3 client lazily, so that only hosts with a bucket load it. */
+async function openBucket(deps: { readonly clock: Clock }, bucket: BucketSetting): Promise<BackupStore> {
+  const { BucketStore } = await import("./backups/s3-store.ts");
+  return new BucketStore(deps, bucket);
+}

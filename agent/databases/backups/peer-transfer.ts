@@ -1,0 +1,132 @@
+import { Type } from "typebox";
+
+import type { DatabaseBackups, FoundBackup, SetBackupStatus } from "#agent/ports/database-backups.ts";
+import type { Transport, Wire } from "#agent/ports/mesh-transport.ts";
+import { lazyValidator } from "#shared/lib/lazy-validator.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import { DatabaseBackup } from "#shared/model/database-backups.ts";
+import type { BackupSource } from "./store-interface.ts";
+
+const LIST_METHOD = "databases.backups";
+const CHUNK_METHOD = "databases.backups.piece";
+/** Timeout for fetching one file chunk from a peer. */
+const CHUNK_MS_MAX = 60_000;
+const RESPONSE_MS_MAX = 4000;
+/** Only this many of the newest backups are listed, so that they fit into one response. */
+const BACKUPS_MAX = 2000;
+
+const BackupSummary = Type.Omit(DatabaseBackup, ["files"]);
+const listResponseChecker = lazyValidator(
+  Type.Object({ backups: Type.Array(BackupSummary, { maxItems: BACKUPS_MAX }) }),
+);
+
+const { id: BackupId, files: Files } = DatabaseBackup.properties;
+const chunkRequestChecker = lazyValidator(
+  Type.Object({ id: BackupId, file: Files.items.properties.name, at: Type.Integer({ minimum: 0 }) }),
+);
+/** The chunk is Base64-encoded. */
+const chunkResponseChecker = lazyValidator(Type.Object({ piece: Type.String() }));
+
+interface BackupProvider {
+  /** Lists all backups that this host can access. */
+  readonly list: () => Promise<readonly DatabaseBackup[]>;
+  readonly source: BackupSource;
+  /** Returns the backup status of each replica set with a node on this host. */
+  readonly statuses: () => ReadonlyMap<string, SetBackupStatus>;
+  /** Whether this host lists its backups when another host requests them. */
+  readonly listsForPeers: () => boolean;
+}
+
+/** Mesh client and server for listing and downloading database backups between hosts. */
+export class MeshDatabaseBackups implements DatabaseBackups {
+  readonly #transport: Pick<Transport, "self" | "request">;
+  #provider: BackupProvider | null = null;
+
+  constructor({ transport }: { readonly transport: Pick<Transport, "self" | "request" | "onRequest"> }) {
+    this.#transport = transport;
+    transport.onRequest(LIST_METHOD, async () => {
+      const backups = this.#provider?.listsForPeers() === true ? await this.#localSummaries() : [];
+      return { backups: backups as unknown as Wire };
+    });
+    transport.onRequest(CHUNK_METHOD, async (_from, request, signal) => {
+      if (!chunkRequestChecker.Check(request))
+        throw new AppError("bad_request", { field: "id", rule: "must name a piece of a backup" });
+      const piece = await this.#source().readChunk(request.id, request.file, request.at, signal);
+      return { piece: Buffer.from(piece).toString("base64") };
+    });
+  }
+
+  /** Serves this host's backups until the result is disposed. */
+  serve(provider: BackupProvider): Disposable {
+    this.#provider = provider;
+    return { [Symbol.dispose]: () => void (this.#provider = null) };
+  }
+
+  get statuses(): ReadonlyMap<string, SetBackupStatus> {
+    return this.#provider?.statuses() ?? new Map();
+  }
+
+  /** Returns a reader for the backups that `peer` can access. */
+  sourceAt(peer: MemberId): BackupSource {
+    if (peer === this.#transport.self) return this.#source();
+    return {
+      readChunk: async (id, file, at, signal) => {
+        const options = { timeoutMs: CHUNK_MS_MAX, signal };
+        const response: unknown = await this.#transport.request(
+          peer,
+          "bulk",
+          CHUNK_METHOD,
+          { id, file, at },
+          options,
+        );
+        if (!chunkResponseChecker.Check(response))
+          throw new TypeError("a host sends a backup in an unknown form");
+        return Buffer.from(response.piece, "base64");
+      },
+    };
+  }
+
+  #source(): BackupSource {
+    if (this.#provider === null)
+      throw new AppError("not_found", { what: "a place for backups on this host" });
+    return this.#provider.source;
+  }
+
+  async of(peers: readonly MemberId[]): Promise<readonly FoundBackup[]> {
+    return (await this.survey(peers)).backups;
+  }
+
+  async survey(peers: readonly MemberId[]): ReturnType<DatabaseBackups["survey"]> {
+    const found = new Map<string, FoundBackup>();
+    // This host goes last, so that a backup it can access itself is attributed to it and not to a peer.
+    const selfLast = peers.toSorted(
+      (a, b) => Number(a === this.#transport.self) - Number(b === this.#transport.self),
+    );
+    const results = await Promise.all(
+      selfLast.map(async (peer) => ({ peer, heads: await this.#listAt(peer) })),
+    );
+    for (const { peer, heads } of results)
+      for (const head of heads ?? []) found.set(head.id, { ...head, peer });
+    return {
+      backups: [...found.values()].toSorted((a, b) => b.at - a.at),
+      silent: results.filter(({ heads }) => heads === null).map(({ peer }) => peer),
+    };
+  }
+
+  /** Lists a host's backups. Returns null if the request fails. */
+  async #listAt(peer: MemberId): Promise<readonly Omit<DatabaseBackup, "files">[] | null> {
+    if (peer === this.#transport.self) return this.#localSummaries().catch(() => null);
+    const response: unknown = await this.#transport
+      .request(peer, "bulk", LIST_METHOD, {}, { timeoutMs: RESPONSE_MS_MAX })
+      .catch(() => null);
+    return listResponseChecker.Check(response) ? response.backups : null;
+  }
+
+  async #localSummaries(): Promise<readonly Omit<DatabaseBackup, "files">[]> {
+    const newestFirst = ((await this.#provider?.list()) ?? [])
+      .toSorted((a, b) => b.at - a.at)
+      .slice(0, BACKUPS_MAX);
+    return newestFirst.map(({ files: _files, ...head }) => head);
+  }
+}

@@ -1,0 +1,189 @@
+import { createHash } from "node:crypto";
+import { once } from "node:events";
+// oxlint-disable-next-line no-restricted-imports -- reads the operator's key file
+import { readFile } from "node:fs/promises";
+import { request as requestHttp, type IncomingHttpHeaders, type IncomingMessage } from "node:http";
+import { request as requestHttps } from "node:https";
+
+import aws4 from "aws4";
+
+import type { Clock } from "#agent/ports/clock.ts";
+import type { BucketSetting } from "#agent/ports/database-backups.ts";
+import { parseS3Credentials, type S3Credentials } from "#shared/lib/s3-credentials.ts";
+
+/** Total timeout and idle timeout of an S3 request. */
+const REQUEST_MS_MAX = 900_000;
+const IDLE_MS_MAX = 30_000;
+const RESPONSE_BYTES_MAX = 8 * 2 ** 20;
+/** Delays before each retry of a request after a transient failure. */
+const RETRY_DELAYS_MS = [500, 2000, 8000] as const;
+/** HTTP statuses to retry: throttling and server errors. */
+const TRANSIENT_STATUSES = new Set([429, 500, 502, 503, 504]);
+/** Error codes of transient failures, which may come with status 200 or 400. */
+const TRANSIENT_CODES = new Set(["InternalError", "RequestTimeout", "ServiceUnavailable", "SlowDown"]);
+const TEXT_CHARS_MAX = 300;
+
+type Method = "GET" | "PUT" | "POST" | "DELETE";
+
+interface RequestOptions {
+  readonly query?: Readonly<Record<string, string>>;
+  readonly body?: Uint8Array | string;
+  readonly headers?: Readonly<Record<string, string>>;
+}
+
+interface BucketResponse {
+  readonly headers: IncomingHttpHeaders;
+  readonly body: Buffer;
+}
+
+/** An error response from the S3 server. */
+export class BucketError extends Error {
+  override readonly name = "BucketError";
+  readonly status: number;
+  /** The S3 error code; empty if the response has none. */
+  readonly code: string;
+
+  constructor(message: string, status: number, code = "") {
+    super(message);
+    this.status = status;
+    this.code = code;
+  }
+}
+
+/**
+ * Client for one bucket of an S3-compatible store. Each request's signature covers the payload checksum, which the
+ * server must verify. Redirects are not followed.
+ */
+export class BucketClient {
+  readonly #clock: Clock;
+  readonly #setting: BucketSetting;
+
+  constructor(deps: { readonly clock: Clock }, setting: BucketSetting) {
+    this.#clock = deps.clock;
+    this.#setting = setting;
+  }
+
+  /** Sends a request, retrying transient failures. Rejects with `BucketError` or on timeout. */
+  async request(
+    method: Method,
+    key: string,
+    options: RequestOptions,
+    signal: AbortSignal,
+  ): Promise<BucketResponse> {
+    const access = await this.#readAccessKey();
+    for (let tries = 0; ; tries += 1) {
+      signal.throwIfAborted();
+      try {
+        return await this.#requestOnce(method, key, options, { access, signal });
+      } catch (error) {
+        const isTransient =
+          !(error instanceof BucketError) ||
+          TRANSIENT_STATUSES.has(error.status) ||
+          TRANSIENT_CODES.has(error.code);
+        const waitMs = RETRY_DELAYS_MS[tries];
+        if (!isTransient || waitMs === undefined || signal.aborted) throw error;
+        await this.#clock.sleep(waitMs, signal);
+      }
+    }
+  }
+
+  async #requestOnce(
+    method: Method,
+    key: string,
+    options: RequestOptions,
+    { access, signal }: { readonly access: S3Credentials; readonly signal: AbortSignal },
+  ): Promise<BucketResponse> {
+    const { endpoint, region, bucket, inHostName } = this.#setting;
+    const path = [...(inHostName ? [] : [bucket]), ...(key === "" ? [] : key.split("/"))]
+      .map(uriEncode)
+      .join("/");
+    const query = Object.entries(options.query ?? {}).map((pair) => pair.map(uriEncode).join("="));
+    const host = inHostName ? `${bucket}.${endpoint.host}` : endpoint.host;
+    // A bucket with Object Lock refuses uploads without this header.
+    const checksum = method === "PUT" && {
+      "content-md5": createHash("md5")
+        .update(options.body ?? "")
+        .digest("base64"),
+    };
+    const signed = aws4.sign(
+      {
+        service: "s3",
+        region,
+        method,
+        host,
+        path: `/${path}${query.length === 0 ? "" : `?${query.join("&")}`}`,
+        headers: { "content-type": "application/octet-stream", ...checksum, ...options.headers },
+        ...(options.body === undefined ? {} : { body: options.body as string }),
+      },
+      access,
+    );
+    const deadline = AbortSignal.timeout(REQUEST_MS_MAX);
+    const isSecure = endpoint.protocol === "https:";
+    const request = (isSecure ? requestHttps : requestHttp)({
+      method,
+      hostname: (inHostName ? `${bucket}.` : "") + endpoint.hostname.replaceAll(/[[\]]/g, ""),
+      port: endpoint.port === "" ? (isSecure ? 443 : 80) : endpoint.port,
+      path: signed.path,
+      headers: signed.headers as Record<string, string>,
+      timeout: IDLE_MS_MAX,
+      signal: AbortSignal.any([signal, deadline]),
+    });
+    request.once("timeout", () => request.destroy(new Error(`${host} is silent`)));
+    request.end(options.body);
+    const [response] = (await once(request, "response")) as [IncomingMessage];
+    const chunks: Buffer[] = [];
+    let bytes = 0;
+    for await (const chunk of response) {
+      bytes += (chunk as Buffer).length;
+      if (bytes > RESPONSE_BYTES_MAX) throw new BucketError(`${host} answers too much`, 400);
+      chunks.push(chunk as Buffer);
+    }
+    const body = Buffer.concat(chunks);
+    const { statusCode: status = 0, headers } = response;
+    // Google Cloud Storage returns 404 for deleting a missing key, where S3 returns 204.
+    if (method === "DELETE" && status === 404) return { headers, body };
+    // A write may fail after status 200 was sent.
+    const hasFailed = status >= 300 || (method !== "GET" && /<Error[\s>]/.test(body.toString("utf8")));
+    if (hasFailed) throw this.#parseError(status, body.toString("utf8"));
+    return { headers, body };
+  }
+
+  #parseError(status: number, text: string): BucketError {
+    const [code] = xmlTexts(text, "Code");
+    const [message = ""] = xmlTexts(text, "Message");
+    const { endpoint, bucket } = this.#setting;
+    const reason = `the bucket ${bucket} at ${endpoint.host} answers ${code ?? `status ${status}`}: ${message}`;
+    return new BucketError(reason.slice(0, TEXT_CHARS_MAX), status, code);
+  }
+
+  /** Reads the access key for each request, so that a rotated key takes effect immediately. */
+  async #readAccessKey(): Promise<S3Credentials> {
+    const { keyFile } = this.#setting;
+    const key = parseS3Credentials(await readFile(keyFile));
+    if (typeof key === "string") throw new Error(`${keyFile} ${key}`);
+    return key;
+  }
+}
+
+const ENTITIES: Readonly<Record<string, string>> = { lt: "<", gt: ">", quot: '"', apos: "'", amp: "&" };
+
+/** Returns the decoded text of all XML leaf elements called `name`. */
+export function xmlTexts(xml: string, name: string): readonly string[] {
+  return [...xml.matchAll(new RegExp(`<${name}>([^<]*)</${name}>`, "g"))].map(([, text = ""]) =>
+    text.replaceAll(
+      /&(?:#x([\da-f]+)|#(\d+)|(\w+));/gi,
+      (whole, hex?: string, code?: string, named?: string) => {
+        if (named !== undefined) return ENTITIES[named] ?? whole;
+        return String.fromCodePoint(hex === undefined ? Number(code) : Number.parseInt(hex, 16));
+      },
+    ),
+  );
+}
+
+/** Percent-encodes per RFC 3986, as the AWS signature requires. */
+function uriEncode(text: string): string {
+  return encodeURIComponent(text).replaceAll(
+    /[!'()*]/g,
+    (letter) => `%${letter.charCodeAt(0).toString(16).toUpperCase()}`,
+  );
+}

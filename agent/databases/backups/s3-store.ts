@@ -1,0 +1,304 @@
+import { createHash } from "node:crypto";
+// oxlint-disable-next-line no-restricted-imports -- reads a private directory
+import { open, type FileHandle } from "node:fs/promises";
+import { join } from "node:path";
+
+import type { Clock } from "#agent/ports/clock.ts";
+import type { BucketSetting } from "#agent/ports/database-backups.ts";
+import { UNFINISHED_MS_MAX } from "#shared/databases/backup-ids.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import type { DatabaseBackup } from "#shared/model/database-backups.ts";
+import { BucketClient, BucketError, xmlTexts } from "./s3-client.ts";
+import {
+  MANIFEST_FILE,
+  parseManifest,
+  completeManifest,
+  type BackupStore,
+  type NewBackup,
+} from "./store-interface.ts";
+
+/** Size of an upload part, which is buffered in memory. Increased if a file would exceed `PARTS_MAX`. */
+const PART_BYTES = 16 * 2 ** 20;
+const PARTS_MAX = 9000;
+/** Size of a download chunk, which must fit into one response to another host. */
+const CHUNK_BYTES = 2 * 2 ** 20;
+/** Timeout for cleaning up a failed upload. Any remainder is deleted later. */
+const CLEANUP_MS_MAX = 5000;
+/** Maximum number of backup manifests read concurrently. */
+const READS_MAX = 8;
+
+interface Upload {
+  /** The object key without the configured prefix. */
+  readonly name: string;
+  readonly uploadId: string;
+  /** When the upload started; 0 if the store does not report that. */
+  readonly atMs: number;
+}
+
+/** Stores backups in an S3-compatible bucket, each under its id. */
+export class BucketStore implements BackupStore {
+  readonly location: string;
+  readonly #clock: Clock;
+  readonly #client: BucketClient;
+  readonly #prefix: string;
+  /** Manifests by backup id. Safe to cache because they are immutable. */
+  readonly #manifestCache = new Map<string, DatabaseBackup>();
+
+  constructor(deps: { readonly clock: Clock }, setting: BucketSetting) {
+    this.#clock = deps.clock;
+    this.#client = new BucketClient(deps, setting);
+    const prefix = setting.prefix.replaceAll(/^\/+|\/+$/g, "");
+    this.#prefix = prefix === "" ? "" : `${prefix}/`;
+    this.location = `s3://${setting.bucket}/${this.#prefix}`;
+  }
+
+  async list(signal: AbortSignal): Promise<readonly DatabaseBackup[]> {
+    const found: DatabaseBackup[] = [];
+    const ids = await this.#listIds(signal);
+    for (let from = 0; from < ids.length; from += READS_MAX) {
+      const batch = await Promise.all(
+        ids.slice(from, from + READS_MAX).map((id) => this.#readManifest(id, signal)),
+      );
+      found.push(...batch.flatMap((one) => one ?? []));
+    }
+    for (const id of this.#manifestCache.keys()) if (!ids.includes(id)) this.#manifestCache.delete(id);
+    return found;
+  }
+
+  async save({ directory, files, manifest }: NewBackup, signal: AbortSignal): Promise<DatabaseBackup> {
+    try {
+      const saved = [];
+      for (const name of files)
+        saved.push({
+          name,
+          ...(await this.#upload(join(directory, name), `${manifest.id}/${name}`, signal)),
+        });
+      const backup = completeManifest(manifest, saved);
+      const text = `${JSON.stringify(backup, null, 2)}\n`;
+      await this.#request("PUT", `${manifest.id}/${MANIFEST_FILE}`, { body: text }, signal);
+      // `list` skips forbidden objects, so a key without read access has to fail here.
+      await this.readChunk(manifest.id, MANIFEST_FILE, 0, signal);
+      return backup;
+    } catch (error) {
+      await this.remove(manifest.id, AbortSignal.timeout(CLEANUP_MS_MAX)).catch(() => {});
+      throw error;
+    }
+  }
+
+  async readChunk(id: string, name: string, at: number, signal: AbortSignal): Promise<Uint8Array> {
+    const headers = { range: `bytes=${at}-${at + CHUNK_BYTES - 1}` };
+    try {
+      return (await this.#request("GET", `${id}/${name}`, { headers }, signal)).body;
+    } catch (error) {
+      const status = error instanceof BucketError ? error.status : null;
+      if (status === 416) return Buffer.alloc(0);
+      if (status === 404) throw new AppError("not_found", { what: `${name} of the backup ${id}` });
+      throw error;
+    }
+  }
+
+  async remove(id: string, signal: AbortSignal): Promise<void> {
+    // Delete the manifest first, so that a partly deleted backup is never listed.
+    await this.#request("DELETE", `${id}/${MANIFEST_FILE}`, {}, signal);
+    for (const { name } of await this.#listObjects(`${id}/`, signal))
+      await this.#request("DELETE", name, {}, signal);
+    this.#manifestCache.delete(id);
+  }
+
+  /** Returns 0, because a bucket does not report its free space. */
+  async missingBytesFor(): Promise<number> {
+    return 0;
+  }
+
+  #request(
+    method: Parameters<BucketClient["request"]>[0],
+    name: string,
+    options: Parameters<BucketClient["request"]>[2],
+    signal: AbortSignal,
+  ): ReturnType<BucketClient["request"]> {
+    return this.#client.request(method, this.#prefix + name, options, signal);
+  }
+
+  async #readManifest(id: string, signal: AbortSignal): Promise<DatabaseBackup | null> {
+    const cached = this.#manifestCache.get(id);
+    if (cached !== undefined) return cached;
+    const chunks: Uint8Array[] = [];
+    try {
+      for (let at = 0; ; at += chunks.at(-1)?.length ?? 0) {
+        const chunk = await this.readChunk(id, MANIFEST_FILE, at, signal);
+        chunks.push(chunk);
+        if (chunk.length < CHUNK_BYTES) break;
+      }
+    } catch (error) {
+      if (error instanceof AppError && error.kind === "not_found") return null;
+      // The object is archived, or belongs to another user of the bucket.
+      if (error instanceof BucketError && error.status === 403) return null;
+      throw error;
+    }
+    const about = parseManifest(Buffer.concat(chunks).toString("utf8"));
+    if (about?.id !== id) return null;
+    this.#manifestCache.set(id, about);
+    return about;
+  }
+
+  /** Names of all directories under the prefix, including those of other programs. */
+  async #listIds(signal: AbortSignal): Promise<readonly string[]> {
+    const pages = await this.#listPages({ prefix: this.#prefix, delimiter: "/" }, signal);
+    return pages.flatMap((xml) =>
+      [...xml.matchAll(/<CommonPrefixes>(.*?)<\/CommonPrefixes>/gs)].flatMap(([, inner = ""]) =>
+        xmlTexts(inner, "Prefix").map((prefix) => prefix.slice(this.#prefix.length, -1)),
+      ),
+    );
+  }
+
+  async #listObjects(
+    below: string,
+    signal: AbortSignal,
+  ): Promise<readonly { readonly name: string; readonly atMs: number }[]> {
+    const pages = await this.#listPages({ prefix: this.#prefix + below }, signal);
+    return pages.flatMap((xml) =>
+      [...xml.matchAll(/<Contents>(.*?)<\/Contents>/gs)].flatMap(([, inner = ""]) => {
+        const [[key = ""], [at = ""]] = [xmlTexts(inner, "Key"), xmlTexts(inner, "LastModified")];
+        return [{ name: key.slice(this.#prefix.length), atMs: Date.parse(at) }];
+      }),
+    );
+  }
+
+  async #listPages(
+    options: Readonly<Record<string, string>>,
+    signal: AbortSignal,
+  ): Promise<readonly string[]> {
+    const pages: string[] = [];
+    let next: string | undefined;
+    do {
+      const more = next === undefined ? {} : { "continuation-token": next };
+      const { body } = await this.#client.request(
+        "GET",
+        "",
+        { query: { "list-type": "2", ...options, ...more } },
+        signal,
+      );
+      const xml = body.toString("utf8");
+      pages.push(xml);
+      next =
+        xmlTexts(xml, "IsTruncated")[0] === "true" ? xmlTexts(xml, "NextContinuationToken")[0] : undefined;
+    } while (next !== undefined);
+    return pages;
+  }
+
+  /** Uploads a file, in parts if it is large, and verifies the stored checksum. */
+  async #upload(
+    path: string,
+    name: string,
+    signal: AbortSignal,
+  ): Promise<{ readonly bytes: number; readonly sha256: string }> {
+    await using file = await open(path);
+    const { size: bytes } = await file.stat();
+    const partBytes = Math.max(PART_BYTES, Math.ceil(bytes / PARTS_MAX));
+    const hash = createHash("sha256");
+    const send = async (at: number, query: Readonly<Record<string, string>>) => {
+      const body = await readRange(file, at, Math.min(partBytes, bytes - at));
+      hash.update(body);
+      const { headers } = await this.#request("PUT", name, { body, query }, signal);
+      const { etag = "" } = headers;
+      return { etag, isKept: etag.replaceAll('"', "") === createHash("md5").update(body).digest("hex") };
+    };
+    let etagMatches: boolean;
+    if (bytes <= partBytes) ({ isKept: etagMatches } = await send(0, {}));
+    else {
+      const { body } = await this.#request("POST", name, { query: { uploads: "" } }, signal);
+      const [uploadId = ""] = xmlTexts(body.toString("utf8"), "UploadId");
+      try {
+        const parts = [];
+        for (let at = 0; at < bytes; at += partBytes)
+          parts.push(await send(at, { partNumber: String(parts.length + 1), uploadId }));
+        const list = parts.map(
+          ({ etag }, n) => `<Part><PartNumber>${n + 1}</PartNumber><ETag>${etag}</ETag></Part>`,
+        );
+        const all = `<CompleteMultipartUpload>${list.join("")}</CompleteMultipartUpload>`;
+        await this.#request("POST", name, { query: { uploadId }, body: all }, signal);
+        etagMatches = parts.every((part) => part.isKept);
+      } catch (error) {
+        const cleanupDeadline = AbortSignal.timeout(CLEANUP_MS_MAX);
+        await this.#request("DELETE", name, { query: { uploadId } }, cleanupDeadline).catch(() => {});
+        throw error;
+      }
+    }
+    const sha256 = hash.digest("hex");
+    // With server-side encryption the ETag may not be the MD5 hash, so verify by reading the object back.
+    if (!etagMatches && (await this.#hashOf(name, bytes, signal)) !== sha256)
+      throw new Error(`${this.location} does not keep what is sent there`);
+    return { bytes, sha256 };
+  }
+
+  async #hashOf(name: string, bytes: number, signal: AbortSignal): Promise<string> {
+    const [id = "", ...rest] = name.split("/");
+    const hash = createHash("sha256");
+    for (let at = 0; at < bytes;) {
+      const chunk = await this.readChunk(id, rest.join("/"), at, signal);
+      if (chunk.length === 0) break;
+      hash.update(chunk);
+      at += chunk.length;
+    }
+    return hash.digest("hex");
+  }
+
+  async sweep(isAbandoned: (id: string) => boolean, signal: AbortSignal): Promise<void> {
+    const isRecent = (atMs: number): boolean => this.#clock.now() - atMs <= UNFINISHED_MS_MAX;
+    for (const { name, uploadId, atMs } of await this.#uploads(signal)) {
+      const [id = ""] = name.split("/");
+      if (isAbandoned(id) && !isRecent(atMs))
+        await this.#request("DELETE", name, { query: { uploadId } }, signal);
+    }
+    for (const id of await this.#listIds(signal)) {
+      if (!isAbandoned(id) || this.#manifestCache.has(id)) continue;
+      const objects = await this.#listObjects(`${id}/`, signal);
+      // A backup with backup.json is complete, even if this version cannot read it.
+      if (!objects.some(({ name, atMs }) => name === `${id}/${MANIFEST_FILE}` || isRecent(atMs)))
+        await this.remove(id, signal);
+    }
+  }
+
+  /** Multipart uploads under the prefix. Some stores match a prefix only against whole keys, so the whole bucket is listed as a fallback. */
+  async #uploads(signal: AbortSignal): Promise<readonly Upload[]> {
+    const found = await this.#listUploads({ prefix: this.#prefix }, signal);
+    return found.length > 0 || this.#prefix === "" ? found : this.#listUploads({}, signal);
+  }
+
+  /** Lists multipart uploads. Returns an empty list if the store rejects the call. */
+  async #listUploads(
+    query: Readonly<Record<string, string>>,
+    signal: AbortSignal,
+  ): Promise<readonly Upload[]> {
+    const response = await this.#client
+      .request("GET", "", { query: { uploads: "", ...query } }, signal)
+      .catch((error: unknown) => {
+        if (error instanceof BucketError) return null;
+        throw error;
+      });
+    const xml = response?.body.toString("utf8") ?? "";
+    const page = [...xml.matchAll(/<Upload>(.*?)<\/Upload>/gs)].flatMap(([, inner = ""]) => {
+      const [[key = ""], [uploadId = ""]] = [xmlTexts(inner, "Key"), xmlTexts(inner, "UploadId")];
+      const atMs = Date.parse(xmlTexts(inner, "Initiated")[0] ?? "") || 0;
+      return key.startsWith(this.#prefix) && uploadId !== ""
+        ? [{ name: key.slice(this.#prefix.length), uploadId, atMs }]
+        : [];
+    });
+    const [[key = ""], [upload = ""]] = [xmlTexts(xml, "NextKeyMarker"), xmlTexts(xml, "NextUploadIdMarker")];
+    if (xmlTexts(xml, "IsTruncated")[0] !== "true" || upload === query["upload-id-marker"]) return page;
+    return [
+      ...page,
+      ...(await this.#listUploads({ ...query, "key-marker": key, "upload-id-marker": upload }, signal)),
+    ];
+  }
+}
+
+async function readRange(file: FileHandle, at: number, bytes: number): Promise<Buffer> {
+  const chunk = Buffer.alloc(bytes);
+  for (let read = 0; read < bytes;) {
+    const { bytesRead } = await file.read(chunk, read, bytes - read, at + read);
+    if (bytesRead === 0) throw new Error("a file of the backup has become shorter");
+    read += bytesRead;
+  }
+  return chunk;
+}

@@ -1,0 +1,381 @@
+import { join, normalize } from "node:path";
+
+import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
+import type { Clock } from "#agent/ports/clock.ts";
+import type { Log } from "#agent/ports/log.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import { Loop } from "#agent/lib/loop.ts";
+import type { Engine, EngineDump } from "#agent/databases/engines/engine-interface.ts";
+import type { EngineKind } from "#shared/model/engine-kinds.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import type { DatabaseBackup } from "#shared/model/database-backups.ts";
+import type { EngineStatus } from "#shared/model/engine-status.ts";
+import { appliedConfiguration, appliedSetOf } from "#shared/registry/queries/configuration.ts";
+import { nameOf } from "#shared/registry/queries/members.ts";
+import { isAbandonedBackup, isOwnBackup, newBackupId } from "#shared/databases/backup-ids.ts";
+import { settingsOf } from "#shared/databases/backup-settings.ts";
+import {
+  backupDelayMs,
+  backupsToRemove,
+  isBackupLate,
+  type BackupCandidate,
+} from "#shared/databases/backup-policy.ts";
+import { hasCaughtUp } from "#shared/databases/ha/in-sync-replicas.ts";
+import { encrypt, readKeys } from "./encryption.ts";
+import { verifyDump } from "./verify-dump.ts";
+import { chooseStagingDirectory, stageDump, type StagingSource } from "./staging.ts";
+import type { BackupStore } from "./store-interface.ts";
+
+// Backups prefer replicas: nodes with `replica-priority` 0 first, the primary last. If the chosen host fails, another
+// takes over 15 minutes later.
+//
+// A backup is a point-in-time snapshot. It is valid once a temporary engine has loaded it (`opened`) or, if memory is
+// short, every record has been read (`read`). An S3 upload is verified by each part's checksum or by reading it back.
+// backup.json records the set, node, host, engine and version, time, position, sizes and checksums.
+//
+// Databases outside a replica set are not backed up. An unmanaged database's files must be readable by the agent's
+// user.
+
+/** Interval between checks for due backups. */
+const CHECK_INTERVAL_MS = 60_000;
+/** Shorter check interval while a replica set has no healthy database, as at startup. */
+const UNHEALTHY_CHECK_INTERVAL_MS = 5000;
+/** Interval between refreshes of the cached backup list. */
+const LIST_INTERVAL_MS = 600_000;
+/** Delay before retrying a failed backup. */
+const RETRY_MS = 900_000;
+/** How long another host's last report of its newest backup stays valid. */
+const PEER_REPORT_TTL_MS = 3_600_000;
+/** Poll interval and timeout while waiting for an engine to finish its dump. */
+const DUMP_POLL_INTERVAL_MS = 200;
+const DUMP_MS_MAX = 3_600_000;
+/** Time allowed for a replica to reach the position its primary had when the backup started. */
+const CATCH_UP_MS_MAX = 60_000;
+/** Timeout for deleting unfinished backups; the next backup continues the cleanup. */
+const SWEEP_MS_MAX = 60_000;
+/** How long agent shutdown waits for a running backup to abort. */
+const STOP_MS_MAX = 500;
+
+/** A local database to back up. */
+export interface BackupDatabase extends StagingSource {
+  readonly uuid: string;
+  readonly name: string;
+  readonly kind: EngineKind;
+  readonly engine: Pick<Engine, "dump" | "releaseDump" | "report">;
+}
+
+interface Deps {
+  readonly registry: Pick<Registry, "state">;
+  readonly self: string;
+  readonly clock: Clock;
+  readonly log: Log;
+  readonly store: BackupStore;
+  /** Returns a node's status from its host's agent, or null if the agent does not respond. */
+  readonly statusOf: (uuid: string) => Promise<EngineStatus | null>;
+}
+
+interface Options {
+  /** Interval between backups of a replica set. 0 disables scheduled backups. */
+  readonly intervalMs: number;
+  readonly keepMs: number;
+  readonly encryptionKeyFile?: string;
+}
+
+type BackupStatus = NonNullable<EngineStatus["backup"]>;
+
+/** Backs up the replica sets with a node on this host, one at a time, on schedule or on request. */
+export class BackupScheduler implements AsyncDisposable {
+  readonly #deps: Deps;
+  readonly #options: Options;
+  readonly #sources: readonly BackupDatabase[];
+  readonly #loop: Loop;
+  readonly #stop = new AbortController();
+  #queue: Promise<unknown> = Promise.resolve();
+  #cachedBackups: readonly DatabaseBackup[] = [];
+  #listedMs = -Infinity;
+  /** Whether the last check found a replica set without a healthy database. */
+  #hasUnhealthySet = false;
+  /** By remote node: the time of its host's newest backup, and when that report was received. */
+  readonly #peerReports = new Map<string, { readonly newestMs: number | null; readonly atMs: number }>();
+  /** Backup status by local node. */
+  readonly #statuses = new Map<string, BackupStatus>();
+  readonly #failedMs = new Map<string, number>();
+  readonly #sinceMs = new Map<string, number>();
+
+  constructor(deps: Deps, sources: readonly BackupDatabase[], options: Options) {
+    this.#deps = deps;
+    this.#sources = sources;
+    this.#options = options;
+    this.#loop = new Loop(deps, async () => {
+      this.#hasUnhealthySet = false;
+      await this.#runDueBackups();
+      return this.#hasUnhealthySet ? UNHEALTHY_CHECK_INTERVAL_MS : CHECK_INTERVAL_MS;
+    });
+  }
+
+  start(): void {
+    if (this.#sources.length > 0) this.#loop.start();
+  }
+
+  /** Stops with a timeout: a hung backup store must not delay the handover of primaries at shutdown. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#stop.abort();
+    const cancelTimeout = new AbortController();
+    const timeout = this.#deps.clock.sleep(STOP_MS_MAX, cancelTimeout.signal).catch(() => {});
+    await Promise.race([Promise.all([this.#loop[Symbol.asyncDispose](), this.#queue]), timeout]);
+    cancelTimeout.abort();
+  }
+
+  /** Returns the backup status of a node's replica set, or undefined if the set needs no backups. */
+  backupStatusOf(node: string): BackupStatus | undefined {
+    return this.#statuses.get(node);
+  }
+
+  /** Backup status of each replica set with a node on this host. */
+  get setStatuses(): ReadonlyMap<string, BackupStatus> {
+    return new Map(
+      this.#sources.flatMap(({ uuid }) => {
+        const [set, backupStatus] = [appliedSetOf(this.#deps.registry.state, uuid), this.#statuses.get(uuid)];
+        return set === undefined || backupStatus === undefined ? [] : [[set.uuid, backupStatus] as const];
+      }),
+    );
+  }
+
+  /** Lists all backups in this host's store and refreshes the cache. */
+  async list(): Promise<readonly DatabaseBackup[]> {
+    this.#cachedBackups = await this.#deps.store.list(this.#stop.signal);
+    this.#listedMs = this.#deps.clock.monotonicMs();
+    return this.#cachedBackups;
+  }
+
+  /** Backs up a replica set from the given local node. Idempotent per job. */
+  take(node: string, job: number | null, signal: AbortSignal): Promise<DatabaseBackup> {
+    const queued = this.#queue.then(async () => {
+      const source = this.#sources.find(({ uuid }) => uuid === node);
+      const set = source === undefined ? undefined : appliedSetOf(this.#deps.registry.state, node);
+      if (source === undefined || set === undefined)
+        throw new AppError("change_refused", { what: "back it up", reason: "it is in no replica set" });
+      const done =
+        job === null
+          ? undefined
+          : this.#ownBackups(await this.list(), set.uuid).find((one) => one.job === job);
+      return (
+        done ??
+        this.#dumpAndUpload(
+          source,
+          { replicaset: set.uuid, job },
+          AbortSignal.any([signal, this.#stop.signal]),
+        )
+      );
+    });
+    this.#queue = queued.catch(() => undefined);
+    return queued;
+  }
+
+  async #runDueBackups(): Promise<void> {
+    const { clock, log } = this.#deps;
+    for (const source of this.#sources) {
+      if (this.#stop.signal.aborted) return;
+      try {
+        if (clock.monotonicMs() - this.#listedMs >= LIST_INTERVAL_MS) await this.list();
+        if (await this.#isDue(source)) await this.take(source.uuid, null, this.#stop.signal);
+      } catch (err) {
+        if (this.#stop.signal.aborted) return;
+        const error = err instanceof Error ? err.message : String(err);
+        log.warn({ err, node: source.name }, "failed to back up a replica set");
+        this.#failedMs.set(source.uuid, clock.monotonicMs());
+        const backupStatus = this.#statuses.get(source.uuid) ?? {
+          newestMs: null,
+          ownMs: null,
+          isLate: false,
+        };
+        this.#statuses.set(source.uuid, { ...backupStatus, error, failedMs: clock.now() });
+      }
+    }
+  }
+
+  /** Returns whether this node should take a backup now, and updates its backup status. */
+  async #isDue({ uuid }: BackupDatabase): Promise<boolean> {
+    const { clock } = this.#deps;
+    const { intervalMs } = this.#options;
+    const set = appliedSetOf(this.#deps.registry.state, uuid);
+    if (set === undefined || intervalMs === 0) {
+      this.#statuses.delete(uuid);
+      return false;
+    }
+    const nodes = set.nodes.filter(({ off }) => !off);
+    const setMembers = await Promise.all(nodes.map((node) => this.#setMemberOf(node.uuid, set.uuid)));
+    if (!setMembers.some(({ isHealthy }) => isHealthy)) {
+      this.#hasUnhealthySet = true;
+      return false;
+    }
+    const nowMs = clock.now();
+    const ownMs = newestOf(this.#ownBackups(this.#cachedBackups, set.uuid));
+    const elsewhere = nodes.flatMap((node) => {
+      const peerReport = this.#peerReports.get(node.uuid);
+      return peerReport === undefined || clock.monotonicMs() - peerReport.atMs >= PEER_REPORT_TTL_MS
+        ? []
+        : [{ at: peerReport.newestMs }];
+    });
+    const newestMs = newestOf([{ at: ownMs }, ...elsewhere]);
+    const sinceMs = this.#sinceMs.get(set.uuid) ?? nowMs;
+    this.#sinceMs.set(set.uuid, sinceMs);
+    const isLate = isBackupLate(nowMs, { newestMs, sinceMs, intervalMs });
+    const { error = null, failedMs: lastMs = 0 } = this.#statuses.get(uuid) ?? {};
+    // Clear the error if a backup has succeeded since, possibly on another host.
+    const failure =
+      error === null || lastMs < (newestMs ?? 0) ? { error: null } : { error, failedMs: lastMs };
+    this.#statuses.set(uuid, { newestMs, ownMs, isLate, ...failure });
+    const failedMs = this.#failedMs.get(uuid) ?? -Infinity;
+    if (clock.monotonicMs() - failedMs < RETRY_MS) return false;
+    if (!setMembers.some((setMember) => setMember.node === uuid && setMember.isHealthy)) return false;
+    return nowMs >= (newestMs === null ? sinceMs : newestMs + intervalMs) + backupDelayMs(setMembers, uuid);
+  }
+
+  async #setMemberOf(node: string, replicaset: string): Promise<BackupCandidate> {
+    const { statusOf, registry, clock } = this.#deps;
+    const status = await statusOf(node);
+    if (status !== null && !this.#sources.some(({ uuid }) => uuid === node))
+      this.#peerReports.set(node, { newestMs: status.backup?.ownMs ?? null, atMs: clock.monotonicMs() });
+    const report = status?.report ?? null;
+    const primary = registry.state.masters.get(replicaset);
+    const cfg = appliedConfiguration(registry.state)?.nodes.find(({ uuid }) => uuid === node)?.cfg;
+    return {
+      node,
+      // Use the role recorded in the registry, whatever the node's current state.
+      isMaster: (primary?.node ?? primary?.former) === node,
+      isHealthy: (report?.history ?? []).length > 0 && status?.error === null,
+      isSpare: Number(cfg?.["replica-priority"] ?? 100) === 0,
+    };
+  }
+
+  async #dumpAndUpload(
+    source: BackupDatabase,
+    of: Pick<DatabaseBackup, "replicaset" | "job">,
+    signal: AbortSignal,
+  ): Promise<DatabaseBackup> {
+    const { uuid, name, kind, engine } = source;
+    const { registry, self, clock, log, store } = this.#deps;
+    const { encryptionKeyFile } = this.#options;
+    const keys = encryptionKeyFile === undefined ? null : await readKeys(encryptionKeyFile);
+    const { dataBytes = 0 } = await engine.report();
+    const stage = await chooseStagingDirectory(source, (keys === null ? 1 : 2) * dataBytes);
+    const host = nameOf(registry.state, self);
+    const fromMs = clock.monotonicMs();
+    await this.#catchUp(source, of.replicaset, signal);
+    const dump = await this.#dump(engine, signal);
+    try {
+      const at = clock.now();
+      const files = dump.files.map((file) => normalize(file));
+      const directory = await stageDump(stage, dump, source.locate);
+      const { version: engineVersion, position, memoryBytes } = dump;
+      const checking = { engine: kind, directory, files, memoryBytes };
+      const checked = await verifyDump(checking, { scratch: join(directory, "open"), signal });
+      const id = newBackupId(
+        registry.state,
+        { at, host, node: name },
+        new Set(this.#cachedBackups.map((one) => one.id)),
+      );
+      const about = { version: 1, id, node: name, host, engine: kind, engineVersion, at, position } as const;
+      const settings = settingsOf(registry.state, uuid, kind);
+      const plain = {
+        directory,
+        files,
+        manifest: { ...about, ...of, memoryBytes, checked, ...(settings && { settings }) },
+      };
+      const final =
+        keys === null ? plain : await encrypt(plain, { keys, into: join(directory, "encrypted") }, signal);
+      await this.#sweep(signal);
+      await this.#prune(of.replicaset, await bytesOf(final.directory, final.files));
+      const backup = await store.save(final, signal);
+      const tookMs = clock.monotonicMs() - fromMs;
+      log.info({ id, bytes: backup.bytes, place: store.location, tookMs }, "backed up a replica set");
+      await this.#prune(of.replicaset, 0);
+      const backupStatus = this.#statuses.get(uuid);
+      if (backupStatus !== undefined)
+        this.#statuses.set(uuid, { newestMs: at, ownMs: at, isLate: false, error: null });
+      return backup;
+    } finally {
+      await engine.releaseDump().catch(() => {});
+      await stage.remove().catch(() => {});
+    }
+  }
+
+  /**
+   * Waits for a replica to catch up, so that the backup has every write made before it was requested. Rejects on
+   * timeout, leaving the backup to other nodes. Does not wait if no primary responds, because the replica's data may be
+   * all that is left.
+   */
+  async #catchUp(
+    { uuid, kind, engine }: BackupDatabase,
+    replicaset: string,
+    signal: AbortSignal,
+  ): Promise<void> {
+    const { registry, statusOf, clock } = this.#deps;
+    const primary = registry.state.masters.get(replicaset)?.node ?? null;
+    const primaryReport = primary === null || primary === uuid ? null : (await statusOf(primary))?.report;
+    if (!primaryReport) return;
+    const deadlineMs = clock.monotonicMs() + CATCH_UP_MS_MAX;
+    while (!hasCaughtUp(kind, await engine.report(), primaryReport)) {
+      if (clock.monotonicMs() >= deadlineMs) throw new Error("it does not get the data of its master");
+      await clock.sleep(DUMP_POLL_INTERVAL_MS, signal);
+    }
+  }
+
+  /** The backups that this cluster made of a replica set. Job numbers and the uuids of sets can repeat in other clusters. */
+  #ownBackups(backups: readonly DatabaseBackup[], replicaset: string): readonly DatabaseBackup[] {
+    return backups.filter(
+      (one) => one.replicaset === replicaset && isOwnBackup(this.#deps.registry.state, one),
+    );
+  }
+
+  /** Deletes abandoned partial backups. Never rejects: a failed cleanup must not prevent a backup. */
+  async #sweep(signal: AbortSignal): Promise<void> {
+    const { registry, store, clock, log } = this.#deps;
+    const deadline = AbortSignal.any([signal, AbortSignal.timeout(SWEEP_MS_MAX)]);
+    await store
+      .sweep((id) => isAbandonedBackup(registry.state, id, clock.now()), deadline)
+      .catch((err: unknown) => log.warn({ err }, "failed to delete unfinished backups"));
+  }
+
+  async #dump(engine: BackupDatabase["engine"], signal: AbortSignal): Promise<EngineDump> {
+    const { clock } = this.#deps;
+    const deadlineMs = clock.monotonicMs() + DUMP_MS_MAX;
+    for (;;) {
+      const dump = await engine.dump();
+      if (dump !== null) return dump;
+      if (clock.monotonicMs() >= deadlineMs)
+        throw new Error("it does not write its data to the disk in time");
+      await clock.sleep(DUMP_POLL_INTERVAL_MS, signal);
+    }
+  }
+
+  /** Deletes expired backups, and more if needed to fit `bytes`. Rejects if space is still short. */
+  async #prune(replicaset: string, bytes: number): Promise<void> {
+    const { store, clock, log } = this.#deps;
+    const backups = this.#ownBackups(await this.list(), replicaset);
+    const lacksBytes = bytes === 0 ? 0 : await store.missingBytesFor(bytes);
+    const beforeMs = clock.now() - this.#options.keepMs;
+    for (const id of backupsToRemove(backups, { beforeMs, lacksBytes })) {
+      // A locked backup must not prevent new ones.
+      await store.remove(id, this.#stop.signal).then(
+        () => log.info({ id }, "deleted an old backup"),
+        (err: unknown) => log.warn({ err, id }, "failed to delete an old backup"),
+      );
+    }
+    await this.list();
+    const missingBytes = bytes === 0 ? 0 : await store.missingBytesFor(bytes);
+    if (missingBytes > 0)
+      throw new Error(`${store.location} lacks ${Math.ceil(missingBytes / 2 ** 20)} MiB of free space`);
+  }
+}
+
+function newestOf(backups: readonly { readonly at: number | null }[]): number | null {
+  const known = backups.flatMap(({ at }) => at ?? []);
+  return known.length === 0 ? null : Math.max(...known);
+}
+
+async function bytesOf(directory: string, files: readonly string[]): Promise<number> {
+  const found = await Promise.all(files.map((name) => new WorkloadPath(directory).below(name).stat()));
+  return found.reduce((sum, file) => sum + (file?.size ?? 0), 0);
+}

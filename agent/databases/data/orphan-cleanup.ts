@@ -1,0 +1,91 @@
+import type { Clock } from "#agent/ports/clock.ts";
+import type { Log } from "#agent/ports/log.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import { whyObsolete } from "#shared/databases/obsolete-nodes.ts";
+import type { LocalStateStore } from "#agent/databases/local-state.ts";
+
+/** Delay before retrying a failed database removal. */
+const RETRY_MS = 10_000;
+/** Timeout of the registry read barrier. */
+const BARRIER_MS = 5000;
+
+interface Deps {
+  readonly registry: Pick<Registry, "state" | "watch" | "readBarrier">;
+  readonly clock: Pick<Clock, "sleep">;
+  readonly log: Log;
+}
+
+/** The operations on this host's databases that orphan cleanup needs. */
+interface Host {
+  /** Lists the databases that the cluster has provisioned on this host. */
+  listProvisioned(): Promise<readonly { readonly name: string; readonly localState: LocalStateStore }[]>;
+  /** Removes a database. Returns the path of its retained data, if any. */
+  drop(uuid: string, options: { readonly keeps: boolean }): Promise<string | null>;
+}
+
+/** Removes provisioned databases that the cluster no longer needs, as decided by shared/databases/obsolete-nodes.ts. */
+export class OrphanCleaner implements Disposable {
+  readonly #deps: Deps;
+  readonly #host: Host;
+  readonly #ended = new AbortController();
+  readonly #stack = new DisposableStack();
+  #isRunning = false;
+  /** Whether the registry has changed since the current pass started. */
+  #isDue = false;
+
+  constructor(deps: Deps, host: Host) {
+    this.#deps = deps;
+    this.#host = host;
+  }
+
+  start(): void {
+    const reconcile = (): void => void this.#reconcile();
+    this.#stack.use(this.#deps.registry.watch(["jobs", "nodes", "configVersions", "masters"], reconcile));
+    // Run once now, because changes made while this host was down trigger no event.
+    reconcile();
+  }
+
+  /** Drops orphaned databases, retrying on failure. Never rejects. */
+  async #reconcile(): Promise<void> {
+    this.#isDue = true;
+    if (this.#isRunning) return;
+    this.#isRunning = true;
+    const { clock, log } = this.#deps;
+    const { signal } = this.#ended;
+    while (this.#isDue && !signal.aborted) {
+      this.#isDue = false;
+      try {
+        await this.#dropOrphans();
+      } catch (err) {
+        log.warn({ err }, "failed to remove an orphaned database");
+        this.#isDue = true;
+        await clock.sleep(RETRY_MS, signal).catch(() => undefined);
+      }
+    }
+    this.#isRunning = false;
+  }
+
+  async #dropOrphans(): Promise<void> {
+    const { registry, log } = this.#deps;
+    const endOf = ({ current }: LocalStateStore) => whyObsolete(registry.state, current);
+    const candidates = (await this.#host.listProvisioned()).filter(
+      ({ localState }) => endOf(localState) !== null,
+    );
+    if (candidates.length === 0) return;
+    // A host that has just started may have a stale registry.
+    await registry.readBarrier({ timeoutMs: BARRIER_MS, signal: this.#ended.signal });
+    for (const { name, localState } of candidates) {
+      const end = endOf(localState);
+      if (end === null) continue;
+      const kept = await this.#host.drop(localState.current.uuid, { keeps: end !== "unused" });
+      const why = end === "deleted" ? "its replica set is no more" : "its replica set goes on without it";
+      if (kept !== null)
+        log.warn({ database: name, kept, why }, "stopped an orphaned database and retained its data");
+    }
+  }
+
+  [Symbol.dispose](): void {
+    this.#stack.dispose();
+    this.#ended.abort();
+  }
+}

@@ -1,0 +1,68 @@
+import type { Locate } from "#agent/databases/engines/untrusted-paths.ts";
+import type { Clock } from "#agent/ports/clock.ts";
+import type { EngineSetting } from "#agent/ports/database-engines.ts";
+import type { ProcessWatcher, Supervisor } from "#agent/host/supervision/supervisor.ts";
+import type { DataFiles } from "./data-files.ts";
+import type { Engine } from "./engine-interface.ts";
+
+export interface HostingDeps {
+  readonly clock: Clock;
+  readonly supervisor: Supervisor;
+}
+
+export interface HostingOptions {
+  readonly uuid: string;
+  /** The agent's state directory for this database. Already exists. */
+  readonly directory: string;
+  readonly locate: Locate;
+  readonly watcher: ProcessWatcher;
+}
+
+/** The process of one database and its driver. */
+export interface HostedEngine {
+  readonly engine: Engine;
+  /** Starts and supervises the process. Null for an unmanaged database. */
+  readonly run: (() => void) | null;
+  readonly data: () => Promise<DataFiles>;
+  /** Makes a stopped database start without a replication source, until one is configured. */
+  readonly clearUpstream: () => Promise<void>;
+  /** Starts the lease watchdog, if the engine needs one while it accepts writes. */
+  startWatchdog(): void;
+  /** Applies a sharding configuration (see `TarantoolEngine`). Null if the engine has no sharding. */
+  readonly shard: ((sharding: object) => Promise<boolean>) | null;
+  /** Upgrades stored data to the running version's format; primary only. Null if the engine needs no such step. */
+  readonly completeUpgrade: (() => Promise<void>) | null;
+}
+
+/** The files of a full database dump, in a scratch directory. */
+interface DumpedData {
+  readonly directory: string;
+  /** File paths relative to the dump's directory. */
+  readonly files: readonly string[];
+  /** Memory that an engine needs to load the dump. */
+  readonly memoryBytes: number;
+  readonly signal: AbortSignal;
+}
+
+/** The operations that each kind of database engine must implement. */
+export interface EngineDriver {
+  /** Parses the binary's version output into the form that databases report. Null if unparsable. */
+  readonly parseVersion: (text: string) => string | null;
+  /** Preloads slow modules, so that loading does not block the agent while other hosts wait for it. */
+  readonly load: () => Promise<unknown>;
+  /** Returns the database uuid recorded in a directory's data, or null if there is none. */
+  readonly uuidOf: (workDir: string) => Promise<string | null>;
+  /** Creates the driver and process controls for a database, without starting anything. */
+  readonly host: (
+    deps: HostingDeps,
+    setting: EngineSetting,
+    options: HostingOptions,
+  ) => Promise<HostedEngine>;
+  /** Loads a dump in a temporary engine, or only reads it if memory is short. Rejects if it is corrupt. */
+  readonly verifyDump: (data: DumpedData, fitsInMemory: boolean) => Promise<void>;
+  /** Rewrites a dump so that it belongs to another database and replica set. */
+  readonly rewriteIdentity: (
+    data: DumpedData,
+    to: { readonly uuid: string; readonly replicaset: string },
+  ) => Promise<void>;
+}

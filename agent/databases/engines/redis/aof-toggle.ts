@@ -1,0 +1,136 @@
+import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
+import { readDiskSpace } from "#agent/lib/files/disk-space.ts";
+import type { Clock } from "#agent/ports/clock.ts";
+import { CfgRefused, EngineUnreachable } from "#agent/databases/engines/engine-interface.ts";
+import type { RedisCommands, TemporaryOverride } from "./commands.ts";
+import { isAofComplete, pollBackgroundSave, type DumpState } from "./dump.ts";
+import type { Info } from "./parse-info.ts";
+import { APPEND_ONLY } from "./options.ts";
+import type { RedisContext } from "./context.ts";
+
+/** Delay before retrying a failed attempt to enable or disable the append-only file. */
+const RETRY_MS = 300_000;
+/** Space needed for a new append-only file, as a multiple of the data size: it doubles before a rewrite. */
+const SPACE_FACTOR = 2;
+
+/** Outcome of a reconcile step. After `complete` or `off`, the Redis config file must be rewritten. */
+type Step = "none" | "on" | "complete" | "off";
+
+/**
+ * Enables or disables the append-only file (AOF) of a running Redis without ever increasing what a crash could lose.
+ * The config file enables the AOF only once it has all data; the AOF is disabled only after an RDB dump.
+ */
+export class AppendOnlyFile {
+  readonly #clock: Clock;
+  #isDesired: boolean | null = null;
+  #retryMs = -Infinity;
+  readonly #dump: DumpState = { started: false };
+  /** Why the append-only file is not in the desired state. */
+  problem: string | null = null;
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+  }
+
+  /** Sets whether the append-only file should be enabled. Null leaves it unchanged. */
+  setDesired(isDesired: boolean | null): void {
+    if (isDesired !== this.#isDesired) this.#retryMs = -Infinity;
+    this.#isDesired = isDesired;
+  }
+
+  /** Takes the next step towards the desired state of the append-only file. */
+  async reconcile(database: RedisContext, info: Info): Promise<Step> {
+    const { redis, localState } = database;
+    const isOn = info.get("aof_enabled") === "1";
+    const isIncomplete = await isInitialWritePending(database, info);
+    if (this.#isDesired === null || (isOn === this.#isDesired && !isIncomplete)) {
+      this.problem = null;
+      return "none";
+    }
+    if (!isOn) return this.#enable(database, info);
+    if (!this.#isDesired) return isIncomplete ? turnOff(redis) : this.#disable(redis);
+    if (isAofComplete(info)) {
+      await localState.change({ firstAppending: null });
+      return "complete";
+    }
+    if (!hasFailed(info)) return "none";
+    this.#fail("Redis could not write it: its log says why");
+    return turnOff(redis);
+  }
+
+  async #enable({ redis, localState }: RedisContext, info: Info): Promise<Step> {
+    if (this.#clock.monotonicMs() < this.#retryMs) return "none";
+    const { dir = "", dbfilename = "" } = await redis.options(["dir", "dbfilename"]);
+    const missing = await missingBytes(dir, dbfilename, info);
+    if (missing > 0) {
+      this.#fail(`${dir} lacks ${Math.ceil(missing / 2 ** 20)} MiB of free space for it`);
+      return "none";
+    }
+    await localState.change({ firstAppending: info.get("run_id") ?? "" });
+    try {
+      await redis.setOption(APPEND_ONLY, "yes");
+    } catch (error) {
+      if (!(error instanceof CfgRefused)) throw error;
+      this.#fail("Redis could not begin it: its log says why");
+      return "none";
+    }
+    return "on";
+  }
+
+  async #disable(redis: RedisCommands): Promise<Step> {
+    if (this.#clock.monotonicMs() < this.#retryMs) return "none";
+    try {
+      if (!(await pollBackgroundSave(redis, this.#dump))) return "none";
+    } catch (error) {
+      if (error instanceof EngineUnreachable) throw error;
+      this.#fail("it is kept, because Redis could not save its data otherwise: its log says why");
+      return "none";
+    }
+    return turnOff(redis);
+  }
+
+  #fail(reason: string): void {
+    this.problem = `the append-only file: ${reason}`;
+    this.#retryMs = this.#clock.monotonicMs() + RETRY_MS;
+  }
+}
+
+async function turnOff(redis: RedisCommands): Promise<Step> {
+  await redis.setOption(APPEND_ONLY, "no");
+  return "off";
+}
+
+/** Returns config file overrides that keep Redis from starting with an incomplete append-only file. */
+export async function incompleteAofOverrides(database: RedisContext): Promise<readonly TemporaryOverride[]> {
+  if (!(await isInitialWritePending(database, await database.redis.info()))) return [];
+  const set = (value: string) => ["CONFIG", "SET", APPEND_ONLY, value];
+  return [{ set: set("no"), undo: set("yes") }];
+}
+
+/** Whether this Redis process has started an append-only file that is not yet known to be complete. */
+async function isInitialWritePending(
+  { localState }: Pick<RedisContext, "localState">,
+  info: Info,
+): Promise<boolean> {
+  return info.get("aof_enabled") === "1" && (await localState.read()).firstAppending === info.get("run_id");
+}
+
+function hasFailed(info: Info): boolean {
+  const isRewritten =
+    info.get("aof_rewrite_in_progress") === "1" || info.get("aof_last_bgrewrite_status") !== "err";
+  return !isRewritten || info.get("aof_last_write_status") === "err";
+}
+
+/** Returns how much more disk space an append-only file would need; 0 if unknown. */
+async function missingBytes(directory: string, dump: string, info: Info): Promise<number> {
+  try {
+    const found = await new WorkloadPath(directory)
+      .below(dump)
+      .stat()
+      .catch(() => null);
+    const saved = found?.size ?? Number(info.get("used_memory_dataset") ?? 0);
+    return Math.max(0, saved * SPACE_FACTOR - (await readDiskSpace(directory)).freeBytes);
+  } catch {
+    return 0;
+  }
+}

@@ -1,0 +1,77 @@
+import { rethrowIfUnreachable } from "#agent/databases/engines/engine-interface.ts";
+import type { AppendOnlyFile } from "./aof-toggle.ts";
+import {
+  APPEND_ONLY,
+  ignoredLegacyOptions,
+  planOptions,
+  REPLICAS_NEEDED,
+  FENCE_REPLICA_COUNT,
+} from "./options.ts";
+import type { OptionChange, Options } from "./options.ts";
+import type { RedisContext } from "./context.ts";
+import { isFenced } from "./read-only-fence.ts";
+
+/** Applies options, and rolls them back if Redis rejects one. */
+export async function setOptions(
+  database: RedisContext,
+  requested: Options,
+  appendOnlyFile: AppendOnlyFile,
+): Promise<readonly string[]> {
+  const state = await database.localState.read();
+  const paths = ignoredLegacyOptions(requested, state.former);
+  const desired = Object.fromEntries(Object.entries(requested).filter(([name]) => !paths.includes(name)));
+  const retained = Object.fromEntries(paths.map((name) => [name, state.former[name] ?? ""]));
+  const names = Object.keys({ ...state.former, ...desired });
+  const before = await optionsIgnoringFence(database, names);
+  const { changes, former } = planOptions(desired, state.former, before);
+  await database.localState.change({ former: { ...state.former, ...former } });
+  const appends = desired[APPEND_ONLY] ?? state.former[APPEND_ONLY];
+  appendOnlyFile.setDesired(appends === undefined ? null : appends === "yes");
+  const done: OptionChange[] = [];
+  // Best effort: if Redis forbids changing its file paths, the files stay where they are.
+  const moves = changes.filter(({ name }) => paths.includes(name));
+  for (const { name, to } of moves) await database.redis.setOption(name, to).catch(rethrowIfUnreachable);
+  if (moves.length > 0) await database.redis.dump();
+  try {
+    for (const change of changes.filter(({ name }) => name !== APPEND_ONLY && !paths.includes(name))) {
+      await setOptionKeepingFence(database, change.name, change.to);
+      done.unshift(change);
+    }
+  } catch (error) {
+    for (const { name, from } of done) await setOptionKeepingFence(database, name, from);
+    throw error;
+  }
+  await database.localState.change({ former: { ...former, ...retained } });
+  // Read the values back, because Redis normalizes some: 100mb becomes 104857600.
+  const after = await optionsIgnoringFence(database, names);
+  return names.filter((name) => after[name] !== before[name]);
+}
+
+/** Throws `CfgRefused` for options that `setOptions` would fail on, without changing anything. */
+export async function validateOptions(database: RedisContext, requested: Options): Promise<void> {
+  const { former } = await database.localState.read();
+  const paths = ignoredLegacyOptions(requested, former);
+  const desired = Object.fromEntries(Object.entries(requested).filter(([name]) => !paths.includes(name)));
+  const names = Object.keys({ ...former, ...desired });
+  const { changes } = planOptions(desired, former, await optionsIgnoringFence(database, names));
+  for (const { name, to } of changes) await database.redis.validateOption(name, to);
+}
+
+/** Returns option values as they would be without the read-only fence. */
+async function optionsIgnoringFence(
+  { redis, localState }: RedisContext,
+  names: readonly string[],
+): Promise<Options> {
+  const options = await redis.options(names);
+  if (options[REPLICAS_NEEDED] !== FENCE_REPLICA_COUNT) return options;
+  return { ...options, [REPLICAS_NEEDED]: (await localState.read()).replicasNeeded };
+}
+
+async function setOptionKeepingFence(
+  { redis, localState }: RedisContext,
+  name: string,
+  value: string,
+): Promise<void> {
+  if (name === REPLICAS_NEEDED && (await isFenced(redis))) await localState.change({ replicasNeeded: value });
+  else await redis.setOption(name, value);
+}

@@ -1,0 +1,39 @@
+import type { Clock } from "#agent/ports/clock.ts";
+import { uptimeMs } from "#agent/host/supervision/uptime.ts";
+import { EngineUnreachable, type Lease } from "#agent/databases/engines/engine-interface.ts";
+import { ENGINE_FENCE_MS } from "#shared/lib/limits.ts";
+import type { RedisCommands } from "./commands.ts";
+import { notifyWatchdog, waitUntilArmed } from "./lease-watchdog.ts";
+import { withExtraConnections } from "./connection-limit.ts";
+
+const WATCHDOG_RETRY_MS = 20;
+
+/** Uses the watchdog (guard.sh) to stop Redis writes on lease expiry, even if the agent dies. */
+export class LeaseExpiry {
+  readonly #clock: Clock;
+  readonly #watchdogDirectory: string | null;
+
+  constructor({ clock }: { readonly clock: Clock }, watchdogDirectory: string | null) {
+    this.#clock = clock;
+    this.#watchdogDirectory = watchdogDirectory;
+  }
+
+  /**
+   * Sends the expiry to the watchdog. Retries while the lease lasts, because a dead watchdog is restarted and resumes
+   * its previous lease.
+   */
+  async send({ untilMs }: Lease): Promise<void> {
+    if (this.#watchdogDirectory === null) throw new EngineUnreachable("this Redis has no guard");
+    while (!notifyWatchdog(this.#watchdogDirectory, untilMs)) {
+      if (uptimeMs() >= untilMs - ENGINE_FENCE_MS) throw new Error("the guard of this Redis does not run");
+      await this.#clock.sleep(WATCHDOG_RETRY_MS);
+    }
+  }
+
+  /** Whether Redis will stop accepting writes by itself when this lease expires. */
+  async isArmed(redis: RedisCommands, { untilMs }: Lease): Promise<boolean> {
+    if (this.#watchdogDirectory === null) return false;
+    const isArmed = waitUntilArmed.bind(null, this.#watchdogDirectory, untilMs, { clock: this.#clock });
+    return (await isArmed()) || (uptimeMs() < untilMs && withExtraConnections(redis, isArmed));
+  }
+}

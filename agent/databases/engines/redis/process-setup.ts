@@ -1,0 +1,145 @@
+import { join } from "node:path";
+import { fileURLToPath } from "node:url";
+
+import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
+import type { EngineSetting } from "#agent/ports/database-engines.ts";
+import type {
+  EngineDriver,
+  HostedEngine,
+  HostingDeps,
+  HostingOptions,
+} from "#agent/databases/engines/engine-kind.ts";
+import { syncData } from "#agent/databases/engines/data-files.ts";
+import { isolationOf } from "#agent/databases/engines/process-isolation.ts";
+import { runEngine } from "#agent/databases/engines/run-sandboxed.ts";
+import { isLoopback } from "./address.ts";
+import { redisFiles } from "./data-files.ts";
+import { redisPrograms } from "./binaries.ts";
+
+const LOAD_FILE = fileURLToPath(new URL("./load.sh", import.meta.url));
+
+export const REDIS: EngineDriver = {
+  parseVersion: (text) => /\bv=(\S+)/.exec(text)?.[1] ?? null,
+  load: loadRedis,
+  uuidOf: async () => null,
+  host: hostRedis,
+  verifyDump: async ({ directory: cwd, files: [file = ""], signal }, fitsInMemory) => {
+    const { checkDump, server, client } = await redisPrograms();
+    await runEngine([checkDump, file], { cwd, signal });
+    if (fitsInMemory) await runEngine(["sh", LOAD_FILE, server, client, file], { cwd, signal });
+  },
+  rewriteIdentity: async () => {},
+};
+
+/** Imports the driver lazily, because the Redis client takes 26 MB of memory. */
+function loadRedis() {
+  return import("./driver.ts");
+}
+
+async function hostRedis(
+  { clock, supervisor }: HostingDeps,
+  setting: EngineSetting,
+  { uuid, directory, watcher, ...hosting }: HostingOptions,
+): Promise<HostedEngine> {
+  const {
+    UNMANAGED_OWNERSHIP,
+    WATCHDOG_SCRIPT,
+    ManagedOwnership,
+    RedisEngine,
+    accessLoader,
+    configFileOf,
+    prepareStart,
+    redisStateFile,
+    moveLegacyWatchdog,
+    clearUpstream,
+    prepareCustomStart,
+    whyNotIsolable,
+  } = await loadRedis();
+  const { workDir, listen, command, managed, files = {} } = setting;
+  const { address, port } = listen;
+  const isOwn = managed && command === null;
+  const { bind, reachable } = isOwn ? withLoopback(address) : { bind: [], reachable: address };
+  // The config is outside the data directory, so that Redis starts fenced even after losing its data.
+  const file = join(directory, "redis.conf");
+  const locate: typeof hosting.locate = async (path, purpose) =>
+    path === file ? WorkloadPath.entry(file) : hosting.locate(path, purpose);
+  const base = { workDir, locate };
+  const statePath = join(directory, "redis.json");
+  const localState = redisStateFile(statePath);
+  // Create the config now, because it may be read before the start. The start reports any failure.
+  if (isOwn) await prepareStart(file, workDir, localState).catch(() => {});
+  const options = ["--port", String(port), "--bind", ...bind, "--dir", workDir];
+  const program = command ?? ([(await redisPrograms()).server, file, ...options] as const);
+  const data = () => redisFiles(base, program, isOwn);
+  const prepare = async (): Promise<readonly string[]> => {
+    const extraArgs = isOwn
+      ? await prepareStart(file, workDir, localState)
+      : await prepareCustomStart(base, program, localState);
+    await data()
+      .then(syncData)
+      .catch(() => {});
+    return extraArgs;
+  };
+  const isolation = isolationOf({ clock }, setting, {
+    directory,
+    shared: isOwn ? [{ path: directory, names: ["redis.conf"] }] : [],
+    endpoint: { host: reachable, port },
+    obstacle: () => whyNotIsolable({ ...setting, locate }, program),
+  });
+  const launched = { command: program, workDir, prepare, ...isolation };
+  const watchdogDirectory = join(directory, "guard");
+  const legacyDirectory = await moveLegacyWatchdog(supervisor, watchdogDirectory);
+  // Redis advances its offset only while it has a backlog, which it drops after an hour without replicas.
+  const defaults = {
+    ...(managed && { appendonly: "yes", "repl-backlog-ttl": "0" }),
+    // If this Redis uses TLS for clients, its peers do too, so replication needs TLS.
+    ...(files.tls_ca_file !== undefined && { "tls-replication": "yes" }),
+  };
+  const watchdogCommand = [
+    "bash",
+    WATCHDOG_SCRIPT,
+    reachable,
+    String(port),
+    statePath,
+    legacyDirectory,
+  ] as const;
+  const endpoint = { host: reachable, port };
+  const loadAccess = accessLoader(files, watchdogDirectory, endpoint);
+  // The watchdog may need the credentials before the first connection, which reports any invalid file.
+  await loadAccess().catch(() => {});
+  const ownership = managed
+    ? new ManagedOwnership({ ...endpoint, address, workDir, isDirect: isOwn })
+    : UNMANAGED_OWNERSHIP;
+  const managesConfigFile = managed && configFileOf(program, workDir) !== null;
+  const driver = {
+    uuid,
+    ...endpoint,
+    access: loadAccess,
+    ownership,
+    localState,
+    watchdogDirectory,
+    defaults,
+    managesConfigFile,
+    locate,
+  };
+  return {
+    engine: new RedisEngine({ clock }, driver),
+    run: managed ? () => supervisor.run(launched, watcher) : null,
+    data,
+    clearUpstream: () => clearUpstream(base, program, localState),
+    startWatchdog: () => supervisor.run({ command: [...watchdogCommand], workDir: watchdogDirectory }),
+    shard: null,
+    completeUpgrade: null,
+  };
+}
+
+/**
+ * Returns the addresses that Redis binds and the one that the agent connects to. Loopback is included, because
+ * `protected-mode` rejects other connections until a password is set.
+ */
+function withLoopback(address: string): { readonly bind: readonly string[]; readonly reachable: string } {
+  if (address === "::") return { bind: [address], reachable: "::1" };
+  if (address === "0.0.0.0") return { bind: [address], reachable: "127.0.0.1" };
+  if (isLoopback(address)) return { bind: [address], reachable: address };
+  return { bind: [address, "127.0.0.1"], reachable: "127.0.0.1" };
+}

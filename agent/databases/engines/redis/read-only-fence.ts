@@ -1,0 +1,206 @@
+import { DEFAULT_USER } from "#shared/databases/port-users.ts";
+import { incompleteAofOverrides } from "./aof-toggle.ts";
+import {
+  withRestoredPermission,
+  withoutPermission,
+  SYNC_PERMISSION,
+  hasPermission,
+  explicitRulesFor,
+  SCRIPT_PERMISSION,
+  WRITE_PERMISSION,
+} from "./acl-permissions.ts";
+import type { RedisCommands, TemporaryOverride } from "./commands.ts";
+import type { RedisContext } from "./context.ts";
+import type { RedisStateFile } from "./local-state.ts";
+import { isVersionAtLeast, primaryOf, positionOf, type Info } from "./parse-info.ts";
+import { REPLICA_LAG, REPLICAS_NEEDED, FENCE_REPLICA_COUNT } from "./options.ts";
+import { AGENT_USER, userCommand, type AclUser } from "./acl-users.ts";
+
+export async function isFenced(redis: RedisCommands): Promise<boolean> {
+  return (await redis.options([REPLICAS_NEEDED]))[REPLICAS_NEEDED] === FENCE_REPLICA_COUNT;
+}
+
+/**
+ * Blocks writes from all clients, including administrators. Works on a full disk too: state that cannot be saved stays
+ * in memory.
+ */
+export async function fenceWrites({ redis, localState }: RedisContext): Promise<void> {
+  await localState.change({ promotion: null }).catch(ignore);
+  const options = await redis.options([REPLICAS_NEEDED, REPLICA_LAG]);
+  if (options[REPLICA_LAG] === "0") await redis.setOption(REPLICA_LAG, "10");
+  const needed = options[REPLICAS_NEEDED] ?? "0";
+  if (needed !== FENCE_REPLICA_COUNT) {
+    await localState.change({ replicasNeeded: needed }).catch(ignore);
+    await redis.setOption(REPLICAS_NEEDED, FENCE_REPLICA_COUNT);
+  }
+  await blockScripts(redis, localState);
+  if (needed === FENCE_REPLICA_COUNT) return;
+  const info = await redis.info();
+  const fencedAt = { position: positionOf(info), runId: info.get("run_id") ?? "" };
+  // Not awaited, because clients are waiting for the next primary. If this update is lost, the only cost is an
+  // unnecessary retained copy of the data.
+  void localState.change({ sealedAt: fencedAt }).catch(ignore);
+}
+
+async function blockScripts(redis: RedisCommands, localState: RedisStateFile): Promise<void> {
+  if (!scriptsBypassFence(await redis.info())) return;
+  const users = (await redis.users()).filter((user) => user.on && hasPermission(SCRIPT_PERMISSION, user));
+  await localState.change({ silenced: await savedScriptRules(localState, users) }).catch(ignore);
+  for (const user of users) await redis.setUser(withoutPermission(SCRIPT_PERMISSION, user));
+}
+
+/**
+ * Returns the commands that the watchdog must send when fencing, so that scripts cannot write. Empty if the fence
+ * already stops scripts.
+ */
+export async function scriptBlockingCommands(redis: RedisCommands): Promise<readonly (readonly string[])[]> {
+  if (!scriptsBypassFence(await redis.info())) return [];
+  const users = (await redis.users()).filter((user) => user.on && hasPermission(SCRIPT_PERMISSION, user));
+  return users.map(({ name }) => [
+    "ACL",
+    "SETUSER",
+    name,
+    ...SCRIPT_PERMISSION.revokes.map((part) => `-${part}`),
+  ]);
+}
+
+/** Restores the scripting permissions that the read-only fence revoked. */
+export async function allowScripts({ redis, localState }: RedisContext): Promise<void> {
+  const { silenced } = await localState.read();
+  if (Object.keys(silenced).length === 0) return;
+  for (const user of await redis.users()) {
+    const rules = silenced[user.name];
+    if (rules !== undefined && !hasPermission(SCRIPT_PERMISSION, user))
+      await redis.setUser(withRestoredPermission(SCRIPT_PERMISSION, user, rules));
+  }
+}
+
+/** Before Redis 7, scripts on a primary ignore `min-replicas-to-write`. */
+function scriptsBypassFence(info: Info): boolean {
+  return primaryOf(info) === null && !isVersionAtLeast(info.get("redis_version") ?? "", "7.0");
+}
+
+async function savedScriptRules(
+  localState: RedisStateFile,
+  users: readonly AclUser[],
+): Promise<Record<string, string[]>> {
+  const { silenced } = await localState.read();
+  return {
+    ...silenced,
+    ...Object.fromEntries(users.map((user) => [user.name, explicitRulesFor(SCRIPT_PERMISSION, user)])),
+  };
+}
+
+function ignore(): void {}
+
+/** State to persist before a database accepts writes. */
+export const WRITABLE_STATE = { hasWriters: true, hasWritten: true, sealedAt: null } as const;
+
+/** Lifts the read-only fence. Returns the names of the changed options. */
+export async function liftFence({ redis, localState }: RedisContext): Promise<readonly string[]> {
+  if (!(await isFenced(redis))) return [];
+  await localState.change(WRITABLE_STATE);
+  await redis.setOption(REPLICAS_NEEDED, (await localState.read()).replicasNeeded);
+  await allowScripts({ redis, localState });
+  return [REPLICAS_NEEDED];
+}
+
+/**
+ * Disconnects a demoted primary's clients. Many look up the primary only when connecting, and would otherwise stay and
+ * have every write rejected. Not meant for a brief fence.
+ */
+export async function disconnectFormerWriters({ redis, localState }: RedisContext): Promise<void> {
+  if (!(await localState.read()).hasWriters) return;
+  await redis.disconnectClients();
+  await localState.change({ hasWriters: false }).catch(ignore);
+}
+
+/** Lets replicas sync again after a restart. They are blocked by `saveConfig`, and initially by startup-config.ts. */
+export async function admitReplicas({ redis, localState }: RedisContext): Promise<readonly string[]> {
+  const { replicationUser, barred: known } = await localState.read();
+  const own: typeof known = { [DEFAULT_USER]: [], [AGENT_USER]: [], ...known };
+  const blocked = (await redis.users()).flatMap((user) => {
+    if (user.name === replicationUser && !user.on) return [{ ...user, on: true }];
+    const rules = own[user.name];
+    if (rules === undefined || hasPermission(SYNC_PERMISSION, user)) return [];
+    const open = withRestoredPermission(SYNC_PERMISSION, user, rules);
+    return hasPermission(SYNC_PERMISSION, open) ? [open] : [];
+  });
+  for (const user of blocked) await redis.setUser(user);
+  return blocked.length === 0 ? [] : ["users"];
+}
+
+/**
+ * Rewrites Redis's config so that a set member always restarts fenced and rejecting replicas. Another node may be
+ * primary by then, and after a crash a sync could erase writes that only the replicas still have.
+ */
+export async function saveConfig(database: RedisContext): Promise<void> {
+  const { redis, localState } = database;
+  const overrides = [...(await incompleteAofOverrides(database))];
+  if (!(await localState.read()).alone)
+    overrides.push(
+      ...(await fenceOverrides(redis, localState)),
+      ...(await blockReplicaOverrides(redis, localState)),
+    );
+  await redis.save([...overrides, ...(await aofReplayOverrides(database))]);
+}
+
+/**
+ * Redis 7.0 and Valkey replay the transactions in the append-only file with the default user's permissions, and silently drop those it may not
+ * run. So a default user that may not write starts with that permission, but disabled until the agent has configured it.
+ */
+async function aofReplayOverrides({
+  redis,
+  localState,
+}: RedisContext): Promise<readonly TemporaryOverride[]> {
+  if ((await localState.read()).ownUser === null) return [];
+  const user = (await redis.users()).find(({ name }) => name === DEFAULT_USER);
+  if (user === undefined || hasPermission(WRITE_PERMISSION, user)) return [];
+  const set = ["ACL", "SETUSER", DEFAULT_USER, "off", "allkeys", "+@write", "+select"];
+  return [{ set, undo: userCommand(user) }];
+}
+
+async function fenceOverrides(
+  redis: RedisCommands,
+  localState: RedisStateFile,
+): Promise<readonly TemporaryOverride[]> {
+  const { [REPLICAS_NEEDED]: needed = "0" } = await redis.options([REPLICAS_NEEDED]);
+  if (needed === FENCE_REPLICA_COUNT) return [];
+  await localState.change({ replicasNeeded: needed });
+  const set = (value: string) => ["CONFIG", "SET", REPLICAS_NEEDED, value];
+  return [{ set: set(FENCE_REPLICA_COUNT), undo: set(needed) }];
+}
+
+/**
+ * Returns overrides that block replicas after a restart, since they reconnect before the agent does. A dedicated
+ * replication user is disabled; other users, which the application or agent may need, only lose the permission to sync.
+ */
+async function blockReplicaOverrides(
+  redis: RedisCommands,
+  localState: RedisStateFile,
+): Promise<readonly TemporaryOverride[]> {
+  const { replicationUser, barred: before } = await localState.read();
+  const users = (await redis.users()).filter(({ on }) => on);
+  const copying = users.filter((user) => hasPermission(SYNC_PERMISSION, user));
+  const scripting = scriptsBypassFence(await redis.info())
+    ? users.filter((user) => hasPermission(SCRIPT_PERMISSION, user))
+    : [];
+  const own = [
+    ...users.flatMap(({ name }) => (before[name] === undefined ? [] : [[name, before[name]] as const])),
+    ...copying.map((user) => [user.name, explicitRulesFor(SYNC_PERMISSION, user)] as const),
+  ];
+  await localState.change({
+    barred: Object.fromEntries(own),
+    silenced: await savedScriptRules(localState, scripting),
+  });
+  return users
+    .filter((user) => copying.includes(user) || scripting.includes(user))
+    .map((user) => {
+      const withoutScripts = scripting.includes(user) ? withoutPermission(SCRIPT_PERMISSION, user) : user;
+      const blocked =
+        user.name === replicationUser
+          ? { ...user, on: false }
+          : withoutPermission(SYNC_PERMISSION, withoutScripts);
+      return { set: userCommand(blocked), undo: userCommand(user) };
+    });
+}

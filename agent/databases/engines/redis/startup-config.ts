@@ -1,0 +1,133 @@
+import { join, resolve } from "node:path";
+
+import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
+import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
+import { runTool } from "#agent/host/programs/run-tool.ts";
+import { DEFAULT_USER } from "#shared/databases/port-users.ts";
+import { errorCode } from "#shared/lib/error-code.ts";
+import { parseConfig, type ConfigBase } from "./data-files.ts";
+import { inlineIncludes } from "./config-includes.ts";
+import { isVersionAtLeast } from "./parse-info.ts";
+import { ensureAgentPassword } from "./logins.ts";
+import { redisPrograms } from "./binaries.ts";
+import type { RedisStateFile } from "./local-state.ts";
+import { repairAppendOnlyFile } from "./aof-repair.ts";
+import { AGENT_USER, passwordRule } from "./acl-users.ts";
+
+const VERSION_MS_MAX = 5000;
+
+/** The initial config rejects writes and replicas, because an unconfigured database may be empty. */
+const initialConfig = (
+  version: string,
+  password: string,
+): string => `# Written by muster, and from now on by Redis.
+min-replicas-to-write 2147483647
+repl-diskless-sync-delay 0
+${[DEFAULT_USER, AGENT_USER]
+  .map((name) => `user ${name} on ${passwordRule(password)} ~* ${channels(version)}+@all -psync -sync\n`)
+  .join("")}`;
+
+const channels = (version: string): string => (isVersionAtLeast(version, "6.2") ? "&* " : "");
+
+/**
+ * Ensures that a managed Redis has a config file, and returns extra arguments for this start. If `appendonly` is on but
+ * the file is missing, Redis would start empty and ignore any RDB dump.
+ */
+export async function prepareStart(
+  file: string,
+  workDir: string,
+  localState: RedisStateFile,
+): Promise<readonly string[]> {
+  const text = await WorkloadPath.entry(file)
+    .readText()
+    .catch((error: unknown) => {
+      if (errorCode(error) === "ENOENT") return null;
+      throw error;
+    });
+  if (text === null) {
+    const password = await ensureAgentPassword(localState, AGENT_USER);
+    await writeFileAtomic(file, initialConfig(await installedVersion(), password), 0o600);
+    return [];
+  }
+  await recoverAgentPassword(file, text, localState);
+  const options = new Map(parseConfig(text));
+  const usesAof = options.get("appendonly")?.toLowerCase() === "yes";
+  // If the repair fails, Redis reports why it cannot start.
+  if (usesAof) await repairAppendOnlyFile(workDir, aofLocation(options)).catch(() => {});
+  return usesAof && !(await hasAppendOnlyFile(options, workDir)) ? ["--appendonly", "no"] : [];
+}
+
+/** Resets the agent's password in the config file if the driver's local state was lost. */
+async function recoverAgentPassword(file: string, text: string, localState: RedisStateFile): Promise<void> {
+  const known = (await localState.read()).password;
+  const hashOf = (user: string): string | undefined =>
+    new RegExp(`^user ${user} on (?!.*\\bnopass\\b).*(#[0-9a-f]{64})`, "m").exec(text)?.[1];
+  const own = hashOf(AGENT_USER);
+  const hash = own ?? hashOf(DEFAULT_USER);
+  if (hash === undefined || (known !== null && hash === passwordRule(known))) return;
+  const password = await ensureAgentPassword(localState, own === undefined ? null : AGENT_USER);
+  await writeFileAtomic(file, text.replaceAll(hash, passwordRule(password)), 0o600);
+}
+
+/**
+ * Removes `replicaof` from a stopped Redis's config, so that its old primary cannot overwrite replaced data.
+ *
+ * @param command The command line, including the config file if there is one.
+ */
+export async function clearUpstream(
+  base: ConfigBase,
+  command: readonly string[],
+  localState: RedisStateFile,
+): Promise<void> {
+  const path = configFileOf(command, base.workDir);
+  const { configured: isWritten } = await localState.read();
+  if (path !== null) await inlineIncludes(path, base, { isWritten, isAlone: true });
+}
+
+/** Inlines includes before a custom command starts, so that they cannot override the rewritten config. */
+export async function prepareCustomStart(
+  base: ConfigBase,
+  command: readonly string[],
+  localState: RedisStateFile,
+): Promise<readonly string[]> {
+  const path = configFileOf(command, base.workDir);
+  const { configured: isWritten } = await localState.read();
+  if (path === null || !isWritten) return [];
+  await inlineIncludes(path, base, { isWritten, isAlone: false }).catch((error: unknown) => {
+    // The first argument may not be a config file, for example with `env`.
+    if (errorCode(error) !== "ENOENT") throw error;
+  });
+  return [];
+}
+
+/** Returns the config file in a Redis command line, or null if none can be identified. */
+export function configFileOf([, file]: readonly string[], workDir: string): string | null {
+  return file === undefined || file.startsWith("-") ? null : resolve(workDir, file);
+}
+
+function aofLocation(options: ReadonlyMap<string, string>): {
+  readonly name: string;
+  readonly directory: string;
+} {
+  const name = options.get("appendfilename") ?? "appendonly.aof";
+  return { name, directory: options.get("appenddirname") ?? "appendonlydir" };
+}
+
+/** Checks both append-only layouts: a directory with a manifest (since 7.0), and the older single file. */
+async function hasAppendOnlyFile(options: ReadonlyMap<string, string>, workDir: string): Promise<boolean> {
+  const { name, directory } = aofLocation(options);
+  const root = new WorkloadPath(workDir);
+  // Redis follows an operator's link to another disk. Starting it without that file would lose the data.
+  if ((await root.below(directory).stat())?.isSymbolicLink() === true) return true;
+  const found = await Promise.all(
+    [join(directory, `${name}.manifest`), name].map((path) => root.below(path).stat()),
+  );
+  return found.some((file) => (file?.size ?? 0) > 0);
+}
+
+async function installedVersion(): Promise<string> {
+  const { stdout } = await runTool([(await redisPrograms()).server, "--version"], {
+    timeout: VERSION_MS_MAX,
+  });
+  return /\bv=(\d[\d.]*)/.exec(stdout)?.[1] ?? "";
+}

@@ -1,0 +1,90 @@
+import { dirname } from "node:path";
+import { isDeepStrictEqual } from "node:util";
+
+import type { Static, TObject } from "typebox";
+import { Value } from "typebox/value";
+
+import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
+import { makeDirectory } from "#agent/lib/files/make-directory.ts";
+import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
+import { errorCode } from "#shared/lib/error-code.ts";
+
+/**
+ * Persists the agent's state for a database as one JSON record. Only the agent can read the file, because it may hold
+ * passwords.
+ */
+export class StateFile<S extends TObject> {
+  readonly #path: string;
+  readonly #schema: S;
+  readonly #defaults: Readonly<Static<S>>;
+  #current: Readonly<Static<S>> | null = null;
+  /** The last record that was written. */
+  #stored: Readonly<Static<S>> | null = null;
+  #pendingSave: Promise<void> = Promise.resolve();
+
+  /** @param defaults Used while the file does not exist, and for fields that it lacks. */
+  constructor(
+    path: string,
+    { schema, defaults }: { readonly schema: S; readonly defaults: Readonly<Static<S>> },
+  ) {
+    this.#path = path;
+    this.#schema = schema;
+    this.#defaults = defaults;
+  }
+
+  /** Returns the state. If the file is unreadable, rejects with an error that reveals none of its content. */
+  async read(): Promise<Readonly<Static<S>>> {
+    if (this.#current !== null) return this.#current;
+    const loaded = await this.#load();
+    // A concurrent update may have set the state during the load.
+    this.#current ??= loaded;
+    return this.#current;
+  }
+
+  /**
+   * Updates the state and resolves once it is on disk. Reads see the new state immediately.
+   *
+   * @param changes May be a function of the current state, to be safe against concurrent updates.
+   */
+  async change(
+    changes: Partial<Static<S>> | ((current: Readonly<Static<S>>) => Partial<Static<S>>),
+  ): Promise<void> {
+    const first = await this.read();
+    const current = this.#current ?? first;
+    this.#current = { ...current, ...(typeof changes === "function" ? changes(current) : changes) };
+    // Saves are serialized, and each writes the latest state.
+    this.#pendingSave = this.#pendingSave.catch(() => {}).then(() => this.#save());
+    await this.#pendingSave;
+  }
+
+  /** Resolves once all pending writes have finished. */
+  async flushed(): Promise<void> {
+    await this.#pendingSave.catch(() => {});
+  }
+
+  async #save(): Promise<void> {
+    const current = this.#current;
+    if (isDeepStrictEqual(current, this.#stored)) return;
+    await makeDirectory(dirname(this.#path), 0o700);
+    await writeFileAtomic(this.#path, `${JSON.stringify(current)}\n`, 0o600);
+    this.#stored = current;
+  }
+
+  async #load(): Promise<Readonly<Static<S>>> {
+    const text = await WorkloadPath.entry(this.#path)
+      .readText()
+      .catch((error: unknown) => {
+        if (errorCode(error) === "ENOENT") return null;
+        throw error;
+      });
+    if (text === null) return this.#defaults;
+    try {
+      const stored: unknown = JSON.parse(text);
+      const current = Value.Parse(this.#schema, { ...this.#defaults, ...(stored as object) });
+      this.#stored = current;
+      return current;
+    } catch {
+      throw new Error(`${this.#path} is damaged`);
+    }
+  }
+}

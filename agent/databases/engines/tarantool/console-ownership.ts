@@ -1,0 +1,55 @@
+// oxlint-disable-next-line no-restricted-imports -- inspects links, and opens nothing
+import { lstat, readlink, realpath } from "node:fs/promises";
+import { join } from "node:path";
+
+import { isAlive, ownUserOf, type ProcessIdentity } from "#agent/host/supervision/process-identity.ts";
+import { listPids } from "#agent/host/supervision/process-tree.ts";
+import { hasSocket, unixListeners, type Socket } from "#agent/host/supervision/listening-sockets.ts";
+import { readOwnPidFile } from "#agent/host/supervision/pid-file.ts";
+import { EngineUnreachable } from "#agent/databases/engines/engine-interface.ts";
+
+/**
+ * Verifies that an admin console belongs to the Tarantool that the agent started, which exits if another process
+ * already holds the socket.
+ */
+export class ConsoleOwnership {
+  readonly #workDir: string;
+  #verified: ProcessIdentity | null = null;
+
+  constructor(workDir: string) {
+    this.#workDir = workDir;
+  }
+
+  /** Rejects with `EngineUnreachable` unless the agent's Tarantool owns the console. */
+  async check(): Promise<void> {
+    if (this.#verified !== null && isAlive(this.#verified)) return;
+    this.#verified = null;
+    const started = await readOwnPidFile(this.#workDir);
+    const user = started === null ? null : ownUserOf(started);
+    const console = await lstat(join(this.#workDir, "admin.sock")).catch(() => null);
+    if (user !== null && console?.uid === user) {
+      this.#verified = started;
+      return;
+    }
+    const consoles = await unixListeners("admin.sock");
+    if (started !== null && isAlive(started) && (await ownsAnySocket(started.pid, consoles))) {
+      this.#verified = started;
+      return;
+    }
+    const directory = await realpath(this.#workDir).catch(() => null);
+    for (const pid of await listPids()) {
+      const cwd = await readlink(`/proc/${pid}/cwd`).catch(() => "");
+      if (cwd !== directory || !(await ownsAnySocket(pid, consoles))) continue;
+      throw new EngineUnreachable(
+        `${directory} is taken by a Tarantool (process ${pid}) that the agent has not started: end it`,
+        { needsOperator: true },
+      );
+    }
+    throw new EngineUnreachable("its process has not opened its admin console");
+  }
+}
+
+async function ownsAnySocket(pid: number, sockets: readonly Socket[]): Promise<boolean> {
+  const results = await Promise.all(sockets.map((socket) => hasSocket(pid, socket)));
+  return results.includes(true);
+}

@@ -1,0 +1,91 @@
+import { totalmem } from "node:os";
+import { join } from "node:path";
+import { fileURLToPath } from "node:url";
+
+import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
+import type { EngineSetting } from "#agent/ports/database-engines.ts";
+import { hostInUrl } from "#shared/lib/host-in-url.ts";
+import { runEngine } from "#agent/databases/engines/run-sandboxed.ts";
+import type {
+  EngineDriver,
+  HostedEngine,
+  HostingDeps,
+  HostingOptions,
+} from "#agent/databases/engines/engine-kind.ts";
+import { syncData } from "#agent/databases/engines/data-files.ts";
+import { isolationOf } from "#agent/databases/engines/process-isolation.ts";
+import { tarantoolFiles } from "./data-files.ts";
+import { INIT_FILE, TarantoolEngine } from "./driver.ts";
+import { rewriteIdentity } from "./rewrite-identity.ts";
+import { ConsoleOwnership } from "./console-ownership.ts";
+import { uuidOfTarantool } from "./instance-uuid.ts";
+import { isIntact, repairWal } from "./wal-repair.ts";
+
+export const TARANTOOL: EngineDriver = {
+  parseVersion: (text) => /^Tarantool (\S+)/.exec(text)?.[1] ?? null,
+  load: async () => {},
+  uuidOf: uuidOfTarantool,
+  host: hostTarantool,
+  verifyDump: async ({ directory: cwd, files, memoryBytes, signal }, fitsInMemory) => {
+    const snapshots = files.filter((name) => name.endsWith(".snap"));
+    // Verify checksums here: `xlog.pairs` skips damaged blocks, and startup does not read vinyl's run files.
+    for (const name of [
+      ...(fitsInMemory ? [] : snapshots),
+      ...files.filter((one) => /\.(?:run|index)$/.test(one)),
+    ])
+      if (!(await isIntact(new WorkloadPath(cwd).below(name), signal)))
+        throw new Error(`it cannot be opened: ${name} is damaged`);
+    const args = fitsInMemory
+      ? [pathOf("open.lua"), String(memoryBytes)]
+      : [pathOf("read.lua"), ...snapshots];
+    await runEngine(["tarantool", ...args], { cwd, signal });
+  },
+  rewriteIdentity: ({ directory: cwd, memoryBytes, signal }, to) =>
+    rewriteIdentity(cwd, { ...to, memoryBytes }, (command) => runEngine(command, { cwd, signal })),
+};
+
+const SELF_CONFIGURED_REASON =
+  "its program calls box.cfg itself, and would not begin with other data: have it leave that to muster";
+
+function pathOf(file: string): string {
+  return fileURLToPath(new URL(`./${file}`, import.meta.url));
+}
+
+async function hostTarantool(
+  { clock, supervisor }: HostingDeps,
+  setting: EngineSetting,
+  { uuid, directory, locate, watcher }: HostingOptions,
+): Promise<HostedEngine> {
+  const { workDir, listen, command, managed } = setting;
+  // If the repair fails, Tarantool reports why it cannot start.
+  const prepare = async (): Promise<readonly string[]> => {
+    await repairWal(workDir).catch(() => {});
+    await syncData(await tarantoolFiles(workDir)).catch(() => {});
+    return [];
+  };
+  const adminSocket = join(workDir, "admin.sock");
+  const isolation = isolationOf({ clock }, setting, { directory, endpoint: { path: adminSocket } });
+  const program = { command: command ?? (["tarantool", INIT_FILE] as const), prepare, ...isolation };
+  const run = (): void => supervisor.run({ ...program, workDir }, watcher);
+  const console = new ConsoleOwnership(workDir);
+  const engine = new TarantoolEngine({
+    ...(managed && command === null && { checkOwnership: () => console.check() }),
+    uuid,
+    listen: `${hostInUrl(listen.address)}:${listen.port}`,
+    adminSocket,
+    locate,
+    hostMemoryBytes: totalmem(),
+  });
+  return {
+    engine,
+    run: managed ? run : null,
+    data: async () => ({
+      ...(await tarantoolFiles(workDir)),
+      ...(engine.isSelfConfigured && { whyNotReplaceable: SELF_CONFIGURED_REASON }),
+    }),
+    clearUpstream: async () => {},
+    startWatchdog: () => {},
+    shard: (sharding) => engine.shard(sharding),
+    completeUpgrade: () => engine.completeUpgrade(),
+  };
+}

@@ -1,0 +1,107 @@
+import { isRunning, type InstanceState, type RunningState } from "./response-schemas.ts";
+import { formatPosition } from "./vector-clock.ts";
+import type { EngineReport, ReplicationLink } from "#agent/databases/engines/engine-interface.ts";
+
+const EMPTY_REPORT = {
+  uuid: null,
+  takesWrites: false,
+  position: formatPosition({}),
+  requestsPerSecond: 0,
+  connections: 0,
+  replication: [],
+};
+
+/** Why writes are rejected, by exhausted resource. */
+const WRITE_ERRORS = {
+  memory: "its memory is full; raise memtx_memory, or delete data",
+  disk: "its journal cannot be written, as on a full disk",
+};
+
+const NO_FSYNC_WARNING =
+  "when the power of several hosts fails at once, writes that were answered in the last second may be lost: set wal_mode to fsync, and restart it";
+
+const NO_QUORUM_WARNING =
+  "it refuses writes, as too few nodes of its set are there to have each: bring them back, or do without until then: muster databases change NAME --promise fast";
+
+export function reportOf(state: InstanceState): EngineReport {
+  const { version, uptime } = state;
+  const common = { version, uptimeS: uptime, configured: state.status !== "bare" };
+  if (!isRunning(state))
+    return { ...EMPTY_REPORT, ...common, ...(state.has_data === false ? {} : { history: [] }) };
+  return {
+    ...common,
+    uuid: state.uuid,
+    takesWrites: !state.read_only,
+    position: formatPosition(state.position),
+    turn: state.turn,
+    ...(state.is_as_loaded && { reloaded: true }),
+    ...(state.diverged === undefined ? {} : { diverged: true }),
+    ...(state.is_stuck && { stuck: true }),
+    ...(state.has_data ? { history: [state.set_uuid] } : {}),
+    ...(state.full === undefined ? {} : { refuses: WRITE_ERRORS[state.full] }),
+    dataBytes: state.data_bytes,
+    ...(state.keeps_promise ? { promise: "safe" } : {}),
+    ...warningOf(state),
+    requestsPerSecond: state.requests_per_second,
+    connections: state.connections,
+    replication: linksOf(state),
+  };
+}
+
+const SELF_CONFIGURED_WARNING =
+  "its program calls box.cfg itself, and lets in writes at each start that another master may lack: have it call that with read_only = true and without replication";
+
+function warningOf(state: RunningState): Pick<EngineReport, "warning"> {
+  if (state.own_start === "open") return { warning: SELF_CONFIGURED_WARNING };
+  if (state.is_short) return { warning: NO_QUORUM_WARNING };
+  return state.is_safe && !state.writes_through ? { warning: NO_FSYNC_WARNING } : {};
+}
+
+/** Tarantool's errors for a replicated change that conflicts with local data or with the queue loaded at restart. */
+const CONFLICT =
+  /^(Duplicate key|Space '.*' does not exist|Tuple field|Can't (create|modify|drop) |CONFIRM message arrived for an unknown master)/;
+/** Tarantool's error when the primary's WAL starts after the replica's position. */
+const GAP = "Missing .xlog file";
+
+/** Returns why this replica cannot apply its primary's changes and needs a resync; null if no conflict is known. */
+export function conflictOf({ replication }: RunningState): string | null {
+  // Check for a WAL gap in any link status, because some versions retry forever.
+  const gap = replication.find(({ upstream }) => upstream?.message?.startsWith(GAP))?.upstream?.message;
+  if (gap !== undefined) return `its master no longer has the changes that it lacks: ${gap}`;
+  const messages = replication.flatMap(({ upstream }) =>
+    upstream?.status === "stopped" ? (upstream.message ?? []) : [],
+  );
+  const conflict = messages.find((message) => CONFLICT.test(message));
+  return conflict === undefined ? null : `it cannot take a change of its master: ${conflict}`;
+}
+
+function linksOf({ uuid, replication, sources, diverged }: RunningState): ReplicationLink[] {
+  const links = replication
+    .filter((member) => member.uuid !== uuid)
+    .flatMap(({ uuid, upstream, downstream }): ReplicationLink[] => {
+      if (upstream !== undefined) {
+        const { status, peer, lag = null, message = null } = upstream;
+        return [{ uuid, address: addressIn(peer), state: status, lagS: lag, error: message }];
+      }
+      // Tarantool still lists removed members, with a closed connection.
+      if (downstream?.status !== "follow") return [];
+      return [{ uuid, address: null, state: downstream.status, lagS: null, error: null }];
+    });
+  const known = new Set(links.map(({ address }) => address));
+  const neverReached = sources.map(addressIn).filter((address) => !known.has(address));
+  return [
+    ...links,
+    ...neverReached.map((address) => ({
+      uuid: null,
+      address,
+      state: "disconnected",
+      lagS: null,
+      error: diverged ?? "it was not reached yet",
+    })),
+  ];
+}
+
+/** Strips the login from a URI. */
+function addressIn(uri: string | undefined): string | null {
+  return uri?.slice(uri.lastIndexOf("@") + 1) ?? null;
+}

@@ -1,0 +1,15 @@
+import { vclockChecker, type Vclock } from "./response-schemas.ts";
+import type { Position } from "#agent/databases/engines/engine-interface.ts";
+
+/** Serializes a vector clock canonically, so that equal clocks give equal strings. */
+export function formatPosition(vclock: Vclock): Position {
+  const members = Object.entries(vclock).sort(([a], [b]) => Number(a) - Number(b));
+  return JSON.stringify(Object.fromEntries(members));
+}
+
+/** Parses a replication position. Throws if it is not a Tarantool vector clock. */
+export function parsePosition(position: Position): Vclock {
+  const vclock: unknown = JSON.parse(position);
+  if (!vclockChecker.Check(vclock)) throw new TypeError("this is not the position of a Tarantool");
+  return vclock;
+}

@@ -1,0 +1,73 @@
+import type { Registry } from "#agent/ports/registry.ts";
+import { firstPrimary, type Candidate } from "#shared/databases/ha/initial-primary.ts";
+import { currentGenerationReport } from "#shared/databases/ha/restore-generations.ts";
+import { nodeDisplayName } from "#shared/databases/node-display-name.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/set-members.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import type { EngineReport, EngineStatus } from "#shared/model/engine-status.ts";
+import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
+import { detectedNode } from "#shared/registry/queries/nodes.ts";
+import type { MeshEngineReports } from "#agent/databases/status-rpc.ts";
+
+export const DUPLICATE_UUID_HINT =
+  "if its folder was copied, empty the copy, and give that a `uuid` of its own in the configuration";
+
+interface Deps {
+  readonly registry: Pick<Registry, "state">;
+  readonly reports: Pick<MeshEngineReports, "of">;
+  /** This host's member id. */
+  readonly self: MemberId;
+}
+
+/** Queries the status of databases on other hosts. */
+export class PeerDatabases {
+  readonly #deps: Deps;
+
+  constructor(deps: Deps) {
+    this.#deps = deps;
+  }
+
+  /** Describes which two databases in the node's replica set have diverged; null if none have. */
+  async describeDivergence(uuid: string): Promise<string | null> {
+    const { registry, reports } = this.#deps;
+    const applied = appliedConfiguration(registry.state);
+    const set = applied?.replicaSets.find(({ nodes }) => nodes.some((node) => node.uuid === uuid));
+    const placements = nodeLocationsOf(registry.state);
+    const candidates = (set?.nodes ?? []).map(async ({ uuid: node, off }): Promise<Candidate> => {
+      const peer = off ? undefined : placements.get(node)?.peer;
+      const engines = peer === undefined ? [] : await reports.of(peer).catch(() => []);
+      const history = engines.find((one) => one.uuid === node)?.report?.history ?? [];
+      return { node, history, progress: 0 };
+    });
+    const first = firstPrimary(await Promise.all(candidates), set?.master ?? "");
+    if (first.type !== "rivals") return null;
+    const [one, other] = first.nodes.map((node) => applied && nodeDisplayName(applied, set, node));
+    return `${one} and ${other} have different data: take one of them out of the set, or end it and empty its folder`;
+  }
+
+  /** Explains why the node belongs to another host; null if it belongs to this host. */
+  describeOtherOwner(uuid: string): string | null {
+    const { registry, self } = this.#deps;
+    const found = detectedNode(registry.state, uuid);
+    if (found === undefined || found.peer === self) return null;
+    return `${found.hostname} has a database with the same uuid: ${DUPLICATE_UUID_HINT}; if that host is gone for good, remove it`;
+  }
+
+  /** Returns a node's report from its host's agent, or null if there is no response. */
+  async reportOf(uuid: string): Promise<EngineReport | null> {
+    const { state } = this.#deps.registry;
+    const sets = appliedConfiguration(state)?.replicaSets ?? [];
+    const set = sets.find(({ nodes }) => nodes.some((node) => node.uuid === uuid));
+    const report = (await this.statusOf(uuid))?.report ?? null;
+    return currentGenerationReport(set && state.masters.get(set.uuid), report);
+  }
+
+  /** Returns a node's full status from its host's agent, or null. */
+  async statusOf(uuid: string): Promise<EngineStatus | null> {
+    const { registry, reports } = this.#deps;
+    const peer = detectedNode(registry.state, uuid)?.peer;
+    if (peer === undefined) return null;
+    const engines = await reports.of(peer).catch(() => []);
+    return engines.find((one) => one.uuid === uuid) ?? null;
+  }
+}

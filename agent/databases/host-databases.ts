@@ -1,0 +1,448 @@
+// oxlint-disable-next-line no-restricted-imports -- creates and removes whole directories while no database runs there
+import { mkdir, rm } from "node:fs/promises";
+import { join } from "node:path";
+
+import { Value } from "typebox/value";
+
+import { locatorOf } from "#agent/databases/engines/untrusted-paths.ts";
+import type { Clock } from "#agent/ports/clock.ts";
+import type { EngineSetting } from "#agent/ports/database-engines.ts";
+import type { DatabaseBackupSetting } from "#agent/ports/database-backups.ts";
+import type { HostTask, TaskHandler } from "#agent/ports/jobs.ts";
+import type { Log } from "#agent/ports/log.ts";
+import type { Timings } from "#agent/ports/metrics.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import { findPrivileged, type Privileged } from "#agent/host/supervision/root-helper-client.ts";
+import { Supervisor } from "#agent/host/supervision/supervisor.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { inClearText, type DecryptLogins } from "#shared/registry/queries/logins.ts";
+import type { DeclaredEngine } from "#shared/registry/records/member.ts";
+import { cfgAfter, FOLLOW_TASK, VALIDATE_TASK, SetChange } from "#shared/databases/plans/change.ts";
+import { DROP_TASK, HOST_TASK, HostedDatabase } from "#shared/databases/plans/create.ts";
+import { SWITCHOVER_TASK } from "#shared/databases/plans/switchover.ts";
+import { COMPLETE_UPGRADE_TASK, UPGRADE_TASK } from "#shared/databases/plans/upgrade.ts";
+import {
+  BACKUP_TASK,
+  REINITIALIZE_TASK,
+  RESTORE_TASK,
+  type RestoreParams,
+} from "#shared/databases/plans/data-copy-jobs.ts";
+import type { MeshDatabaseBackups } from "./backups/peer-transfer.ts";
+import { BackupManager } from "./backup-manager.ts";
+import type { FailsafeLeaseRpc } from "#agent/databases/ha/failsafe-lease-rpc.ts";
+import { DRIVERS } from "./engines/supported-engines.ts";
+import { Database } from "./database.ts";
+import { InstalledEngines } from "./installed-engines.ts";
+import type { LeaseManager } from "#agent/host/supervision/lease-manager.ts";
+import { waitForConfig } from "#agent/databases/tasks/wait-for-config.ts";
+import { runSwitchoverTask } from "#agent/databases/tasks/switchover.ts";
+import { runCompleteUpgradeTask, runUpgradeTask } from "#agent/databases/tasks/upgrade.ts";
+import { waitForRegistry } from "#agent/databases/tasks/wait-for.ts";
+import { openLocalState, type AdoptableStateStore } from "./local-state.ts";
+import { collectOptionErrors } from "./validate-options.ts";
+import { DUPLICATE_UUID_HINT, PeerDatabases } from "#agent/databases/ha/peer-status.ts";
+import { ProvisionedDatabases } from "./provisioned-databases.ts";
+import type { MeshEngineReports } from "./status-rpc.ts";
+import { OrphanCleaner } from "#agent/databases/data/orphan-cleanup.ts";
+
+interface Deps {
+  readonly registry: Registry;
+  readonly leaseManager: LeaseManager;
+  /** This host's member id. */
+  readonly self: MemberId;
+  readonly reports: MeshEngineReports;
+  readonly failsafeLeases: FailsafeLeaseRpc;
+  readonly clock: Clock;
+  readonly log: Log;
+  /** Absent if this host does not serve its backups over the mesh. */
+  readonly backups?: MeshDatabaseBackups;
+  /** Whether the stopping agent is about to start again. Defaults to false. */
+  readonly willRestart?: () => Promise<boolean>;
+  /** Defaults to this host's root helper, if there is one. */
+  readonly privileged?: Privileged | null;
+  /** Decrypts node logins. If absent, logins are treated as plain text. */
+  readonly openLogins?: DecryptLogins;
+  /** Records the duration of driver calls, if present. */
+  readonly timings?: Timings;
+}
+
+interface Options {
+  readonly dataDir: string;
+  readonly engines: readonly EngineSetting[];
+  /** How long a busy, unresponsive primary keeps its role. See `PrimaryRoleReconciler`. */
+  readonly busyTimeoutMs?: number;
+  /** Stop the databases when the agent stops. By default they keep running. */
+  readonly endWithAgent?: boolean;
+  /** Absent if backups are disabled. */
+  readonly backups?: DatabaseBackupSetting;
+}
+
+/** Default of the setting `database.patience_s`. */
+const DEFAULT_BUSY_TIMEOUT_MS = 30_000;
+
+/** Timing for stopping a database's process permanently. */
+const STOP_OPTIONS = { timeoutMs: 60_000, sigtermIntervalMs: 1000 };
+
+/** A local database, whether declared in the settings or provisioned by the cluster. */
+interface DatabaseEntry {
+  readonly setting: EngineSetting;
+  readonly localState: AdoptableStateStore;
+  readonly directory: string;
+}
+
+/** Keeps this host's databases running and in line with the cluster's applied configuration. */
+export class Databases implements AsyncDisposable {
+  readonly #deps: Deps;
+  readonly #entries: DatabaseEntry[];
+  readonly #provisioned: ProvisionedDatabases;
+  readonly #dataDir: string;
+  /** Paths that a database must not refer to, except within its own directory. */
+  readonly #forbiddenPaths: readonly string[];
+  readonly #running: Database[] = [];
+  /** Publishes this host's installed engines and signals changes to its list of databases. */
+  readonly installed: InstalledEngines;
+  #supervisor: Supervisor | null = null;
+  #isServing = false;
+  readonly #stack = new AsyncDisposableStack();
+
+  readonly #hasInherited = Promise.withResolvers<void>();
+  readonly #busyTimeoutMs: number;
+  readonly #endWithAgent: boolean;
+
+  readonly #neighbours: PeerDatabases;
+  readonly #backups: BackupManager;
+
+  private constructor(
+    deps: Deps,
+    { known, ordered }: { readonly known: DatabaseEntry[]; readonly ordered: ProvisionedDatabases },
+    { dataDir, busyTimeoutMs = DEFAULT_BUSY_TIMEOUT_MS, endWithAgent = false, backups }: Options,
+  ) {
+    this.#deps = deps;
+    this.#entries = known;
+    this.#provisioned = ordered;
+    this.installed = this.#stack.use(new InstalledEngines(deps));
+    this.#dataDir = dataDir;
+    this.#forbiddenPaths = [
+      ...known.map(({ setting }) => setting.workDir),
+      backups?.place,
+      backups?.bucket?.keyFile,
+      backups?.encryptionKeyFile,
+    ].filter((path) => path !== undefined);
+    this.#busyTimeoutMs = busyTimeoutMs;
+    this.#endWithAgent = endWithAgent;
+    this.#neighbours = new PeerDatabases(deps);
+    const backupDeps = { ...deps, neighbours: this.#neighbours };
+    this.#backups = this.#stack.use(new BackupManager(backupDeps, backups ? { ...backups, dataDir } : null));
+  }
+
+  /** Loads each database's identity, without starting or modifying any database. */
+  static async open(deps: Deps, options: Options): Promise<Databases> {
+    const { dataDir } = options;
+    const ordered = new ProvisionedDatabases(dataDir);
+    const engines = [...options.engines, ...(await ordered.settings())];
+    // Loading a driver can block for a second, so do it before other hosts depend on this one.
+    for (const { engine } of engines) await DRIVERS[engine].load();
+    const known: DatabaseEntry[] = [];
+    for (const setting of engines) {
+      const directory = join(dataDir, "engines", setting.name);
+      await mkdir(directory, { recursive: true, mode: 0o700 });
+      const { uuid, engine, workDir } = setting;
+      const given = uuid ?? (await DRIVERS[engine].uuidOf(workDir));
+      const localState = await openLocalState(join(directory, "instance.json"), given);
+      const duplicate = known.find((one) => one.localState.current.uuid === localState.current.uuid);
+      if (duplicate !== undefined) {
+        const names = `${duplicate.setting.name} and ${setting.name}`;
+        throw new AppError("config_error", {
+          field: "engines",
+          rule: `${names} have the same uuid: ${DUPLICATE_UUID_HINT}`,
+        });
+      }
+      known.push({ setting, localState, directory });
+    }
+    const databases = new Databases(deps, { known, ordered }, options);
+    await databases.installed.refresh();
+    return databases;
+  }
+
+  /** The databases to list in this host's member record. */
+  get declared(): readonly DeclaredEngine[] {
+    return this.#entries.map((one) => {
+      const { engine, name } = one.setting;
+      return { uuid: this.#inheritedUuid(one) ?? one.localState.current.uuid, name, engine };
+    });
+  }
+
+  /**
+   * Resolves when a database inherits a uuid because this host replaced one whose data directory was lost. The new uuid
+   * takes effect after an agent restart.
+   */
+  get hasInherited(): Promise<void> {
+    return this.#hasInherited.promise;
+  }
+
+  settingOf(uuid: string): EngineSetting | undefined {
+    return this.#entries.find(({ localState }) => localState.current.uuid === uuid)?.setting;
+  }
+
+  readonly taskHandlers: readonly TaskHandler[] = [
+    {
+      name: REINITIALIZE_TASK,
+      execute: (task) => this.#requireDatabase(String(task.params["node"])).reinitialize(task),
+    },
+    {
+      name: BACKUP_TASK,
+      execute: async (task) => this.#backups.take(this.#requireDatabase(String(task.params["node"])), task),
+    },
+    { name: RESTORE_TASK, execute: (task) => this.#restore(task) },
+    { name: SWITCHOVER_TASK, execute: async (task) => runSwitchoverTask(task, this.#partsFor(task)) },
+    { name: VALIDATE_TASK, execute: (task) => this.#validateChange(task) },
+    { name: FOLLOW_TASK, execute: async (task) => waitForConfig(task, this.#partsFor(task)) },
+    { name: UPGRADE_TASK, execute: async (task) => runUpgradeTask(task, this.#partsFor(task)) },
+    { name: COMPLETE_UPGRADE_TASK, execute: async (task) => runCompleteUpgradeTask(this.#partsFor(task)) },
+    { name: HOST_TASK, execute: (task) => this.#provision(task) },
+    { name: DROP_TASK, execute: (task) => this.#dropFor(task) },
+  ];
+
+  async start(): Promise<void> {
+    this.#backups.serve(() => this.#entries.length > 0);
+    if (this.#entries.length === 0) return;
+    await Promise.all(this.#entries.map((one) => this.#startDatabase(one)));
+    await this.#serve();
+  }
+
+  /** Invokes the callback once, as soon as this host has a database. */
+  onFirstDatabase(first: () => Promise<void>): Disposable {
+    const stack = new DisposableStack();
+    const check = (): void => {
+      if (this.#entries.length === 0 || stack.disposed) return;
+      stack.dispose();
+      void first();
+    };
+    stack.use(this.installed.onChange(check));
+    check();
+    return stack;
+  }
+
+  async #startDatabase({ setting, localState, directory }: DatabaseEntry): Promise<void> {
+    const { registry, leaseManager, self, failsafeLeases, clock, log, timings } = this.#deps;
+    const { openLogins = inClearText, willRestart = async () => false } = this.#deps;
+    const neighbours = this.#neighbours;
+    const database = await Database.start(
+      {
+        registry,
+        self,
+        clock,
+        log: log.child({ engine: setting.name }),
+        supervisor: await this.#ensureSupervisor(),
+        leaseManager,
+        localState,
+        openLogins,
+        failsafeLeases,
+        willRestart,
+        ...(timings === undefined ? {} : { timings }),
+        busyTimeoutMs: this.#busyTimeoutMs,
+        installedVersion: (kind) => this.installed.versionOf(kind),
+        reportOf: (uuid) => neighbours.reportOf(uuid),
+        statusOf: (uuid) => neighbours.statusOf(uuid),
+        describeDivergence: (uuid) => neighbours.describeDivergence(uuid),
+        describeOtherOwner: (uuid) => neighbours.describeOtherOwner(uuid),
+      },
+      { setting, directory, locate: locatorOf(setting, this.#dataDir, this.#forbiddenPaths) },
+    );
+    this.#running.push(database);
+  }
+
+  async #ensureSupervisor(): Promise<Supervisor> {
+    const { clock, log, privileged = await findPrivileged() } = this.#deps;
+    this.#supervisor ??= this.#stack.use(new Supervisor({ clock, log, privileged }));
+    return this.#supervisor;
+  }
+
+  /** Starts the services that all local databases share. Idempotent. */
+  async #serve(): Promise<void> {
+    if (this.#isServing) return;
+    this.#isServing = true;
+    const { registry, self, reports, failsafeLeases, clock, log } = this.#deps;
+    const running = this.#running;
+    this.#stack.defer(async () => {
+      await Promise.all(running.map((one) => one[Symbol.asyncDispose]()));
+      if (this.#endWithAgent) await Promise.all(this.#entries.map((one) => this.#stopProcesses(one)));
+    });
+    const scheduler = this.#stack.use(await this.#backups.startScheduler(running));
+    const statuses = () => Promise.all(running.map((one) => one.status(scheduler)));
+    this.#stack.use(reports.serve(statuses, (cfgs) => collectOptionErrors(running, cfgs)));
+    this.#stack.use(
+      failsafeLeases.serve(async ({ node, ...serving }) => {
+        return (await running.find(({ uuid }) => uuid === node)?.grantFailsafeLease(serving)) ?? false;
+      }),
+    );
+    const wake = (): void => {
+      for (const database of running) database.wake();
+    };
+    this.#stack.use(registry.watch(["configVersions", "masters"], wake));
+    const host = { listProvisioned: () => this.#listProvisioned(), drop: this.#drop.bind(this) };
+    this.#stack.use(new OrphanCleaner({ registry, clock, log }, host)).start();
+    const inherit = (): void => void this.#inherit();
+    this.#stack.use(
+      registry.watch(["members"], (changes) => {
+        if (changes?.some(({ id }) => id === self) !== false) inherit();
+      }),
+    );
+    inherit();
+  }
+
+  /** Provisions and starts a database on this host. Resolves once the member record lists it. */
+  async #provision({ params, signal }: HostTask): Promise<unknown> {
+    const desired = Value.Parse(HostedDatabase, params);
+    const { registry, self } = this.#deps;
+    if (!this.#entries.some(({ localState }) => localState.current.uuid === desired.uuid)) {
+      const { addr = "127.0.0.1" } = registry.state.members.get(self) ?? {};
+      await DRIVERS[desired.engine].load();
+      const setting = await this.#provisioned.add(desired, addr).catch(async (error: unknown) => {
+        // Refresh the list of ports in use, so that the next attempt gets another port.
+        await this.installed.refresh(desired.port);
+        throw error;
+      });
+      const directory = join(this.#dataDir, "engines", desired.name);
+      await mkdir(directory, { recursive: true, mode: 0o700 });
+      const localState = await openLocalState(join(directory, "instance.json"), desired.uuid);
+      const known: DatabaseEntry = { setting, localState, directory };
+      this.#entries.push(known);
+      await this.#startDatabase(known);
+      await this.#serve();
+    }
+    await this.#waitUntilPublished(desired.uuid, { isHere: true, signal });
+    return null;
+  }
+
+  async #dropFor({ params, signal, appendLog }: HostTask): Promise<unknown> {
+    const uuid = String(params["uuid"]);
+    // Databases declared in the settings belong to the operator and are never dropped.
+    if (!(await this.#provisioned.has(uuid))) return null;
+    const retainedPath = await this.#drop(uuid, { keeps: params["keeps"] === true });
+    if (retainedPath !== null) appendLog(`The replica's files are kept in ${retainedPath}.`);
+    return this.#waitUntilPublished(uuid, { isHere: false, signal });
+  }
+
+  /** Permanently stops a database's process and its lease watchdog. */
+  async #stopProcesses({ setting, directory }: DatabaseEntry): Promise<void> {
+    const supervisor = await this.#ensureSupervisor();
+    if (setting.managed) await supervisor.end(setting.workDir, STOP_OPTIONS);
+    await supervisor.end(join(directory, "guard"), STOP_OPTIONS);
+  }
+
+  /** Waits until this host's member record lists the database or, if `isHere` is false, omits it. */
+  async #waitUntilPublished(
+    uuid: string,
+    { isHere, signal }: { readonly isHere: boolean; readonly signal: AbortSignal },
+  ): Promise<null> {
+    const { registry, self } = this.#deps;
+    this.installed.notifyChanged();
+    await waitForRegistry(registry, { topics: ["members"], signal }, () => {
+      const { engines = [] } = registry.state.members.get(self) ?? {};
+      return engines.some((one) => one.uuid === uuid) === isHere;
+    });
+    return null;
+  }
+
+  async #listProvisioned(): Promise<
+    readonly { readonly name: string; readonly localState: AdoptableStateStore }[]
+  > {
+    const ordered = new Set((await this.#provisioned.settings()).map(({ uuid }) => uuid));
+    return this.#entries.flatMap(({ setting: { name, uuid }, localState }) =>
+      ordered.has(uuid) ? [{ name, localState }] : [],
+    );
+  }
+
+  /** Stops and removes a provisioned database. Returns the path of its retained data, if any. */
+  async #drop(uuid: string, { keeps }: { readonly keeps: boolean }): Promise<string | null> {
+    const at = this.#running.findIndex((one) => one.uuid === uuid);
+    const [database] = at === -1 ? [] : this.#running.splice(at, 1);
+    await database?.[Symbol.asyncDispose]();
+    const known = this.#entries.findIndex(({ localState }) => localState.current.uuid === uuid);
+    const [former] = known === -1 ? [] : this.#entries.splice(known, 1);
+    if (former !== undefined) {
+      await this.#stopProcesses(former);
+      await rm(former.directory, { recursive: true, force: true });
+    }
+    const retainedPath = await this.#provisioned.remove(uuid, { keeps });
+    this.installed.notifyChanged();
+    return retainedPath;
+  }
+
+  /** Managed databases keep running after disposal, unless `endWithAgent` is set. */
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.#stack.disposeAsync();
+  }
+
+  /**
+   * Returns the uuid that this host's member record has for a database of the same name. Null if there is none or the
+   * local uuid takes precedence.
+   */
+  #inheritedUuid({ setting: { name, engine }, localState }: DatabaseEntry): string | null {
+    const { registry, self } = this.#deps;
+    const { drawn = false, uuid, applied, follows } = localState.current;
+    if (!drawn || applied !== null || follows !== null) return null;
+    const { engines = [] } = registry.state.members.get(self) ?? {};
+    const found = engines.find((one) => one.name === name && one.engine === engine)?.uuid ?? uuid;
+    return found === uuid ? null : found;
+  }
+
+  async #inherit(): Promise<void> {
+    // Read the member record synchronously, because this host is about to overwrite its database list.
+    const inheriting = this.#entries.flatMap((one) => {
+      const uuid = this.#inheritedUuid(one);
+      return uuid === null ? [] : [{ ...one, uuid }];
+    });
+    if (inheriting.length === 0) return;
+    const { log } = this.#deps;
+    try {
+      await Promise.all(inheriting.map(({ localState, uuid }) => localState.adopt(uuid)));
+      log.info(
+        { engines: inheriting.map(({ setting }) => setting.name) },
+        "databases inherited their previous uuids",
+      );
+      this.#hasInherited.resolve();
+    } catch (err) {
+      log.warn({ err }, "failed to restore the databases' previous uuids");
+    }
+  }
+
+  #partsFor({ params }: HostTask) {
+    return { ...this.#requireDatabase(String(params["node"])).parts, neighbours: this.#neighbours };
+  }
+
+  /** Rejects with `cfg_error` if a change would give a database invalid options. */
+  async #validateChange({ params }: HostTask): Promise<null> {
+    const database = this.#requireDatabase(String(params["node"]));
+    const { uuid, name, kind } = database;
+    const { cfg = {} } = this.#deps.registry.state.nodes.get(uuid) ?? {};
+    const change = Value.Parse(SetChange, params);
+    if (change.promise === "safe" && (await database.parts.report())?.tls === true) {
+      const why =
+        "it speaks TLS, so that the hosts at its port cannot ask it which copies have a write; let the application send WAIT";
+      throw new AppError("change_refused", { what: `make ${name} promise safe`, reason: why });
+    }
+    const reason = await database.validateOptions(cfgAfter(cfg, change, kind));
+    if (reason !== null) throw new AppError("cfg_error", { where: `the options of ${name}`, reason });
+    return null;
+  }
+
+  async #restore(task: HostTask): Promise<unknown> {
+    const { node, from } = task.params as unknown as RestoreParams;
+    return this.#requireDatabase(node).restore(
+      task,
+      this.#backups.sourceAt(from),
+      this.#backups.encryptionKeyFile,
+    );
+  }
+
+  /** Returns the running database with this uuid, or throws `not_found`. */
+  #requireDatabase(uuid: string): Database {
+    const database = this.#running.find((one) => one.uuid === uuid);
+    if (database === undefined)
+      throw new AppError("not_found", { what: `the database ${uuid} on this host` });
+    return database;
+  }
+}

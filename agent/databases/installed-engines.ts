@@ -1,0 +1,93 @@
+// oxlint-disable-next-line no-restricted-imports -- inspects the installed program
+import { stat } from "node:fs/promises";
+
+import type { Clock } from "#agent/ports/clock.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import { runTool } from "#agent/host/programs/run-tool.ts";
+import { firstProgram } from "#agent/host/programs/find-program.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
+import { DRIVERS } from "./engines/supported-engines.ts";
+import { takenPorts } from "./occupied-ports.ts";
+
+const REFRESH_INTERVAL_MS = 30_000;
+/** Timeout for running an engine with `--version`. */
+const VERSION_MS_MAX = 5000;
+
+interface Deps {
+  readonly clock: Clock;
+  readonly registry: Pick<Registry, "state" | "watch">;
+  /** This host's member id. */
+  readonly self: MemberId;
+}
+
+/** Tracks this host's installed database engines and occupied ports, for publishing to the cluster. */
+export class InstalledEngines implements Disposable {
+  readonly #listeners = new Set<() => void>();
+  /** Cached versions, each with a file fingerprint that detects a replaced binary. */
+  readonly #versions = new Map<
+    EngineKind,
+    { readonly fingerprint: string; readonly version: Promise<string | null> }
+  >();
+  readonly #stack = new DisposableStack();
+  readonly #deps: Deps;
+  found: readonly string[] = [];
+  takenPorts: readonly number[] = [];
+
+  constructor(deps: Deps) {
+    this.#deps = deps;
+    this.#stack.use(deps.clock.every(REFRESH_INTERVAL_MS, () => void this.refresh()));
+    // The port check needs this host's address, which comes from its member record.
+    this.#stack.use(
+      deps.registry.watch(["members"], (changes) => {
+        if (changes?.some(({ id }) => id === deps.self) !== false) void this.refresh();
+      }),
+    );
+  }
+
+  /** Returns the installed version of an engine, or null if unknown. */
+  async versionOf(kind: EngineKind): Promise<string | null> {
+    const found = await firstProgram(ENGINES[kind].programs);
+    if (found === null) return null;
+    const { path } = found;
+    const { dev, ino, size, mtimeMs } = await stat(path);
+    const fingerprint = [path, dev, ino, size, mtimeMs].join();
+    const cached = this.#versions.get(kind);
+    if (cached?.fingerprint === fingerprint) return cached.version;
+    const output = runTool([path, "--version"], { timeout: VERSION_MS_MAX });
+    const version = output.then(({ stdout }) => DRIVERS[kind].parseVersion(stdout)).catch(() => null);
+    this.#versions.set(kind, { fingerprint, version });
+    return version;
+  }
+
+  /** @param suspectPort An allocated port to check too, because another program may be using it. */
+  async refresh(suspectPort?: number): Promise<void> {
+    const kinds = Object.entries(ENGINES);
+    const binaries = await Promise.all(kinds.map(([, { programs }]) => firstProgram(programs)));
+    const found = kinds.flatMap(([engine], i) => {
+      const name = binaries[i]?.name;
+      if (name === undefined) return [];
+      // List Valkey separately, because Redis does not satisfy a request for Valkey.
+      return name === "valkey-server" ? [engine, "valkey"] : [engine];
+    });
+    const taken = await takenPorts(this.#deps, suspectPort);
+    if (found.join() === this.found.join() && taken.join() === this.takenPorts.join()) return;
+    this.found = found;
+    this.takenPorts = taken;
+    this.notifyChanged();
+  }
+
+  /** Notifies listeners that this host's engines, ports or databases have changed. */
+  notifyChanged(): void {
+    for (const listener of this.#listeners) listener();
+  }
+
+  onChange(listener: () => void): Disposable {
+    this.#listeners.add(listener);
+    return { [Symbol.dispose]: () => this.#listeners.delete(listener) };
+  }
+
+  [Symbol.dispose](): void {
+    this.#stack.dispose();
+  }
+}

@@ -1,0 +1,75 @@
+import { randomUUID } from "node:crypto";
+
+import { Type, type Static } from "typebox";
+
+import { StoreDamaged } from "#agent/ports/store.ts";
+import { Generation } from "#shared/model/engine-status.ts";
+import { StateFile } from "#agent/databases/engines/state-file.ts";
+
+/** Engine-independent state that the agent persists for each database. */
+const LocalState = Type.Object({
+  version: Type.Literal(1),
+  uuid: Type.String(),
+  /** The replica set and primary that the database was last configured for. */
+  follows: Type.Union([Type.Object({ replicaset: Type.String(), master: Type.String() }), Type.Null()]),
+  /** The newest configuration version that the database has accepted. */
+  applied: Type.Union([Type.Integer(), Type.Null()]),
+  /** The replica set and term in which the database was last the primary. */
+  promoted: Type.Union([Type.Object({ replicaset: Type.String(), term: Type.Integer() }), Type.Null()]),
+  /** Whether the uuid was randomly generated because neither settings nor data supplied one. */
+  drawn: Type.Optional(Type.Boolean()),
+  /** The job that last reinitialized the database. */
+  renewedBy: Type.Optional(Type.Union([Type.Integer(), Type.Null()])),
+  /** The backup restore that the data descends from, if any. */
+  generation: Type.Optional(Generation),
+  /** The replica set and term for which this agent last granted a failsafe lease. */
+  consented: Type.Union([Type.Object({ replicaset: Type.String(), term: Type.Integer() }), Type.Null()]),
+});
+export type LocalState = Readonly<Static<typeof LocalState>>;
+
+const DEFAULTS: LocalState = {
+  version: 1,
+  uuid: "",
+  follows: null,
+  applied: null,
+  promoted: null,
+  consented: null,
+};
+
+export interface LocalStateStore {
+  readonly current: LocalState;
+  /** Updates the state and resolves once it is on disk. */
+  change(changes: Partial<Omit<LocalState, "version" | "uuid">>): Promise<void>;
+}
+
+export interface AdoptableStateStore extends LocalStateStore {
+  /** Resets the state and assigns another uuid. Takes effect at the agent's next start. */
+  adopt(uuid: string): Promise<void>;
+}
+
+/**
+ * Opens a database's state file. Rejects with `StoreDamaged`.
+ *
+ * @param givenUuid The uuid from the settings or the data files, or null.
+ */
+export async function openLocalState(path: string, givenUuid: string | null): Promise<AdoptableStateStore> {
+  const file = new StateFile(path, { schema: LocalState, defaults: DEFAULTS });
+  const before = await file.read().catch((error: unknown) => {
+    const cause = error instanceof Error ? error.message : String(error);
+    throw new StoreDamaged(cause, "remove it, and give the database its uuid in the configuration");
+  });
+  const isNew = givenUuid === null && before.uuid === "";
+  const uuid = givenUuid ?? (isNew ? randomUUID() : before.uuid);
+  let current: LocalState = before.uuid === uuid ? before : { ...DEFAULTS, uuid, drawn: isNew };
+  await file.change(current);
+  return {
+    get current() {
+      return current;
+    },
+    change: (changes) => {
+      current = { ...current, ...changes };
+      return file.change(changes);
+    },
+    adopt: (other) => file.change({ ...DEFAULTS, uuid: other, drawn: false }),
+  };
+}

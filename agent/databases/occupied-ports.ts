@@ -1,0 +1,31 @@
+import type { Registry } from "#agent/ports/registry.ts";
+import { portBindError } from "#agent/host/supervision/free-port.ts";
+import { freePorts, NODE_PORTS, SET_PORTS, usedPorts } from "#shared/databases/plans/create.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { TAKEN_PORTS_MAX } from "#shared/lib/limits.ts";
+
+const RANGES = [SET_PORTS, NODE_PORTS];
+
+/**
+ * Returns the ports next in line for allocation that other programs use on this host, such as Webmin's 10000 and
+ * Usermin's 20000.
+ *
+ * @param suspectPort An already allocated port to check too.
+ */
+export async function takenPorts(
+  { registry: { state }, self }: { readonly registry: Pick<Registry, "state">; readonly self: MemberId },
+  suspectPort?: number,
+): Promise<readonly number[]> {
+  const address = state.members.get(self)?.addr;
+  if (address === undefined) return [];
+  const used = new Set(usedPorts(state));
+  if (suspectPort !== undefined) used.delete(suspectPort);
+  const taken: number[] = [];
+  for (const range of RANGES) {
+    for (const port of freePorts(used, range).take(TAKEN_PORTS_MAX / RANGES.length)) {
+      if ((await portBindError(port, address)) !== "EADDRINUSE") break;
+      taken.push(port);
+    }
+  }
+  return taken;
+}

@@ -1,0 +1,247 @@
+import { connect, type Socket } from "node:net";
+
+import { FirstRequest } from "#shared/databases/proxy/first-request-detector.ts";
+import { ReplyBuffer } from "#shared/databases/proxy/reply-buffer.ts";
+import type { Route } from "#shared/databases/proxy/control-messages.ts";
+import type { RequestFilter } from "#shared/databases/proxy/request-filter.ts";
+import { isTls } from "#shared/databases/proxy/redis-read-only-filter.ts";
+
+import type { WriteConfirmer } from "./write-confirmer.ts";
+
+/** Maximum time that a client waits for a primary. Covers a switchover and most failovers. */
+const WAIT_MS_MAX = 15_000;
+/** Timeout and retry delay for connecting to the database. */
+const CONNECT_MS_MAX = 2000;
+const RETRY_MS = 100;
+/** Buffer limit for client data sent before a database is connected, and for unconfirmed responses. */
+const HELD_BYTES_MAX = 64 * 1024;
+/** TCP keep-alive delay for idle connections. */
+const KEEP_ALIVE_MS = 60_000;
+/** Idle timeout of a half-closed connection. */
+const HALF_OPEN_MS_MAX = 60_000;
+/**
+ * Time limit for a connection's first request, normally its login. Starts at the first byte, because pools may open
+ * connections long before using them.
+ */
+const FIRST_REQUEST_MS_MAX = 30_000;
+
+/** The database to which a client is routed, and how its traffic is handled. */
+export interface Upstream {
+  readonly target: NonNullable<Route["target"]>;
+  /** Confirms that the client's writes are replicated. Null if responses do not wait for replication. */
+  readonly confirmer: Pick<WriteConfirmer, "mayWrite" | "confirm"> | null;
+  /** The command with which the proxy logs in to Redis for the client; null: none. */
+  readonly login: Uint8Array | null;
+  /** Creates the request filter for one connection. Null if requests pass unchanged. */
+  readonly filter: (() => RequestFilter) | null;
+}
+
+/** A client connection paired with its database connection. */
+export class ProxyConnection {
+  readonly #client: Socket;
+  readonly #onEnd: (hadServer: boolean) => void;
+  readonly #deadline: NodeJS.Timeout;
+  #early: Buffer[] = [];
+  #earlyBytes = 0;
+  #upstream: Upstream | null = null;
+  /** Database socket, either connecting or connected. */
+  #server: Socket | null = null;
+  #isRelaying = false;
+  #retry: NodeJS.Timeout | undefined;
+  #isHeld = (): boolean => false;
+
+  /** @param onEnd Called once. `hadServer` is true if the client ever reached a database. */
+  constructor(client: Socket, upstream: Upstream | null, onEnd: (hadServer: boolean) => void) {
+    this.#client = client;
+    this.#onEnd = onEnd;
+    this.#deadline = setTimeout(() => client.destroy(), WAIT_MS_MAX);
+    client.setNoDelay(true);
+    client.setKeepAlive(true, KEEP_ALIVE_MS);
+    client.on("error", () => client.destroy());
+    client.once("close", () => this.#end());
+    limitFirstRequest(client);
+    client.on("data", this.#bufferEarlyData);
+    client.once("end", this.#handleEarlyEnd);
+    this.setUpstream(upstream);
+  }
+
+  get sent(): number {
+    return this.#client.bytesRead;
+  }
+
+  get got(): number {
+    return this.#client.bytesWritten;
+  }
+
+  /** Changes the upstream, or clears it with null. A client that is already relayed must reconnect. */
+  setUpstream(upstream: Upstream | null): void {
+    if (this.#isRelaying) {
+      this.#server?.destroy();
+      closeAfterFlush(this.#client);
+      return;
+    }
+    this.#upstream = upstream;
+    this.#connect();
+  }
+
+  /** Buffers client data until a database is connected. */
+  readonly #bufferEarlyData = (bytes: Buffer): void => {
+    this.#early.push(bytes);
+    this.#earlyBytes += bytes.length;
+    if (this.#earlyBytes > HELD_BYTES_MAX) this.#client.pause();
+  };
+
+  readonly #handleEarlyEnd = (): void => {
+    if (this.#earlyBytes === 0) this.#client.destroy();
+  };
+
+  #connect(): void {
+    clearTimeout(this.#retry);
+    this.#server?.destroy();
+    this.#server = null;
+    const upstream = this.#upstream;
+    if (upstream === null || this.#client.destroyed) return;
+    const server = connect({
+      ...upstream.target,
+      allowHalfOpen: true,
+      noDelay: true,
+      keepAlive: true,
+      keepAliveInitialDelay: KEEP_ALIVE_MS,
+    });
+    this.#server = server;
+    server.setTimeout(CONNECT_MS_MAX, () => server.destroy());
+    server.on("error", () => server.destroy());
+    server.once("connect", () => this.#logIn(server, upstream));
+    server.once("close", () => {
+      if (this.#server !== server) return;
+      // Keep the client connected while held responses remain to be delivered.
+      if (this.#isRelaying && !this.#isHeld()) closeAfterFlush(this.#client);
+      else if (!this.#isRelaying) this.#retry = setTimeout(() => this.#connect(), RETRY_MS);
+    });
+  }
+
+  /** A refused login is retried like a refused connection. A TLS server refuses it until the client's handshake has arrived here. */
+  #logIn(server: Socket, upstream: Upstream): void {
+    const command = isTls(this.#early[0]) ? null : upstream.login;
+    if (command === null) {
+      this.#startRelay(server, upstream);
+      return;
+    }
+    server.write(command);
+    const drop = (): void => void server.destroy();
+    server.once("end", drop).once("data", (reply: Buffer) => {
+      server.off("end", drop);
+      if (String(reply) === "+OK\r\n") this.#startRelay(server, upstream);
+      else server.destroy();
+    });
+  }
+
+  #startRelay(server: Socket, { confirmer, filter }: Upstream): void {
+    const client = this.#client;
+    this.#isRelaying = true;
+    clearTimeout(this.#deadline);
+    server.setTimeout(0);
+    client.off("data", this.#bufferEarlyData).off("end", this.#handleEarlyEnd);
+    const early = this.#early;
+    this.#early = [];
+    if (confirmer === null) relay(server, client);
+    else {
+      const held = new ReplyBuffer((command) => confirmer.mayWrite(command));
+      // Track each request before the database receives it.
+      for (const bytes of early) held.onRequestData(bytes);
+      client.on("data", (bytes: Buffer) => held.onRequestData(bytes));
+      this.#isHeld = () => held.bytes > 0;
+      relayAfterConfirmation(server, client, held, confirmer);
+    }
+    const send = filter === null ? (bytes: Buffer) => server.write(bytes) : filteredWriter(server, filter());
+    relay(client, server, send);
+    for (const bytes of early) send(bytes);
+    if (client.readableEnded) server.end();
+    if (!server.writableNeedDrain) client.resume();
+  }
+
+  #end(): void {
+    clearTimeout(this.#deadline);
+    clearTimeout(this.#retry);
+    const server = this.#server;
+    if (server !== null && this.#isRelaying) closeAfterFlush(server);
+    else server?.destroy();
+    this.#early = [];
+    this.#onEnd(this.#isRelaying);
+  }
+}
+
+function limitFirstRequest(client: Socket): void {
+  const request = new FirstRequest();
+  let deadline: NodeJS.Timeout | undefined;
+  const stop = (): void => {
+    clearTimeout(deadline);
+    client.off("data", read).off("close", stop);
+  };
+  const read = (bytes: Buffer): void => {
+    if (request.isCompleteAfter(bytes)) stop();
+    else deadline ??= setTimeout(() => client.destroy(), FIRST_REQUEST_MS_MAX);
+  };
+  client.on("data", read).on("close", stop);
+}
+
+/** Relays data from one socket to another, with backpressure. */
+function relay(from: Socket, to: Socket, send = (bytes: Buffer) => to.write(bytes)): void {
+  from.on("data", (bytes: Buffer) => {
+    if (!send(bytes)) from.pause();
+  });
+  to.on("drain", () => from.resume());
+  from.once("end", () => end(to));
+}
+
+/** Relays responses to the client, holding them back until the writes are replicated. */
+function relayAfterConfirmation(
+  server: Socket,
+  client: Socket,
+  held: ReplyBuffer,
+  confirmer: NonNullable<Upstream["confirmer"]>,
+): void {
+  const flush = (): void => {
+    if (client.destroyed) return;
+    const { pieces, ends } = held.take();
+    client.cork();
+    for (const chunk of pieces) client.write(chunk);
+    client.uncork();
+    if (ends) client.destroy();
+    else if (held.bytes === 0 && server.destroyed) closeAfterFlush(client);
+    else if (held.bytes === 0 && server.readableEnded) end(client);
+    else if (client.writableNeedDrain || held.bytes > HELD_BYTES_MAX) server.pause();
+    else if (server.isPaused()) server.resume();
+  };
+  server.on("data", (bytes: Buffer) => {
+    const gate = held.onReplyData(bytes);
+    if (gate !== null) confirmer.confirm(gate, flush);
+    flush();
+  });
+  client.on("drain", flush);
+  server.once("end", flush);
+}
+
+/** Like `server.write`, with the client's requests filtered. */
+function filteredWriter(server: Socket, filter: RequestFilter): (bytes: Buffer) => boolean {
+  return (bytes) => {
+    if (server.writableEnded) return true;
+    const { pieces, ends } = filter.push(bytes);
+    server.cork();
+    for (const chunk of pieces) server.write(chunk);
+    server.uncork();
+    if (ends) end(server);
+    return !server.writableNeedDrain;
+  };
+}
+
+function end(socket: Socket): void {
+  if (socket.writableEnded) return;
+  socket.end();
+  socket.setTimeout(HALF_OPEN_MS_MAX, () => socket.destroy());
+}
+
+function closeAfterFlush(socket: Socket): void {
+  socket.setTimeout(HALF_OPEN_MS_MAX, () => socket.destroy());
+  socket.destroySoon();
+}

@@ -1,0 +1,118 @@
+import { readFileSync, rmSync, statSync } from "node:fs";
+import { createServer, type Socket } from "node:net";
+import { resolve } from "node:path";
+
+import { Value } from "typebox/value";
+
+import { ProxyConfig, type ProxyReport } from "#shared/databases/proxy/control-messages.ts";
+import { PROXY_CONNECTIONS_MAX, PROXY_SHARE_FACTOR } from "#shared/lib/limits.ts";
+import { FairShareLimiter } from "#shared/lib/fair-share-limiter.ts";
+import { rateLimitKeyOf } from "#shared/lib/rate-limit-key.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
+
+import { CONTROL_SOCKET, LineSplitter, REPORT_EVERY_MS } from "./control-socket.ts";
+import { ReplicaSetPort } from "./replica-set-port.ts";
+
+// The database proxy process. It relays traffic between clients and databases and survives agent restarts. The agent
+// sends it routes over a control socket in its directory.
+
+/** Interval between attempts to bind ports that were in use. */
+const BIND_RETRY_MS = 5000;
+/** After this long without an agent, the proxy refuses new connections: the primary may have changed. */
+const ORPHANED_MS_MAX = 600_000;
+/** Interval at which a proxy without an agent checks whether it should exit. */
+const ORPHAN_CHECK_INTERVAL_MS = 5000;
+/** File descriptors reserved for uses other than connections, which take two each. */
+const RESERVED_FDS = 100;
+
+const ports = new Map<string, ReplicaSetPort>();
+let config: ProxyConfig = { listen: [], routes: [] };
+let agent: Socket | null = null;
+let orphanedSince = performance.now();
+let isDue = false;
+
+const capacity = Math.min(PROXY_CONNECTIONS_MAX, Math.floor((filesMax() - RESERVED_FDS) / 2));
+const slots = new FairShareLimiter(capacity, PROXY_SHARE_FACTOR);
+
+/** Returns this process's soft limit on open files. See proc(5). */
+function filesMax(): number {
+  const [, soft] = /^Max open files\s+(\d+)/m.exec(readFileSync("/proc/self/limits", "utf8")) ?? [];
+  return soft === undefined ? Infinity : Number(soft);
+}
+
+function admit(address: string): (() => void) | null {
+  return slots.take(rateLimitKeyOf(address));
+}
+
+function report(): void {
+  isDue = false;
+  const message: ProxyReport = {
+    version: SOFTWARE_VERSION,
+    ports: [...ports.values()].map((port) => port.report),
+  };
+  agent?.write(`${JSON.stringify(message)}\n`);
+}
+
+function reportSoon(): void {
+  if (isDue) return;
+  isDue = true;
+  setImmediate(report);
+}
+
+function applyConfig(next: ProxyConfig): void {
+  config = next;
+  const routes = new Map(next.routes.map((route) => [`${route.replicaset} ${route.port}`, route]));
+  for (const [key, port] of ports) {
+    if (routes.has(key)) continue;
+    port.close({ hangsUp: true });
+    ports.delete(key);
+  }
+  for (const [key, route] of routes) {
+    const known = ports.get(key);
+    if (known === undefined) ports.set(key, new ReplicaSetPort({ admit, onChange: reportSoon }, route));
+    else known.setRoute(route);
+  }
+  listen();
+}
+
+function listen(): void {
+  for (const port of ports.values()) port.listen(config.listen);
+}
+
+const control = createServer((socket) => {
+  agent?.destroy();
+  agent = socket;
+  const lines = new LineSplitter((line) => {
+    const message: unknown = JSON.parse(line);
+    if (Value.Check(ProxyConfig, message)) applyConfig(message);
+    else socket.destroy();
+  });
+  socket.on("data", (bytes) => lines.push(bytes));
+  socket.on("error", () => socket.destroy());
+  socket.once("close", () => {
+    if (agent !== socket) return;
+    agent = null;
+    orphanedSince = performance.now();
+  });
+  report();
+});
+rmSync(CONTROL_SOCKET, { force: true });
+control.listen(CONTROL_SOCKET);
+const socketPath = resolve(CONTROL_SOCKET);
+const socketNow = (): number | undefined => statSync(socketPath, { throwIfNoEntry: false })?.ino;
+const ownSocket = socketNow();
+
+setInterval(() => {
+  if (agent !== null) report();
+}, REPORT_EVERY_MS);
+setInterval(() => {
+  if (agent !== null) listen();
+}, BIND_RETRY_MS);
+setInterval(() => {
+  if (agent !== null) return;
+  // The proxy's directory was removed or moved, so no agent can reconnect.
+  if (socketNow() !== ownSocket) process.exit(0);
+  if (performance.now() - orphanedSince < ORPHANED_MS_MAX) return;
+  for (const port of ports.values()) port.close({ hangsUp: false });
+  if (slots.taken === 0) process.exit(0);
+}, ORPHAN_CHECK_INTERVAL_MS);

@@ -1,0 +1,275 @@
+import { connect } from "node:net";
+import { join } from "node:path";
+import { fileURLToPath } from "node:url";
+import { isDeepStrictEqual } from "node:util";
+
+import { Value } from "typebox/value";
+
+import { Debouncer } from "#agent/lib/clock/debounce.ts";
+import type { Clock } from "#agent/ports/clock.ts";
+import type { LocalPorts } from "#agent/ports/database-proxy.ts";
+import type { Log } from "#agent/ports/log.ts";
+import type { Liveness, Membership } from "#agent/ports/membership.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import { readOutputTail } from "#agent/host/supervision/output-log.ts";
+import { Supervisor } from "#agent/host/supervision/supervisor.ts";
+import {
+  ProxyReport,
+  type ProxyConfig,
+  type PortReport,
+  type Route,
+} from "#shared/databases/proxy/control-messages.ts";
+import { routesOf } from "#shared/databases/proxy/routes.ts";
+import type { ClosedPort } from "#shared/model/closed-port.ts";
+import type { DecryptLogins } from "#shared/registry/queries/logins.ts";
+import type { Topic } from "#shared/registry/tables.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { CLOSED_PORTS_MAX } from "#shared/lib/limits.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
+
+import { CONTROL_SOCKET, LineSplitter } from "./control-socket.ts";
+
+/** Entry point of the proxy process. */
+const CHILD = fileURLToPath(new URL("./forwarder-child.ts", import.meta.url));
+/** Routes depend on the level, the replica sets, their primaries and their hosts. */
+const TOPICS: readonly Topic[] = ["cluster", "configVersions", "masters", "members"];
+/** Delay between a membership change and rechecking whether a host that serves reads has failed. */
+const MEMBERSHIP_DEBOUNCE_MS = 500;
+/** Delay between attempts to connect to the proxy process. */
+const RETRY_MS = 50;
+/** Timeouts for the read barrier and for stopping the proxy process, respectively. */
+const BARRIER_MS = 2500;
+const END_MS_MAX = 2000;
+const GONE: readonly Liveness[] = ["dead", "left"];
+/** Startup timeout of the proxy process. */
+const START_MS_MAX = 20_000;
+/** How much of the proxy process's output is logged when it fails. */
+const OUTPUT_CHARS_MAX = 500;
+const NO_PROCESS = "the process that has it does not answer; the log of the agent says why";
+const SWITCHED_OFF = "database.port_listen of this host is empty";
+
+interface Deps {
+  readonly registry: Pick<Registry, "state" | "watch" | "readBarrier">;
+  readonly membership: Pick<Membership, "view" | "onChange">;
+  readonly self: MemberId;
+  readonly clock: Clock;
+  readonly log: Log;
+  readonly openLogins: DecryptLogins;
+}
+
+interface Options {
+  readonly directory: string;
+  /** IP addresses to listen on. An empty list disables the proxy on this host. */
+  readonly listen: readonly string[];
+  /** Whether the proxy process stops with the agent. */
+  readonly endWithAgent: boolean;
+}
+
+/**
+ * Exposes each replica set's port on this host and routes its connections to the primary. Traffic passes through a
+ * separate process, which the agent starts, reattaches to after a restart, and keeps updated with routes.
+ */
+export class ProxyManager implements LocalPorts, AsyncDisposable {
+  readonly #deps: Deps;
+  readonly #options: Options;
+  readonly #supervisor: Supervisor;
+  readonly #stack = new AsyncDisposableStack();
+  readonly #stop = new AbortController();
+  readonly #debouncer: Debouncer;
+  /** Null until the routes are first computed. */
+  #config: ProxyConfig | null = null;
+  /** Sends the configuration to the proxy process. Null while disconnected. */
+  #sendConfig: ((config: ProxyConfig) => void) | null = null;
+  /** Serializes starts and stops of the proxy process. */
+  #lifecycleQueue: Promise<void> = Promise.resolve();
+  #link: { readonly over: AbortController; readonly kept: Promise<void> } | null = null;
+  #ports: readonly PortReport[] = [];
+  #closed: readonly ClosedPort[] = [];
+  readonly #listeners = new Set<() => void>();
+
+  constructor(deps: Deps, options: Options) {
+    this.#deps = deps;
+    this.#options = options;
+    this.#supervisor = this.#stack.use(new Supervisor(deps));
+    this.#debouncer = this.#stack.use(new Debouncer(deps, () => this.#updateRoutes()));
+  }
+
+  /** Port status as last reported by the proxy process. */
+  get ports(): readonly PortReport[] {
+    return this.#ports;
+  }
+
+  get closed(): readonly ClosedPort[] {
+    return this.#closed;
+  }
+
+  onChange(listener: () => void): Disposable {
+    this.#listeners.add(listener);
+    return { [Symbol.dispose]: () => void this.#listeners.delete(listener) };
+  }
+
+  /** Leaves the routes from before the restart in place until this agent has caught up or failed to. */
+  start(): void {
+    this.#lifecycleQueue = this.#begin();
+  }
+
+  /** Proxied connections outlive the agent unless `endWithAgent` is set. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#stop.abort();
+    await this.#lifecycleQueue;
+    await this.#unlink();
+    if (this.#options.endWithAgent) await this.#stopProcess();
+    await this.#stack.disposeAsync();
+  }
+
+  async #begin(): Promise<void> {
+    const { registry, membership } = this.#deps;
+    await registry.readBarrier({ timeoutMs: BARRIER_MS }).catch(() => undefined);
+    if (this.#stop.signal.aborted) return;
+    this.#stack.use(registry.watch(TOPICS, () => this.#debouncer.schedule()));
+    this.#stack.use(membership.onChange(() => this.#debouncer.schedule(MEMBERSHIP_DEBOUNCE_MS)));
+    this.#updateRoutes();
+  }
+
+  #updateRoutes(): void {
+    const { listen } = this.#options;
+    const routes = this.#routes();
+    const config = { listen, routes: listen.length === 0 ? [] : routes };
+    if (listen.length === 0) this.#setClosedPorts(routes.map(({ port }) => ({ port, reason: SWITCHED_OFF })));
+    if (this.#config !== null && JSON.stringify(config) === JSON.stringify(this.#config)) return;
+    this.#config = config;
+    this.#sendConfig?.(config);
+    this.#lifecycleQueue = this.#lifecycleQueue
+      .then(() => this.#reconcileProcess(config))
+      .catch((err: unknown) => this.#deps.log.warn({ err }, "failed to release the replica set ports"));
+  }
+
+  #routes(): readonly Route[] {
+    const { registry, membership, self, openLogins, log } = this.#deps;
+    return routesOf(registry.state, {
+      self,
+      // Treat unknown hosts as alive, so that reads from them continue after an agent restart.
+      isAlive: (peer) => !GONE.includes(membership.view(peer).liveness),
+      userOf: (node) => {
+        try {
+          return openLogins(node).user;
+        } catch (err) {
+          log.warn(
+            { err, node: node.uuid },
+            "cannot decrypt the login needed to confirm a database's writes",
+          );
+          return undefined;
+        }
+      },
+    });
+  }
+
+  /** Starts or stops the proxy process, depending on whether there are routes. */
+  async #reconcileProcess({ routes }: ProxyConfig): Promise<void> {
+    if (this.#stop.signal.aborted) return;
+    if (routes.length === 0) {
+      await this.#unlink();
+      await this.#stopProcess();
+      this.#updatePorts([]);
+    } else if (this.#link === null) {
+      this.#supervisor.run({ command: [process.execPath, CHILD], workDir: this.#options.directory });
+      const over = new AbortController();
+      this.#link = { over, kept: this.#maintainLink(over.signal) };
+    }
+  }
+
+  async #stopProcess(): Promise<void> {
+    await this.#supervisor.end(this.#options.directory, { timeoutMs: END_MS_MAX });
+  }
+
+  async #unlink(): Promise<void> {
+    this.#link?.over.abort();
+    await this.#link?.kept;
+    this.#link = null;
+  }
+
+  async #maintainLink(signal: AbortSignal): Promise<void> {
+    const { clock, log } = this.#deps;
+    let fromMs = clock.monotonicMs();
+    let isReported = false;
+    while (!signal.aborted) {
+      const failure = await this.#runControlSession(signal);
+      if (failure === null) [fromMs, isReported] = [clock.monotonicMs(), false];
+      else if (!isReported && clock.monotonicMs() - fromMs > START_MS_MAX) {
+        isReported = true;
+        const output = (await readOutputTail(this.#options.directory)).trim().slice(-OUTPUT_CHARS_MAX);
+        log.error(
+          { err: failure, said: output },
+          "cannot open the replica set ports: the proxy process is unresponsive",
+        );
+        const routes = this.#config?.routes ?? [];
+        this.#setClosedPorts(routes.map(({ port }) => ({ port, reason: NO_PROCESS })));
+      }
+      await clock.sleep(RETRY_MS, signal).catch(() => undefined);
+    }
+  }
+
+  /** Resolves with null when the control connection closes, or with the error if connecting failed. */
+  #runControlSession(signal: AbortSignal): Promise<Error | null> {
+    return new Promise((resolve) => {
+      let failure: Error | null = null;
+      const socket = connect(join(this.#options.directory, CONTROL_SOCKET));
+      const hangUp = (): void => void socket.destroy();
+      signal.addEventListener("abort", hangUp, { once: true });
+      const lines = new LineSplitter((line) => this.#handleReport(line));
+      socket.on("data", (bytes) => lines.push(bytes));
+      socket.on("error", (error) => {
+        if (this.#sendConfig === null) failure = error;
+        hangUp();
+      });
+      socket.once("connect", () => {
+        this.#sendConfig = (config) => void socket.write(`${JSON.stringify(config)}\n`);
+        if (this.#config !== null) this.#sendConfig(this.#config);
+      });
+      socket.once("close", () => {
+        signal.removeEventListener("abort", hangUp);
+        this.#sendConfig = null;
+        resolve(failure);
+      });
+    });
+  }
+
+  #handleReport(line: string): void {
+    const { log } = this.#deps;
+    const { directory } = this.#options;
+    const { version, ports } = JSON.parse(line) as ProxyReport;
+    if (version !== SOFTWARE_VERSION) {
+      // The supervisor restarts the proxy from the installed version, and its clients reconnect.
+      void this.#supervisor.kill(directory, { timeoutMs: END_MS_MAX }).catch((err: unknown) => {
+        log.warn({ err }, "failed to stop the outdated proxy process");
+      });
+      return;
+    }
+    if (!Value.Check(ProxyReport, { version, ports })) return;
+    this.#updatePorts(ports);
+  }
+
+  #updatePorts(ports: readonly PortReport[]): void {
+    const { log } = this.#deps;
+    this.#ports = ports;
+    if (this.#options.listen.length === 0) return;
+    const former = new Map(this.#closed.map(({ port, reason }) => [port, reason]));
+    const closed = ports.flatMap(({ port, trouble: problem }) =>
+      problem === null ? [] : [{ port, reason: problem }],
+    );
+    for (const { port, reason } of closed) {
+      if (former.get(port) !== reason)
+        log.warn({ port, cause: reason }, "applications cannot reach a replica set at its port on this host");
+      former.delete(port);
+    }
+    for (const port of former.keys()) log.info({ port }, "replica set port is no longer closed");
+    this.#setClosedPorts(closed);
+  }
+
+  #setClosedPorts(closed: readonly ClosedPort[]): void {
+    const reported = closed.slice(0, CLOSED_PORTS_MAX);
+    if (isDeepStrictEqual(reported, this.#closed)) return;
+    this.#closed = reported;
+    for (const listener of this.#listeners) listener();
+  }
+}

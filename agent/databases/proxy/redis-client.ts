@@ -1,0 +1,30 @@
+import { serverStateOf, type ServerState } from "#shared/databases/proxy/replica-durability.ts";
+import type { Server } from "#shared/databases/proxy/control-messages.ts";
+
+/** Keep-alive interval, since Redis may be configured to close idle connections. */
+const PING_EVERY_MS = 10_000;
+
+export type RedisClient = Awaited<ReturnType<typeof redisClient>>;
+
+/** A client that is not connected yet, and never reconnects. */
+export async function redisClient({ host, port, login }: Server) {
+  // Imported lazily, because most hosts never need the Redis library.
+  const { createClient } = await import("redis");
+  return createClient({
+    RESP: 2,
+    socket: { host, port, reconnectStrategy: false },
+    disableClientInfo: true,
+    maintNotifications: "disabled",
+    pingInterval: PING_EVERY_MS,
+    ...(login === null ? {} : { username: login.name, password: login.password }),
+  });
+}
+
+/** Before 7.0, INFO takes one section at a time. */
+export async function readState(
+  client: RedisClient,
+  ...sections: readonly ("replication" | "persistence" | "stats")[]
+): Promise<ServerState> {
+  const texts = await Promise.all(sections.map((section) => client.sendCommand<string>(["INFO", section])));
+  return serverStateOf(texts.join(""));
+}

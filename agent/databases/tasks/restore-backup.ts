@@ -1,0 +1,165 @@
+import { join } from "node:path";
+
+import { Value } from "typebox/value";
+
+import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
+import type { Clock } from "#agent/ports/clock.ts";
+import type { HostTask } from "#agent/ports/jobs.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import type { EngineKind } from "#shared/model/engine-kinds.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import { ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
+import { DatabaseBackup, ENCRYPTED_VERSION } from "#shared/model/database-backups.ts";
+import type { EngineReport } from "#shared/model/engine-status.ts";
+import { appliedConfiguration, appliedSetOf } from "#shared/registry/queries/configuration.ts";
+import { settingDifferences, settingsOf } from "#shared/databases/backup-settings.ts";
+import { whyNotRestorable } from "#shared/databases/backup-policy.ts";
+import type { RestoreParams } from "#shared/databases/plans/data-copy-jobs.ts";
+import { decrypt, readKeys } from "#agent/databases/backups/encryption.ts";
+import { fetchBackup } from "#agent/databases/backups/download.ts";
+import { memoryToLoad, verifyDump } from "#agent/databases/backups/verify-dump.ts";
+import { MANIFEST_FILE, type BackupSource } from "#agent/databases/backups/store-interface.ts";
+import { DRIVERS } from "#agent/databases/engines/supported-engines.ts";
+import type { DataFiles } from "#agent/databases/engines/data-files.ts";
+import type { Configurator } from "#agent/databases/ha/configure.ts";
+import { RESTORE_REASON, type Reinitializer } from "#agent/databases/data/reinitializer.ts";
+
+const SUBMIT_MS = 10_000;
+/** Interval between checks of whether the restored database accepts writes. */
+const POLL_INTERVAL_MS = 500;
+const MANIFEST_BYTES_MAX = 64 * 2 ** 20;
+const VERIFY_DIRECTORY = "open";
+
+interface Parts {
+  readonly uuid: string;
+  readonly kind: EngineKind;
+  readonly registry: Pick<Registry, "state" | "submit" | "readBarrier">;
+  readonly clock: Clock;
+  /** Reads backups from the host named by the task's `from`. */
+  readonly source: BackupSource;
+  readonly encryptionKeyFile: string | undefined;
+  readonly configurator: Pick<Configurator, "error">;
+  readonly reinitializer: Pick<Reinitializer, "staged" | "copies" | "requireSpaceFor" | "isManaged">;
+  readonly data: () => Promise<DataFiles>;
+  readonly report: () => Promise<EngineReport | null>;
+}
+
+/**
+ * Restores a replica set from a backup, on one of its nodes. The files are first downloaded and verified, which can
+ * fail without changing anything. The restore is then recorded in the registry, and completes even across agent or host
+ * restarts.
+ */
+export async function runRestoreTask(task: HostTask, parts: Parts): Promise<object> {
+  const { job, params, signal, appendLog } = task;
+  const { registry, clock, uuid, reinitializer, report } = parts;
+  const { backup: id } = params as unknown as RestoreParams;
+  const what = `restore ${id}`;
+  // A previous run of this agent may have submitted the restore already.
+  await registry.readBarrier({ timeoutMs: ENGINE_LEASE_MS, signal });
+  const replicaset = appliedSetOf(registry.state, uuid)?.uuid;
+  if (replicaset === undefined)
+    throw new AppError("change_refused", {
+      what,
+      reason: "the database replicates in no applied replica set",
+    });
+  const restore = () => registry.state.masters.get(replicaset)?.restore;
+  if (restore()?.job !== job) {
+    await stageBackup(task, { ...parts, replicaset }).catch(async (error: unknown) => {
+      await reinitializer.staged.remove().catch(() => {});
+      signal.throwIfAborted();
+      if (error instanceof AppError) throw error;
+      const reason = error instanceof Error ? error.message : String(error);
+      throw new AppError("change_refused", { what, reason });
+    });
+    appendLog("The backup is whole and can be opened. It takes the place of the data now.");
+    const { result } = await registry.submit(
+      { type: "master.restore", replicaset, node: uuid, job },
+      { by: "agent", timeoutMs: SUBMIT_MS, signal },
+    );
+    if (!result.ok) {
+      await reinitializer.staged.remove();
+      throw AppError.of(result.refusal);
+    }
+  }
+  for (;;) {
+    const now = restore();
+    if (now?.job !== job)
+      throw new AppError("change_refused", { what, reason: "another backup is restored to the set since" });
+    if (now.awaited !== true && (await report())?.takesWrites === true) break;
+    // After an early failover, another replica serves the restored data.
+    const { writer } = registry.state.masters.get(replicaset) ?? {};
+    if (writer !== undefined && writer.node !== uuid && writer.term > now.index) break;
+    await clock.sleep(POLL_INTERVAL_MS, signal);
+  }
+  const copy = reinitializer.copies.findLast(({ reason }) => reason === RESTORE_REASON) ?? null;
+  if (copy !== null) appendLog(`The data that it had is kept in ${copy.path}.`);
+  return { backup: id, copy: copy?.path ?? null };
+}
+
+/** Downloads, verifies and stages a backup. Rejects, leaving the data unchanged, if it cannot be restored here. */
+async function stageBackup(
+  { job, params, signal, appendLog }: HostTask,
+  {
+    uuid,
+    kind,
+    registry,
+    source,
+    reinitializer,
+    data,
+    report,
+    encryptionKeyFile,
+    replicaset,
+  }: Parts & { readonly replicaset: string },
+): Promise<void> {
+  const { backup: id } = params as unknown as RestoreParams;
+  if (!reinitializer.isManaged)
+    throw new Error(
+      "muster does not run this database, and cannot change its files: name another one of the set",
+    );
+  const backup = await readManifest(source, id, signal);
+  const cfg = appliedConfiguration(registry.state)?.nodes.find((node) => node.uuid === uuid)?.cfg ?? {};
+  const incompatibility = whyNotRestorable(backup, {
+    engine: kind,
+    version: (await report())?.version ?? null,
+    cfg,
+  });
+  if (incompatibility !== null) throw new Error(incompatibility);
+  const { dump, whyNotReplaceable = dump?.obstacle ?? null } = await data();
+  if (whyNotReplaceable !== null) throw new Error(whyNotReplaceable);
+  const keys = backup.version === ENCRYPTED_VERSION ? await readKeys(encryptionKeyFile) : null;
+  // Free the space used by an earlier attempt first.
+  await reinitializer.staged.remove();
+  await reinitializer.requireSpaceFor(backup.bytes * (keys === null ? 1 : 2));
+  const directory = await reinitializer.staged.begin();
+  appendLog(`The files of ${id} are brought here.`);
+  await fetchBackup(source, backup, directory, signal);
+  const files =
+    keys === null ? backup.files.map(({ name }) => name) : await decrypt(backup, { keys, directory }, signal);
+  const { memoryBytes } = backup;
+  const scratch = join(directory, "..", VERIFY_DIRECTORY);
+  await verifyDump({ engine: kind, directory, files, memoryBytes }, { scratch, signal });
+  const loaded = { directory, files, memoryBytes: memoryToLoad(memoryBytes), signal };
+  await DRIVERS[kind].rewriteIdentity(loaded, { uuid, replicaset });
+  const [file = ""] = files;
+  const staged = new WorkloadPath(directory);
+  if (dump !== undefined && file !== dump.name) await staged.below(file).moveTo(staged.below(dump.name));
+  await reinitializer.staged.finish(job);
+  const settings = settingsOf(registry.state, uuid, kind);
+  if (settings !== null) for (const line of settingDifferences(backup.settings, settings)) appendLog(line);
+}
+
+/** Reads a backup's manifest. Rejects if it is missing or was written by a newer version. */
+async function readManifest(source: BackupSource, id: string, signal: AbortSignal): Promise<DatabaseBackup> {
+  const chunks: Uint8Array[] = [];
+  for (let at = 0; at < MANIFEST_BYTES_MAX;) {
+    const chunk = await source.readChunk(id, MANIFEST_FILE, at, signal);
+    if (chunk.length === 0) break;
+    chunks.push(chunk);
+    at += chunk.length;
+  }
+  try {
+    return Value.Parse(DatabaseBackup, JSON.parse(Buffer.concat(chunks).toString("utf8")));
+  } catch (error) {
+    throw new Error(`${id} is no backup that this version can read`, { cause: error });
+  }
+}

@@ -1,0 +1,46 @@
+import type { Clock } from "#agent/ports/clock.ts";
+import type { HostTask } from "#agent/ports/jobs.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import { ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
+import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
+import type { Configurator } from "#agent/databases/ha/configure.ts";
+
+/** Time allowed for a database to apply a configuration version, including waiting for its primary. */
+const APPLY_TIMEOUT_MS = 60_000;
+const POLL_INTERVAL_MS = 100;
+
+interface Parts {
+  readonly registry: Pick<Registry, "state" | "readBarrier">;
+  readonly clock: Clock;
+  readonly configurator: Pick<Configurator, "applied" | "refused" | "error">;
+}
+
+/** Resolves once a database runs the currently applied configuration. Otherwise rejects with the reason. */
+export async function waitForConfig(
+  { params, signal }: Pick<HostTask, "params" | "signal">,
+  { registry, clock, configurator }: Parts,
+): Promise<null> {
+  await registry.readBarrier({ timeoutMs: ENGINE_LEASE_MS, signal });
+  const node = String(params["node"]);
+  const applied = appliedConfiguration(registry.state);
+  const version = applied?.version ?? 0;
+  const deadlineMs = clock.monotonicMs() + APPLY_TIMEOUT_MS;
+  while ((configurator.applied ?? -1) < version) {
+    const { refused, error } = configurator;
+    const isRefused = refused !== null && refused >= version && error !== null;
+    if (isRefused || clock.monotonicMs() >= deadlineMs) {
+      const name = applied?.replicaSets.find(({ nodes }) => nodes.some(({ uuid }) => uuid === node))?.name;
+      // The options were validated earlier, so a rejection now suggests that they need a restart.
+      const advice = isRefused
+        ? `; where that takes a restart, muster databases upgrade ${name ?? "NAME"} --restart brings it about, one copy after the other`
+        : "; the change is stored, and this replica applies it when it can";
+      throw new AppError("change_refused", {
+        what: "follow the change",
+        reason: `${error ?? "the database does not answer"}${advice}`,
+      });
+    }
+    await clock.sleep(POLL_INTERVAL_MS, signal);
+  }
+  return null;
+}

@@ -1,0 +1,38 @@
+import { fileURLToPath } from "node:url";
+
+import type { Clock } from "#agent/ports/clock.ts";
+import { runTool } from "#agent/host/programs/run-tool.ts";
+
+/** Host facts read once in a child process, as reading takes tenths of a second and spawns processes. */
+export interface SlowFacts {
+  readonly model: string | null;
+  readonly physicalCores: number | null;
+  readonly sockets: number | null;
+  /** Kind of hypervisor or container; null on plain hardware or when unknown. */
+  readonly virtualization: string | null;
+}
+
+const CHILD = fileURLToPath(new URL("./slow-child.ts", import.meta.url));
+
+/** Runs the child process once. Rejects if it fails, or kills it and rejects on timeout. */
+export async function readSlowFacts(clock: Clock, deadlineMs: number): Promise<SlowFacts> {
+  const done = new AbortController();
+  const deadline = clock.sleep(deadlineMs, done.signal).then(
+    () => done.abort(new Error(`the inventory's child took longer than ${deadlineMs} ms`)),
+    () => undefined, // The child finished before the deadline.
+  );
+  try {
+    return JSON.parse(await output(done.signal)) as SlowFacts;
+  } finally {
+    done.abort();
+    await deadline;
+  }
+}
+
+async function output(signal: AbortSignal): Promise<string> {
+  try {
+    return (await runTool([process.execPath, CHILD], { signal, killSignal: "SIGKILL" })).stdout;
+  } catch (error) {
+    throw signal.aborted ? signal.reason : error;
+  }
+}

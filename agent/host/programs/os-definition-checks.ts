@@ -1,0 +1,37 @@
+import {
+  requireAllowedDefinition,
+  requireRootOwnedTree,
+  readDefinition,
+} from "#agent/privileged/os-definitions.ts";
+import { hasProgram } from "./find-program.ts";
+
+/** Required programs, keyed by package name. */
+const REQUIRED_PROGRAMS = { "util-linux": "setpriv", mount: "/sbin/losetup" };
+
+/**
+ * Rejects with setup instructions if this host cannot run the OS definition in the directory.
+ *
+ * @param system The definition's name in the settings.
+ */
+export async function requireRunnableDefinition(
+  directory: string,
+  hasRootHelper: boolean,
+  system: string,
+): Promise<void> {
+  const { variants } = readDefinition(directory);
+  const [, named] = system.split(/\+(.*)/);
+  if (named !== undefined && variants.length > 0 && !variants.includes(named))
+    throw new Error(`${directory} has no variant ${named}, but ${variants.join(", ")}`);
+  for (const [name, program] of Object.entries(REQUIRED_PROGRAMS))
+    if (!(await hasProgram(program)))
+      throw new Error(`OS definitions need more programs: apt-get install ${name}`);
+  if (!hasRootHelper && process.getuid?.() !== 0)
+    throw new Error("OS definitions need the package's service, or an agent that runs as root");
+  try {
+    if (hasRootHelper) requireAllowedDefinition(directory);
+    requireRootOwnedTree(directory);
+  } catch (error) {
+    // Ignore EACCES: the root helper repeats the check with full read access.
+    if ((error as NodeJS.ErrnoException).code !== "EACCES") throw error;
+  }
+}

@@ -1,0 +1,118 @@
+import { open, readdir, readFile, readlink } from "node:fs/promises";
+import { endianness } from "node:os";
+import { basename } from "node:path";
+
+import { errorCode } from "#shared/lib/error-code.ts";
+import { listPids } from "./process-tree.ts";
+
+/** A socket, identified by its inode as in `/proc/PID/fd`. */
+export interface Socket {
+  readonly inode: string;
+}
+
+/** A listening TCP socket on this host. */
+export interface Listener extends Socket {
+  /** An IPv4 address, or an IPv6 address in brackets. */
+  readonly address: string;
+  readonly uid: number;
+}
+
+const LISTENING = "0A";
+/** The SO_ACCEPTCON flag, which marks a listening socket in `/proc/net/unix`. */
+const ACCEPTS = "00010000";
+const WILDCARDS = ["0.0.0.0", "[::]"];
+
+/** Returns the IPv4 and IPv6 listeners on a port. Empty for a redirected port, such as a container's. */
+export async function listenersOn(port: number): Promise<readonly Listener[]> {
+  const both = await Promise.all(["/proc/net/tcp", "/proc/net/tcp6"].map((path) => listenersIn(path, port)));
+  return both.flat();
+}
+
+/** Returns the listener that receives connections to `address` (the most specific match), or null. */
+export function listenerFor(listeners: readonly Listener[], address: string): Listener | null {
+  const own = normalizeAddress(address);
+  const wildcards = own.startsWith("[") ? WILDCARDS.slice(1) : WILDCARDS;
+  for (const desired of [own, ...wildcards]) {
+    const found = listeners.find((listener) => listener.address === desired);
+    if (found !== undefined) return found;
+  }
+  return null;
+}
+
+/** Returns a listener that prevents binding `address`, or null. */
+export function conflictingListener(listeners: readonly Listener[], address: string): Listener | null {
+  const isWildcard = WILDCARDS.includes(normalizeAddress(address));
+  return (isWildcard ? listeners[0] : undefined) ?? listenerFor(listeners, address);
+}
+
+/** Returns listening Unix sockets by base name, since proc_net_unix(5) lists their paths unresolved. */
+export async function unixListeners(name: string): Promise<readonly Socket[]> {
+  const lines = (await readFile("/proc/net/unix", "utf8")).split("\n").map((line) => line.split(" "));
+  return lines.flatMap((line) => {
+    const [, , , flags, , , inode = "", path = ""] = line.filter((word) => word !== "");
+    return flags === ACCEPTS && basename(path) === name ? [{ inode }] : [];
+  });
+}
+
+/** Returns whether a process has the socket open, or null if it cannot be inspected. */
+export async function hasSocket(pid: number, { inode }: Socket): Promise<boolean | null> {
+  const directory = `/proc/${pid}/fd`;
+  try {
+    for (const fd of await readdir(directory)) {
+      const target = await readlink(`${directory}/${fd}`).catch(() => "");
+      if (target === `socket:[${inode}]`) return true;
+    }
+    return false;
+  } catch (error) {
+    // The process has exited or is exiting.
+    return ["ENOENT", "ESRCH"].includes(errorCode(error) ?? "") ? false : null;
+  }
+}
+
+/** Returns the process that holds a socket, or null if it is not visible. */
+export async function holderOf(
+  socket: Socket,
+): Promise<{ readonly pid: number; readonly program: string } | null> {
+  for (const pid of await listPids()) {
+    if ((await hasSocket(pid, socket)) !== true) continue;
+    const program = await readFile(`/proc/${pid}/comm`, "utf8").catch(() => "");
+    return { pid, program: program.trim() };
+  }
+  return null;
+}
+
+/** Parses `/proc/net/tcp` (proc(5)), which lists listeners after the header and before all connections. */
+async function listenersIn(path: string, port: number): Promise<readonly Listener[]> {
+  await using file = await open(path).catch(() => null); // A host may have no IPv6.
+  if (file === null) return [];
+  const found: Listener[] = [];
+  let isHeading = true;
+  for await (const line of file.readLines()) {
+    const [, local = "", , state, , , , uid, , inode = ""] = line.trim().split(/\s+/);
+    if (!isHeading && state !== LISTENING) break;
+    const [address = "", at = ""] = local.split(":");
+    if (!isHeading && Number.parseInt(at, 16) === port)
+      found.push({ address: parseHexAddress(address), uid: Number(uid), inode });
+    isHeading = false;
+  }
+  return found;
+}
+
+/** Decodes an address written as 32-bit hex words in host byte order. */
+function parseHexAddress(hex: string): string {
+  const words = Array.from({ length: hex.length / 8 }, (_, at) =>
+    Buffer.from(hex.slice(8 * at, 8 * at + 8), "hex"),
+  );
+  const bytes = Buffer.concat(words.map((word) => (endianness() === "LE" ? word.toReversed() : word)));
+  if (bytes.length === 4) return bytes.join(".");
+  return normalizeAddress(bytes.toString("hex").replaceAll(/(.{4})(?!$)/g, "$1:"));
+}
+
+function normalizeAddress(address: string): string {
+  if (!address.includes(":")) return address;
+  const { hostname } = new URL(`http://[${address}]`);
+  const [, high, low] = /^\[::ffff:(\w+):(\w+)\]$/.exec(hostname) ?? [];
+  if (high === undefined || low === undefined) return hostname;
+  const number = Number.parseInt(high, 16) * 65_536 + Number.parseInt(low, 16);
+  return [24, 16, 8, 0].map((shift) => (number >>> shift) & 255).join(".");
+}

@@ -1,0 +1,72 @@
+import { renameSync, rmSync, statSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+
+import { Type } from "typebox";
+import { Value } from "typebox/value";
+
+import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
+import { errorCode } from "#shared/lib/error-code.ts";
+import { identify, isAlive, type ProcessIdentity } from "./process-identity.ts";
+
+const Stored = Type.Object({
+  pid: Type.Integer({ minimum: 2 }),
+  startTicks: Type.String(),
+  bootId: Type.String(),
+  unit: Type.Optional(Type.String()),
+  /** The directory's inode, so that a copied directory does not claim the original's process. */
+  inode: Type.Integer(),
+  /** The supervising agent's pid and start time. Not written before 0.3.0. */
+  agent: Type.Optional(Type.Object({ pid: Type.Integer(), startTicks: Type.String() })),
+});
+
+const pathIn = (directory: string): string => join(directory, "muster.pid");
+
+/** Returns null if the pid file is missing or corrupt. A power cut can tear it, but also ends the process. */
+export async function readPidFile(directory: string): Promise<ProcessIdentity | null> {
+  return (await read(directory))?.identity ?? null;
+}
+
+/**
+ * Reads the pid file before acting on its process. Rejects if another live agent supervises it, which means that two
+ * configurations share a directory.
+ */
+export async function readOwnPidFile(directory: string): Promise<ProcessIdentity | null> {
+  const { identity, agent } = (await read(directory)) ?? { identity: null };
+  if (identity === null || agent === undefined || agent.pid === process.pid) return identity;
+  if (isAlive(identity) && isAlive({ ...agent, bootId: identity.bootId }))
+    throw new Error(
+      `another agent (process ${agent.pid}) runs a process in ${directory}: each needs its own`,
+    );
+  return identity;
+}
+
+async function read(directory: string) {
+  try {
+    await using file = await WorkloadPath.entry(pathIn(directory)).open();
+    // Check the file's owner, since an isolated program can also write to its directory.
+    if (!isOwn((await file.stat()).uid)) return null;
+    const { inode, agent, ...identity } = Value.Parse(Stored, JSON.parse(await file.readFile("utf8")));
+    return inode === statSync(directory).ino ? { identity, agent } : null;
+  } catch (error) {
+    const code = errorCode(error);
+    if (code !== null && code !== "ENOENT") throw error;
+    return null;
+  }
+}
+
+const isOwn = (uid: number): boolean => uid === process.getuid?.() || uid === 0;
+
+/** Synchronous, because an agent killed between spawning and writing the pid file would start a duplicate. */
+export function writePidFile(directory: string, identity: ProcessIdentity): void {
+  const path = pathIn(directory);
+  const self = identify(process.pid);
+  const agent = self === null ? {} : { agent: { pid: self.pid, startTicks: self.startTicks } };
+  const stored = { ...identity, inode: statSync(directory).ino, ...agent };
+  rmSync(`${path}.new`, { force: true });
+  writeFileSync(`${path}.new`, `${JSON.stringify(stored)}\n`, { mode: 0o600, flag: "wx" });
+  renameSync(`${path}.new`, path);
+}
+
+export function removePidFile(directory: string): Promise<void> {
+  return WorkloadPath.entry(pathIn(directory)).remove();
+}

@@ -1,0 +1,263 @@
+import { once } from "node:events";
+
+import type { Clock } from "#agent/ports/clock.ts";
+import type { Log } from "#agent/ports/log.ts";
+import { activityOf, isAlive, type Activity, type ProcessIdentity } from "./process-identity.ts";
+import { rotateOutput } from "./output-log.ts";
+import { readOwnPidFile, removePidFile } from "./pid-file.ts";
+import { consecutiveExits, restartDelayMs } from "./restart-delay.ts";
+import { adopt, isolationObstacle, start } from "./launch.ts";
+import type { Command } from "./launch.ts";
+import type { Privileged } from "./root-helper-client.ts";
+
+interface SupervisorDeps {
+  readonly clock: Clock;
+  readonly log: Log;
+  /** If omitted, every program runs as the agent's user. */
+  readonly privileged?: Privileged | null;
+}
+
+const NOT_YET_TRIED =
+  "isolating its command is tried at its next start: end its process when its clients can wait";
+const OUTPUT_CHECK_MS = 10_000;
+const EXIT_POLL_MS = 20;
+
+export interface StopOptions {
+  /** Grace period before SIGKILL. */
+  readonly timeoutMs: number;
+  /** Interval for repeating SIGTERM. By default it is sent once, since many programs abort on a second one. */
+  readonly sigtermIntervalMs?: number;
+}
+
+/** Lifecycle callbacks for a supervised process. */
+export interface ProcessWatcher {
+  /** Called when a process is started or adopted. */
+  readonly started?: () => void;
+  /** Called with a human-readable exit reason. */
+  readonly ended?: (reason: string) => void;
+}
+
+/**
+ * Keeps this host's processes running, each identified by its working directory. They survive an agent shutdown, and
+ * the next run adopts them through their pid files.
+ */
+export class Supervisor implements AsyncDisposable {
+  readonly #deps: SupervisorDeps;
+  readonly #processes = new Map<string, SupervisedProcess>();
+
+  constructor(deps: SupervisorDeps) {
+    this.#deps = deps;
+  }
+
+  /** Keeps the process running from now on. If it already runs, a changed command applies at its next start. */
+  run(command: Command, watcher: ProcessWatcher = {}): void {
+    const known = this.#processes.get(command.workDir);
+    if (known === undefined) {
+      this.#processes.set(command.workDir, new SupervisedProcess(this.#deps, command, watcher));
+    } else {
+      known.command = command;
+    }
+  }
+
+  /** The id of a process; null while it does not run. */
+  pidOf(workDir: string): number | null {
+    return this.#processes.get(workDir)?.pid ?? null;
+  }
+
+  /** Returns whether the process runs as the agent's user because an agent without isolation started it. */
+  isLegacyUnisolated(workDir: string): boolean {
+    return this.#processes.get(workDir)?.isLegacyUnisolated ?? false;
+  }
+
+  /**
+   * Returns why a process is not isolated on a host that supports it. Null if it is, or if `isLegacyUnisolated`
+   * applies.
+   */
+  whyNotIsolated(workDir: string): string | null {
+    return this.#processes.get(workDir)?.whyNotIsolated ?? null;
+  }
+
+  /** Returns whether the last process started in the directory has definitely exited. */
+  async hasEnded(workDir: string): Promise<boolean> {
+    const identity = await readOwnPidFile(workDir);
+    return identity !== null && !isAlive(identity);
+  }
+
+  /** Returns the CPU and disk activity of the directory's process, or null if none is running. */
+  async activityOf(workDir: string): Promise<Activity | null> {
+    const identity = await readOwnPidFile(workDir);
+    return identity === null || !isAlive(identity) ? null : activityOf(identity.pid);
+  }
+
+  /** Kills the directory's process, which is then restarted as usual. Rejects if it does not exit in time. */
+  async kill(workDir: string, { timeoutMs }: { readonly timeoutMs: number }): Promise<void> {
+    const identity = await readOwnPidFile(workDir);
+    if (identity === null || !isAlive(identity)) return;
+    await this.#signal(identity, "SIGKILL");
+    if (!(await hasEnded(identity, timeoutMs, this.#deps.clock))) throw stopTimeoutError(identity);
+  }
+
+  /**
+   * Stops a process permanently, even one from a previous agent run. Kills it after the timeout, and rejects if that
+   * fails too.
+   */
+  async end(workDir: string, options: StopOptions): Promise<void> {
+    const known = this.#processes.get(workDir);
+    await known?.[Symbol.asyncDispose]();
+    this.#processes.delete(workDir);
+    await this.#endProcess(workDir, options, known?.command);
+  }
+
+  /** Stops supervising, and leaves all processes running. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    await Promise.all([...this.#processes.values()].map((known) => known[Symbol.asyncDispose]()));
+  }
+
+  /** Stops a directory's process with its group or unit, and returns its files to the agent's ownership. */
+  async #endProcess(
+    directory: string,
+    { timeoutMs, sigtermIntervalMs = timeoutMs }: StopOptions,
+    command: Command | undefined,
+  ): Promise<void> {
+    const { clock, privileged } = this.#deps;
+    const identity = await readOwnPidFile(directory);
+    if (identity !== null && isAlive(identity)) {
+      const deadlineMs = clock.monotonicMs() + timeoutMs;
+      do await this.#signal(identity, "SIGTERM");
+      while (!(await hasEnded(identity, sigtermIntervalMs, clock)) && clock.monotonicMs() < deadlineMs);
+      await this.#signal(identity, "SIGKILL");
+      if (!(await hasEnded(identity, timeoutMs, clock))) throw stopTimeoutError(identity);
+    }
+    const { unit } = identity ?? {};
+    const directories = command?.isolated?.folders ?? [{ path: directory }];
+    if (unit !== undefined) await privileged?.({ do: "take", unit, folders: directories, forget: true });
+    await removePidFile(directory);
+  }
+
+  async #signal({ pid, unit }: ProcessIdentity, signal: "SIGTERM" | "SIGKILL"): Promise<void> {
+    if (unit === undefined) signalGroup(pid, signal);
+    else await this.#deps.privileged?.({ do: "signal", unit, signal });
+  }
+}
+
+class SupervisedProcess implements AsyncDisposable {
+  command: Command;
+  pid: number | null = null;
+  isLegacyUnisolated = false;
+  whyNotIsolated: string | null = null;
+  readonly #deps: { readonly clock: Clock; readonly privileged: Privileged | null };
+  readonly #log: Log;
+  readonly #watcher: ProcessWatcher;
+  readonly #detached = new AbortController();
+  readonly #supervision: Promise<void>;
+  #isRotating = false;
+
+  constructor({ clock, log, privileged = null }: SupervisorDeps, command: Command, watcher: ProcessWatcher) {
+    this.#watcher = watcher;
+    this.#deps = { clock, privileged };
+    this.#log = log.child({ workDir: command.workDir });
+    this.command = command;
+    this.#supervision = this.#supervise(this.#detached.signal);
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#detached.abort();
+    await this.#supervision;
+  }
+
+  async #supervise(detached: AbortSignal): Promise<void> {
+    using _check = this.#deps.clock.every(OUTPUT_CHECK_MS, () => void this.#rotateOutput());
+    let ends = 0;
+    while (!detached.aborted) {
+      const fromMs = this.#deps.clock.monotonicMs();
+      const reason = await this.#runOnce(detached);
+      this.pid = null;
+      if (detached.aborted) return;
+      this.command.trial?.ended(reason, { wasIsolated: this.whyNotIsolated === null });
+      this.#watcher.ended?.(reason);
+      ends = consecutiveExits(ends, this.#deps.clock.monotonicMs() - fromMs);
+      const delayMs = restartDelayMs(ends);
+      this.#log.warn({ reason, delayMs }, "process exited and will be restarted");
+      await this.#deps.clock.sleep(delayMs, detached).catch(() => {});
+    }
+  }
+
+  /** Starts or adopts the process, waits for it to exit, and returns the exit reason. */
+  async #runOnce(detached: AbortSignal): Promise<string> {
+    const over = new AbortController();
+    try {
+      const found = await adopt(this.command.workDir, this.#deps, detached);
+      const { isolated, trial } = this.command;
+      const obstacle = found?.isIsolated === true ? null : await isolationObstacle(this.command, this.#deps);
+      const couldBeIsolated =
+        found?.isIsolated === false &&
+        this.#deps.privileged !== null &&
+        isolated !== undefined &&
+        obstacle === null;
+      // An operator's running command is not restarted just for an isolation trial, since the trial may fail.
+      this.isLegacyUnisolated = couldBeIsolated && trial === undefined;
+      this.whyNotIsolated = couldBeIsolated && trial !== undefined ? NOT_YET_TRIED : obstacle;
+      const running =
+        found ?? (await start(this.command, this.#deps, { mayIsolate: obstacle === null, signal: detached }));
+      this.pid = running.pid;
+      if (running.isIsolated) void this.#watchTrial(over.signal);
+      this.#log.info(
+        { pid: running.pid },
+        found === null ? "started a process" : "adopted a running process",
+      );
+      this.#watcher.started?.();
+      return await Promise.race([running.ended, aborted(detached, over.signal)]);
+    } catch (error) {
+      return error instanceof Error ? error.message : String(error);
+    } finally {
+      over.abort();
+    }
+  }
+
+  async #watchTrial(signal: AbortSignal): Promise<void> {
+    const { isolated, trial } = this.command;
+    try {
+      if (isolated !== undefined && (await trial?.passes(signal)) === false)
+        await this.#deps.privileged?.({ do: "signal", unit: isolated.unit, signal: "SIGKILL" });
+    } catch (err) {
+      if (!signal.aborted) this.#log.warn({ err }, "the isolation trial of a process could not be finished");
+    }
+  }
+
+  async #rotateOutput(): Promise<void> {
+    if (this.pid === null || this.#isRotating) return;
+    this.#isRotating = true;
+    try {
+      await rotateOutput(this.command.workDir);
+    } catch (err) {
+      this.#log.warn({ err }, "failed to rotate a process's output log");
+    } finally {
+      this.#isRotating = false;
+    }
+  }
+}
+
+/** Resolves when `signal` aborts. `over` cancels the wait. */
+async function aborted(signal: AbortSignal, over: AbortSignal): Promise<string> {
+  if (!signal.aborted) await once(signal, "abort", { signal: over });
+  return "left";
+}
+
+/** Waits up to `timeoutMs` for a process to exit, and returns whether it did. */
+async function hasEnded(identity: ProcessIdentity, timeoutMs: number, clock: Clock): Promise<boolean> {
+  const deadlineMs = clock.monotonicMs() + timeoutMs;
+  while (isAlive(identity) && clock.monotonicMs() < deadlineMs) await clock.sleep(EXIT_POLL_MS);
+  return !isAlive(identity);
+}
+
+function stopTimeoutError({ pid }: ProcessIdentity): Error {
+  return new Error(`process ${pid} does not end`);
+}
+
+function signalGroup(pid: number, signal: NodeJS.Signals): void {
+  try {
+    process.kill(-pid, signal);
+  } catch {
+    // The process group is already gone.
+  }
+}

@@ -1,0 +1,120 @@
+import { join } from "node:path";
+
+import type { Clock } from "#agent/ports/clock.ts";
+import type { Log } from "#agent/ports/log.ts";
+import type { Membership } from "#agent/ports/membership.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import { Loop } from "#agent/lib/loop.ts";
+import type { Supervisor } from "#agent/host/supervision/supervisor.ts";
+import { isKind } from "#shared/errors/app-error.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { balancerSpecFor } from "#shared/elastic/balancer-backends.ts";
+import { haproxyConfig } from "#shared/elastic/haproxy-config.ts";
+import { Haproxy } from "./haproxy.ts";
+
+const RECONCILE_INTERVAL_MS = 10_000;
+/** Initial retry delay after a failure; doubles up to `RECONCILE_INTERVAL_MS`. */
+const RETRY_MS = 50;
+/** Consecutive failures before a warning is logged. A few are normal while HAProxy starts. */
+const FAILURES_BEFORE_WARNING = 5;
+const READ_BARRIER_TIMEOUT_MS = 2500;
+
+export interface BalancerDeps {
+  readonly registry: Pick<Registry, "state" | "readBarrier">;
+  readonly membership: Pick<Membership, "view">;
+  readonly clock: Clock;
+  readonly log: Log;
+  readonly supervisor: Supervisor;
+  readonly self: MemberId;
+}
+
+export interface BalancerOptions {
+  /** Contains one subdirectory per elastic cluster. */
+  readonly directory: string;
+  readonly listen: string;
+}
+
+/** Runs the load balancer of one elastic cluster on this host for as long as a policy requires it. */
+export class Balancer implements AsyncDisposable {
+  readonly #deps: BalancerDeps & { readonly onGone: () => void };
+  readonly #listen: string;
+  readonly #cluster: string;
+  readonly #haproxy: Haproxy;
+  readonly #loop: Loop;
+  #hasCaughtUp = false;
+  #failures = 0;
+
+  constructor(
+    deps: BalancerDeps & { readonly onGone: () => void },
+    { directory, listen }: BalancerOptions,
+    cluster: string,
+  ) {
+    this.#deps = { ...deps, log: deps.log.child({ cluster }) };
+    this.#listen = listen;
+    this.#cluster = cluster;
+    this.#loop = new Loop(deps, () => this.#reconcile());
+    this.#haproxy = new Haproxy(
+      { ...deps, onStart: () => this.wake() },
+      { directory: join(directory, cluster) },
+    );
+    this.#loop.start();
+  }
+
+  wake(): void {
+    this.#loop.wake();
+  }
+
+  /** Stops reconciling and leaves HAProxy running. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.#loop[Symbol.asyncDispose]();
+  }
+
+  async #reconcile(): Promise<number> {
+    try {
+      // After an agent restart, catch up first so that a stale registry does not undo working routing.
+      if (!this.#hasCaughtUp) await this.#catchUp().catch(() => undefined);
+      this.#hasCaughtUp = true;
+      await this.#applySpec();
+      this.#failures = 0;
+      return RECONCILE_INTERVAL_MS;
+    } catch (error) {
+      this.#failures += 1;
+      if (this.#failures === FAILURES_BEFORE_WARNING) {
+        const outputTail = await this.#haproxy.outputTail();
+        this.#deps.log.warn(
+          { err: error, said: outputTail },
+          "failed to configure the load balancer of an elastic cluster; retrying",
+        );
+      }
+      return Math.min(RETRY_MS * 2 ** this.#failures, RECONCILE_INTERVAL_MS);
+    }
+  }
+
+  async #applySpec(): Promise<void> {
+    const spec = this.#spec();
+    if (spec !== null) {
+      const config = haproxyConfig(spec.balancing, { listen: this.#listen, key: this.#cluster });
+      await this.#haproxy.serve(config, spec.backends);
+      return;
+    }
+    await this.#catchUp();
+    if (this.#spec() !== null) return this.#applySpec();
+    await this.#haproxy.stop();
+    // The balancer may have been requested again while HAProxy was stopping.
+    if (this.#spec() !== null) return this.#applySpec();
+    this.#deps.onGone();
+  }
+
+  #spec(): ReturnType<typeof balancerSpecFor> {
+    const { registry, membership, self } = this.#deps;
+    const clusterView = { registry: registry.state, membership };
+    return balancerSpecFor(clusterView, self, registry.state.elasticClusters.get(this.#cluster));
+  }
+
+  /** Waits until the local registry is current. Rejects without quorum, unless the host has left its cluster. */
+  async #catchUp(): Promise<void> {
+    await this.#deps.registry.readBarrier({ timeoutMs: READ_BARRIER_TIMEOUT_MS }).catch((error: unknown) => {
+      if (!isKind(error, "not_in_cluster")) throw error;
+    });
+  }
+}

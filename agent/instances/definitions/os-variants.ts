@@ -1,0 +1,66 @@
+import { Value } from "typebox/value";
+
+import type { DefinitionSetting, SystemSetting } from "#agent/ports/instances.ts";
+import type { Log } from "#agent/ports/log.ts";
+import { readDefinition } from "#agent/privileged/os-definitions.ts";
+import { requireRunnableDefinition } from "#agent/host/programs/os-definition-checks.ts";
+import { systemsOfDefinition } from "#shared/instances/os-definitions.ts";
+import { SYSTEMS_PER_HOST_MAX } from "#shared/model/instances.ts";
+import { INSTANCE_FIELDS } from "#shared/registry/records/instance.ts";
+
+/** One variant of an OS definition. */
+export interface OsVariant extends DefinitionSetting {
+  readonly variant: string;
+  /** If false, VMs already installed with this variant still start, but no new ones are placed on this host. */
+  readonly isRunnable: boolean;
+}
+
+export interface Systems {
+  /** The configured systems, with each OS definition replaced by one entry per variant. */
+  readonly systems: readonly SystemSetting[];
+  /** Keyed by system name. */
+  readonly variants: ReadonlyMap<string, OsVariant>;
+}
+
+/** Reads the configured OS definitions and expands each into its variants. */
+export async function expandOsVariants(
+  settings: readonly SystemSetting[],
+  { isService, log }: { readonly isService: boolean; readonly log: Log },
+): Promise<Systems> {
+  const systems = settings.filter(({ definition }) => definition === undefined);
+  const variants = new Map<string, OsVariant>();
+  for (const setting of settings) {
+    const { definition } = setting;
+    if (definition === undefined) continue;
+    const warn = (reason: string): void =>
+      log.warn({ system: setting.name, reason }, "cannot offer an OS definition");
+    const isRunnable = await requireRunnableDefinition(definition.directory, isService, setting.name).then(
+      () => true,
+      (error: unknown) => {
+        warn((error as Error).message);
+        return false;
+      },
+    );
+    for (const { name, variant } of systemsOfDefinition(setting.name, variantsIn(definition.directory))) {
+      // Skip a variant that already has its own entry.
+      if (variants.has(name) || settings.some((one) => one !== setting && one.name === name)) continue;
+      if (!isValidSystemName(name)) warn(`no system can be called ${name}`);
+      else if (systems.length >= SYSTEMS_PER_HOST_MAX) warn(`with ${name} there would be too many systems`);
+      else {
+        systems.push({ ...setting, name });
+        variants.set(name, { ...definition, variant, isRunnable });
+      }
+    }
+  }
+  return { systems, variants };
+}
+
+const isValidSystemName = (name: string): boolean => Value.Check(INSTANCE_FIELDS.system, name);
+
+function variantsIn(directory: string): readonly string[] {
+  try {
+    return readDefinition(directory).variants;
+  } catch {
+    return []; // An unreadable definition is not runnable either, and that reason is already logged.
+  }
+}

@@ -1,0 +1,31 @@
+import { paramsOf } from "#shared/elastic/node-template.ts";
+import { resolveNic } from "#shared/instances/nics.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { DISK_TEMPLATES } from "#shared/model/instances.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import type { DesiredInstance } from "./drivers/driver.ts";
+
+/** Builds the instance description that is passed to a driver on this host. */
+export function desiredInstanceOf(
+  state: Readonly<RegistryState>,
+  self: MemberId,
+  instance: Instance,
+): DesiredInstance {
+  const { uuid, name, system, memory, vcpus, nics, installed, hvparams } = instance;
+  const host = state.members.get(self) ?? null;
+  return {
+    uuid,
+    name,
+    system,
+    run: Math.max(instance.started, instance.restarted),
+    memory: memory.max,
+    vcpus,
+    nics,
+    cards: nics.map((nic) => resolveNic(state, host, nic)),
+    params: paramsOf(state, instance),
+    installed,
+    ...(DISK_TEMPLATES[instance.diskTemplate].isMirrored && { isMirrored: true }),
+    ...(hvparams && { hvparams }),
+  };
+}

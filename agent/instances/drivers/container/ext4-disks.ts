@@ -1,0 +1,111 @@
+// oxlint-disable-next-line no-restricted-imports -- reads /sys, and unpacks in a private directory
+import { mkdir, readdir, readFile, rm } from "node:fs/promises";
+import { basename, dirname, join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import { fileURLToPath } from "node:url";
+
+import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
+import { CONTAINER_IDS } from "#agent/privileged/container-config.ts";
+import { runTool, toolErrorMessage } from "#agent/host/programs/run-tool.ts";
+
+// A container disk is an ext4 image file, so it has a fixed size and is moved and exported like any disk.
+
+const UNPACK_FILE = fileURLToPath(new URL("./unpack.sh", import.meta.url));
+/** How much of a disk is read to decide whether it is blank. The Btrfs superblock starts at 64 KiB. */
+const HEAD_BYTES = 68 * 1024;
+/** Minimum unused space that triggers a resize. A file system may be unable to use a smaller remainder. */
+const UNUSED_BYTES_MIN = 8 * 1024 * 1024;
+const E2FSCK_ERRORS_CORRECTED = 1;
+/** Time limit for the kernel to flush a stopped container's writes. */
+const RELEASE_TIMEOUT_MS = 60_000;
+const RELEASE_POLL_MS = 20;
+
+/**
+ * Populates an empty disk with the files of an archive.
+ *
+ * @param scratch Temporary directory, created and removed by this function.
+ */
+export async function unpackImage(
+  archive: string,
+  disk: string,
+  { scratch, signal }: { readonly scratch: string; readonly signal: AbortSignal },
+): Promise<void> {
+  const tree = join(scratch, "tree");
+  await rm(scratch, { recursive: true, force: true });
+  await mkdir(dirname(scratch), { recursive: true, mode: 0o700 });
+  await mkdir(scratch, { mode: 0o700 });
+  try {
+    await mkdir(tree);
+    const args = [archive, tree, disk, String(CONTAINER_IDS.first), String(CONTAINER_IDS.count)];
+    await runTool(["fakeroot", "bash", UNPACK_FILE, ...args], { signal, env: { FAKEROOTDONTTRYCHOWN: "1" } });
+  } catch (error) {
+    const reason = toolErrorMessage(error);
+    const isDiskTooSmall = /Could not allocate|Not enough space/.test(reason);
+    const problem = isDiskTooSmall
+      ? "needs a larger first disk"
+      : `cannot be unpacked: ${reason.split("\n")[0]}`;
+    throw new Error(`its image ${problem}`, { cause: error });
+  } finally {
+    await rm(scratch, { recursive: true, force: true, maxRetries: 3 });
+  }
+}
+
+/** Formats a blank disk, or grows its ext4 file system to fill it. Other content, even if damaged, is preserved. */
+export async function prepareFileSystem(disk: string): Promise<void> {
+  const { head, bytes } = await headOf(disk);
+  try {
+    if (head.every((byte) => byte === 0)) {
+      await runTool([
+        "/sbin/mke2fs",
+        "-q",
+        "-F",
+        "-t",
+        "ext4",
+        "-E",
+        `root_owner=${CONTAINER_IDS.first}:${CONTAINER_IDS.first}`,
+        disk,
+      ]);
+    } else if (bytes - (ext4SizeOf(head) ?? bytes) >= UNUSED_BYTES_MIN) {
+      await runTool(["/sbin/e2fsck", "-f", "-p", disk]).catch((error: unknown) => {
+        if ((error as { readonly code?: unknown }).code !== E2FSCK_ERRORS_CORRECTED) throw error;
+      });
+      await runTool(["/sbin/resize2fs", disk]);
+    }
+  } catch (error) {
+    throw new Error(`a disk of it cannot be used: ${toolErrorMessage(error)}`, { cause: error });
+  }
+}
+
+async function headOf(disk: string): Promise<{ readonly head: Buffer; readonly bytes: number }> {
+  await using file = await WorkloadPath.entry(disk).open();
+  const { buffer } = await file.read(Buffer.alloc(HEAD_BYTES), 0, HEAD_BYTES, 0);
+  return { head: buffer, bytes: (await file.stat()).size };
+}
+
+/**
+ * Returns the file system size in bytes from the superblock, or null if it is not ext4. Kernel documentation:
+ * filesystems/ext4/super.
+ */
+function ext4SizeOf(head: Buffer): number | null {
+  const block = head.subarray(1024);
+  if (block.readUInt16LE(0x38) !== 0xef_53) return null;
+  const count = block.readUInt32LE(0x4) + block.readUInt32LE(0x1_50) * 2 ** 32;
+  return count * 2 ** (10 + block.readUInt32LE(0x18));
+}
+
+/** Waits until no loop device uses these disk files. Only then do they contain all writes. */
+export async function waitForLoopRelease(disks: readonly string[]): Promise<void> {
+  const names = disks.map((disk) => basename(disk));
+  const deadlineMs = performance.now() + RELEASE_TIMEOUT_MS;
+  while ((await loopBackingFiles()).some((file) => names.some((name) => file.includes(name)))) {
+    if (performance.now() > deadlineMs) throw new Error("its disks are still mounted");
+    await sleep(RELEASE_POLL_MS);
+  }
+}
+
+async function loopBackingFiles(): Promise<readonly string[]> {
+  const devices = (await readdir("/sys/block")).filter((name) => name.startsWith("loop"));
+  return Promise.all(
+    devices.map((name) => readFile(`/sys/block/${name}/loop/backing_file`, "utf8").catch(() => "")),
+  );
+}

@@ -1,0 +1,91 @@
+import { createHash } from "node:crypto";
+import { readFile } from "node:fs/promises";
+
+import type { Owner } from "#agent/instances/drivers/driver.ts";
+import type { InstanceUsage } from "#agent/ports/instances.ts";
+import type { BridgePort, TapRequest } from "#agent/ports/privileged.ts";
+import { tapCommands } from "#agent/privileged/tap-devices.ts";
+import { runTool, toolErrorMessage } from "#agent/host/programs/run-tool.ts";
+import type { Privileged } from "#agent/host/supervision/root-helper-client.ts";
+import type { ResolvedNic } from "#shared/instances/nics.ts";
+
+const COMMAND_TIMEOUT_MS = 20_000;
+
+/** Connects guest NICs to this host's bridges. */
+export class TapDevices {
+  readonly #privileged: Privileged | null;
+  readonly #host: string;
+
+  /**
+   * @param options `host` distinguishes this agent's devices from those of other agents in the same network namespace.
+   */
+  constructor(deps: { readonly privileged: Privileged | null }, options: { readonly host: string }) {
+    this.#privileged = deps.privileged;
+    this.#host = options.host;
+  }
+
+  nameOf(nic: { readonly uuid: string }): string {
+    return `muster${createHash("sha256").update(`${this.#host} ${nic.uuid}`).digest("hex").slice(0, 9)}`;
+  }
+
+  /** Returns the bridge and VLAN for a NIC. Rejects if it cannot be connected on this host. */
+  async bridgeOf({ mode, link: bridge, vlan }: ResolvedNic): Promise<BridgePort> {
+    if (mode !== "bridged") throw new Error(`its card is ${mode}; those of guests are bridged`);
+    if (!/^(?:\.?\d{1,4})?$/.test(vlan)) throw new Error(`its card has the VLANs ${vlan}; it can have one`);
+    if (!(await hasDevice(bridge))) throw new Error(`this host has no bridge ${bridge}`);
+    return { bridge, vlan: vlan === "" ? null : Number(vlan.replace(".", "")) };
+  }
+
+  /** Creates a NIC's tap device, replacing any leftover one. */
+  async create(nic: ResolvedNic, owner: Owner): Promise<void> {
+    const to = await this.bridgeOf(nic);
+    await this.remove(nic);
+    await this.#configure({ name: this.nameOf(nic), to }, owner).catch(async (error: unknown) => {
+      await this.remove(nic).catch(() => undefined);
+      throw new Error(`its card cannot be connected to ${to.bridge}: ${toolErrorMessage(error)}`, {
+        cause: error,
+      });
+    });
+  }
+
+  async remove(nic: { readonly uuid: string }): Promise<void> {
+    const name = this.nameOf(nic);
+    if (!(await hasDevice(name))) return;
+    await this.#configure({ name, to: null }, { uid: 0 }).catch(async (error: unknown) => {
+      // A container's network device disappears on its own.
+      if (await hasDevice(name)) throw error;
+    });
+  }
+
+  /** Returns the total traffic of these NICs, if any. Bytes that the host receives on a tap were sent by the guest. */
+  async trafficOf(
+    nics: readonly { readonly uuid: string }[],
+  ): Promise<Pick<InstanceUsage, "received" | "sent">> {
+    if (nics.length === 0) return {};
+    const all = await devices();
+    const sum = (column: number): number =>
+      nics.reduce((bytes, nic) => bytes + (all.get(this.nameOf(nic))?.[column] ?? 0), 0);
+    return { sent: sum(0), received: sum(8) };
+  }
+
+  async #configure(tap: Pick<TapRequest, "name" | "to">, owner: Owner): Promise<void> {
+    if (this.#privileged !== null) {
+      await this.#privileged({ do: "tap", ...tap, ...("unit" in owner && owner) });
+      return;
+    }
+    if (process.getuid?.() !== 0)
+      throw new Error("that needs the package's service, or an agent that runs as root");
+    for (const command of tapCommands(tap, "uid" in owner ? owner.uid : 0))
+      await runTool(command, { timeout: COMMAND_TIMEOUT_MS });
+  }
+}
+
+/** Returns the devices in the agent's network namespace, which /sys may not show, with their proc_net(5) counters. */
+async function devices(): Promise<ReadonlyMap<string, readonly number[]>> {
+  const lines = (await readFile("/proc/self/net/dev", "utf8")).matchAll(/^ *([^\s:]+): *(.*)$/gm);
+  return new Map(lines.map(([, name = "", columns = ""]) => [name, columns.split(/ +/).map(Number)]));
+}
+
+async function hasDevice(name: string): Promise<boolean> {
+  return (await devices()).has(name);
+}

@@ -1,0 +1,35 @@
+import { portBindError } from "#agent/host/supervision/free-port.ts";
+import { fnv1a52 } from "#shared/registry/digest.ts";
+
+/** The port range for instances lies outside Linux's ephemeral range. */
+const FIRST_PORT = 15_000;
+const PORT_COUNT = 5000;
+
+/** Assigns each instance a free port to listen on, and the same port again where possible. */
+export class InstancePortAllocator {
+  readonly #allocated = new Map<string, number>();
+
+  /** Records the port of an instance that is already running. */
+  reserve(uuid: string, port: number): void {
+    this.#allocated.set(uuid, port);
+  }
+
+  release(uuid: string): void {
+    this.#allocated.delete(uuid);
+  }
+
+  /** Rejects if no port is free. */
+  async allocate(uuid: string): Promise<number> {
+    this.#allocated.delete(uuid);
+    const from = fnv1a52(uuid) % PORT_COUNT;
+    for (let i = 0; i < PORT_COUNT; i += 1) {
+      const port = FIRST_PORT + ((from + i) % PORT_COUNT);
+      if (this.#allocated.values().some((other) => other === port)) continue;
+      // Reserve the port before the asynchronous check, so that a concurrent call cannot pick it.
+      this.#allocated.set(uuid, port);
+      if ((await portBindError(port)) === null) return port;
+    }
+    this.#allocated.delete(uuid);
+    throw new Error("there is no free port for it on this host");
+  }
+}

@@ -1,0 +1,64 @@
+// oxlint-disable-next-line no-restricted-imports -- reads the operator's image
+import { open } from "node:fs/promises";
+
+import { Type } from "typebox";
+import { Value } from "typebox/value";
+
+import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
+import { redactImageSource } from "#agent/instances/drivers/guest/image-cache.ts";
+import { runTool, toolErrorMessage } from "#agent/host/programs/run-tool.ts";
+
+const MIB = 1024 * 1024;
+/** Magic numbers of compressed and archive formats, which are not accepted as disk images. */
+const COMPRESSION_MAGIC = {
+  "1f8b": "gzip",
+  fd377a585a00: "xz",
+  "28b52ffd": "zstd",
+  "504b0304": "zip",
+  "425a68": "bzip2",
+};
+
+const Info = Type.Object({
+  format: Type.String(),
+  "virtual-size": Type.Integer(),
+  "backing-filename": Type.Optional(Type.String()),
+  "format-specific": Type.Optional(
+    Type.Object({ data: Type.Object({ "data-file": Type.Optional(Type.String()) }) }),
+  ),
+});
+
+/** Copies an image file to an empty disk and syncs it. */
+export async function copyImage(
+  { path, source }: { readonly path: string; readonly source: string },
+  disk: { readonly path: string; readonly size: number },
+  signal: AbortSignal,
+): Promise<void> {
+  const format = await formatOf(path, source);
+  const { stdout } = await qemuImg(["info", "--output=json", "-f", format, path], signal);
+  const info = Value.Parse(Info, JSON.parse(stdout));
+  if ((info["backing-filename"] ?? info["format-specific"]?.data["data-file"]) !== undefined)
+    throw new Error(`${redactImageSource(source)} needs another file; make it whole with qemu-img convert`);
+  const needed = Math.ceil(info["virtual-size"] / MIB);
+  if (needed > disk.size) throw new Error(`its image needs a first disk of ${needed} MiB or more`);
+  await qemuImg(["convert", "-n", "--target-is-zero", "-f", format, "-O", "raw", path, disk.path], signal);
+  await WorkloadPath.entry(disk.path).syncFiles();
+}
+
+async function formatOf(path: string, source: string): Promise<"qcow2" | "raw"> {
+  await using file = await open(path);
+  const head = (await file.read(Buffer.alloc(8), 0, 8, 0)).buffer.toString("hex");
+  const [, compression] = Object.entries(COMPRESSION_MAGIC).find(([magic]) => head.startsWith(magic)) ?? [];
+  if (compression !== undefined)
+    throw new Error(`${redactImageSource(source)} is packed by ${compression}; an image is raw or qcow2`);
+  return head.startsWith("514649fb") ? "qcow2" : "raw";
+}
+
+/** Runs qemu-img. Rejects with its error output. */
+export async function qemuImg(
+  args: readonly string[],
+  signal?: AbortSignal,
+): Promise<{ readonly stdout: string }> {
+  return runTool(["qemu-img", ...args], signal && { signal }).catch((error: unknown) => {
+    throw new Error(toolErrorMessage(error), { cause: error });
+  });
+}

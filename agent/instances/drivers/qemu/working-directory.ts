@@ -1,0 +1,52 @@
+import { once } from "node:events";
+import type { FileHandle } from "node:fs/promises";
+import { connect, type Socket } from "node:net";
+import { dirname } from "node:path";
+
+import { pathOf, WorkloadPath } from "#agent/lib/files/workload-path.ts";
+
+/**
+ * QEMU's working directory, which a guest controls if it escapes. No other user can reach the directory, so its files
+ * may be world-readable.
+ */
+export class QemuWorkDir {
+  readonly #path: WorkloadPath;
+
+  constructor(path: string) {
+    this.#path = WorkloadPath.entry(path);
+  }
+
+  /** Connects to a Unix socket, even if its path is too long for a socket address. */
+  async connect(name: string): Promise<Socket> {
+    await using found = await this.socket(name);
+    const socket = connect(pathOf(found));
+    await once(socket, "connect");
+    return socket;
+  }
+
+  socket(name: string): Promise<FileHandle> {
+    return this.#path.below(name).openSocket();
+  }
+
+  /** @param name may include one subdirectory, which is replaced */
+  async write(name: string, content: string | Uint8Array): Promise<void> {
+    const isNested = name.includes("/");
+    await this.remove(isNested ? dirname(name) : name);
+    if (isNested) await this.#path.below(dirname(name)).makeDirectory(0o755);
+    await using file = await this.#path.below(name).open("create");
+    await file.writeFile(content);
+    await file.chmod(0o644);
+  }
+
+  /** Lets QEMU write to a file that the agent has created beside this directory since QEMU started. */
+  async share(path: string): Promise<void> {
+    const owner = await this.#path.stat();
+    await using file = await WorkloadPath.entry(path).open();
+    if (owner === null || (await file.stat()).uid === owner.uid) return;
+    await (process.getuid?.() === 0 ? file.chown(owner.uid, owner.gid) : file.chmod(0o666));
+  }
+
+  remove(name: string): Promise<void> {
+    return this.#path.below(name).remove();
+  }
+}

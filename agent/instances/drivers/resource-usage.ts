@@ -1,0 +1,36 @@
+import type { InstanceUsage } from "#agent/ports/instances.ts";
+import { cgroupDiskIo, cgroupMemoryBytes, cgroupPids, cgroupCpuSeconds } from "./control-groups.ts";
+import { processDiskIo, sessionProcesses } from "./process-stats.ts";
+
+/** A program to measure, identified by its main PID and cgroup directories. */
+export interface UsageTarget {
+  readonly uuid: string;
+  readonly pid: number;
+  readonly groups: readonly string[];
+}
+
+/** Measures resource usage from cgroups, falling back to per-process statistics. */
+export async function usageOf(programs: readonly UsageTarget[]): Promise<readonly InstanceUsage[]> {
+  const cgroupStats = [];
+  for (const one of programs)
+    cgroupStats.push({
+      ...one,
+      memory: await cgroupMemoryBytes(one.groups),
+      seconds: await cgroupCpuSeconds(one.groups),
+    });
+  const sessions = cgroupStats.filter(({ memory, seconds }) => memory === null || seconds === null);
+  const found = Map.groupBy(
+    await sessionProcesses(new Set(sessions.map(({ pid }) => pid))),
+    ({ session }) => session,
+  );
+  const all = [];
+  for (const { uuid, pid, groups, memory, seconds } of cgroupStats) {
+    const session = found.get(pid);
+    const sum = (of: "bytes" | "seconds"): number => (session ?? []).reduce((some, one) => some + one[of], 0);
+    const disks =
+      (await cgroupDiskIo(groups)) ??
+      (await processDiskIo(session?.map((one) => one.pid) ?? (await cgroupPids(groups))));
+    all.push({ uuid, memory: memory ?? sum("bytes"), processor: seconds ?? sum("seconds"), ...disks });
+  }
+  return all;
+}

@@ -1,0 +1,142 @@
+import { createHash } from "node:crypto";
+import { join } from "node:path";
+
+import type { Clock } from "#agent/ports/clock.ts";
+import type { SystemSetting } from "#agent/ports/instances.ts";
+import type { Log } from "#agent/ports/log.ts";
+import type { Timings } from "#agent/ports/metrics.ts";
+import { findRuntimes } from "#agent/host/programs/container-runtimes.ts";
+import { findQemu, whyEmulated } from "#agent/host/programs/qemu-detection.ts";
+import { runTool } from "#agent/host/programs/run-tool.ts";
+import { findPrivileged } from "#agent/host/supervision/root-helper-client.ts";
+import { timedCalls } from "#agent/host/supervision/timed-calls.ts";
+import { uptimeMs } from "#agent/host/supervision/uptime.ts";
+import type { Hypervisor } from "#shared/instances/qemu-config.ts";
+import { INSTANCE_KINDS, type HostInstances } from "#shared/model/instances.ts";
+import { ContainerDriver } from "./drivers/container/driver.ts";
+import { findWorkingRuntime } from "./drivers/container/runtime-probe.ts";
+import { expandOsVariants, type OsVariant } from "./definitions/os-variants.ts";
+import { IsolatedDriver } from "./drivers/isolated-process.ts";
+import { ControlGroups } from "./drivers/control-groups.ts";
+import type { Driver, Drivers, Runner } from "./drivers/driver.ts";
+import { FakeDriver } from "./drivers/fake.ts";
+import { InstancePortAllocator } from "./drivers/port-allocator.ts";
+import { ProcessDriver } from "./drivers/process.ts";
+import { ImageCache } from "./drivers/guest/image-cache.ts";
+import { TapDevices } from "./drivers/guest/tap-devices.ts";
+import { FENCE_FILE } from "./leases.ts";
+import { QemuDriver } from "./drivers/qemu/driver.ts";
+
+const KILL_TIMEOUT_MS = 10_000;
+
+interface Deps {
+  readonly clock: Clock;
+  readonly log: Log;
+  /** If omitted, driver calls are not timed. */
+  readonly timings?: Timings;
+  readonly onEnd: (uuid: string) => void;
+}
+
+interface Options {
+  readonly self: string;
+  readonly dataDir: string;
+  readonly systems: readonly SystemSetting[];
+  /** Directory for the home directories and disks that are local to this host. */
+  readonly local: string;
+  /** Per-instance quota for files other than disks; see `IsolatedDriver`. */
+  readonly homeMb: number;
+}
+
+/** This host's instance drivers and the systems they can run. */
+export interface HostDrivers extends Pick<HostInstances, "systems" | "limits">, Disposable {
+  readonly drivers: Drivers & { readonly vm: QemuDriver; readonly process: Runner };
+  /** Options for `OsInstaller`. */
+  readonly definitions: { readonly variants: ReadonlyMap<string, OsVariant>; readonly isService: boolean };
+}
+
+/** Creates the drivers and probes which configured systems this host can run. Touches no instance. */
+export async function openDrivers(deps: Deps, options: Options): Promise<HostDrivers> {
+  const { clock, log, timings, onEnd } = deps;
+  const { self, dataDir } = options;
+  const directory = join(dataDir, "instances");
+  const isUsed = options.systems.length > 0;
+  const privileged = isUsed ? await findPrivileged() : null;
+  const isService = privileged !== null;
+  const { systems, variants } = await expandOsVariants(options.systems, { isService, log });
+  // systemd units have their own limits, and cgroups below the agent's service would block its restart.
+  const groups = isUsed && privileged === null ? await ControlGroups.open() : null;
+  const end = async (uuid: string): Promise<void> => {
+    await runTool(["bash", FENCE_FILE, directory, uuid], { timeout: KILL_TIMEOUT_MS }).catch(() => {
+      throw new Error("its processes do not end");
+    });
+  };
+  const ports = new InstancePortAllocator();
+  const unisolated = new ProcessDriver({ log, uptimeMs, end, onEnd }, { directory, systems, groups, ports });
+  const runner =
+    privileged === null
+      ? unisolated
+      : new IsolatedDriver({ privileged, unisolated, ports, onEnd }, { ...options, directory });
+
+  const hypervisor = await hypervisorFor(systems, privileged !== null, log);
+  const images = new ImageCache(deps, { directory: join(dataDir, "images") });
+  await images.retainOnly(systems.flatMap(({ boot }) => boot?.image ?? []));
+  const tag = createHash("sha256").update(self).digest("hex").slice(0, 8);
+  const taps = new TapDevices({ privileged }, { host: self });
+  const machines = new QemuDriver({ runner, images, taps, ports }, { directory, systems, hypervisor, tag });
+  const probe = { uuid: `probe-${tag}`, local: options.local, memo: join(dataDir, "container-runtime") };
+  const runtime = systems.some(({ kind }) => kind === "container")
+    ? await findRuntimes(privileged !== null)
+        .then((found) => findWorkingRuntime(runner, found, probe))
+        .catch((error: unknown) => {
+          log.warn({ reason: (error as Error).message }, "containers are unavailable on this host");
+          return error as Error;
+        })
+    : new Error("this host offers no containers");
+  const containers = new ContainerDriver({ runner, images, taps }, { directory, systems, runtime });
+
+  const timed = <D extends Driver>(one: D): D =>
+    timedCalls(one, clock, ({ call, ...timing }) => timings?.recordDriverCall(one.kind, call, timing));
+  return {
+    // VM and container drivers come first in iteration order, because their runner has only part of their state.
+    drivers: {
+      vm: timed(machines),
+      container: timed(containers),
+      process: timed(runner),
+      fake: timed(new FakeDriver()),
+    },
+    definitions: { variants, isService },
+    systems: systems.flatMap(({ name, kind }) => {
+      if (kind === "container" && runtime instanceof Error) return [];
+      if (!INSTANCE_KINDS[kind].isMachine) return { name, kind };
+      if (typeof hypervisor === "string" || variants.get(name)?.isRunnable === false) return [];
+      return {
+        name,
+        kind,
+        ...(hypervisor.whyEmulated !== null && { emulated: true as const }),
+        ...(variants.has(name) && { verifies: true as const }),
+      };
+    }),
+    limits: groups === null && privileged === null ? "rlimit" : "cgroup",
+    [Symbol.dispose]: () => images[Symbol.dispose](),
+  };
+}
+
+/** Returns the hypervisor, or the reason why none is available. */
+async function hypervisorFor(
+  systems: readonly SystemSetting[],
+  isIsolated: boolean,
+  log: Log,
+): Promise<Hypervisor | string> {
+  if (!systems.some(({ kind }) => INSTANCE_KINDS[kind].isMachine))
+    return "this host offers no virtual machines";
+  try {
+    const found = { ...(await findQemu()), whyEmulated: await whyEmulated(isIsolated) };
+    if (found.whyEmulated !== null)
+      log.warn({ reason: found.whyEmulated }, "VMs on this host are emulated and will be slow");
+    return found;
+  } catch (error) {
+    const { message } = error as Error;
+    log.warn({ reason: message }, "VMs are unavailable on this host");
+    return message;
+  }
+}

@@ -1,0 +1,495 @@
+import { randomUUID } from "node:crypto";
+// oxlint-disable-next-line no-restricted-imports -- uses no instance's directory
+import { mkdir, readdir, readFile, rm, writeFile } from "node:fs/promises";
+import { join } from "node:path";
+
+import { Type } from "typebox";
+
+import { Debouncer } from "#agent/lib/clock/debounce.ts";
+import { makeDirectory } from "#agent/lib/files/make-directory.ts";
+import type { IntervalTimer, Clock } from "#agent/ports/clock.ts";
+import type { ConsoleKind, Consoles, LocalInstances, SystemSetting, Usages } from "#agent/ports/instances.ts";
+import type { HostTask, TaskHandler } from "#agent/ports/jobs.ts";
+import type { Log } from "#agent/ports/log.ts";
+import type { Timings } from "#agent/ports/metrics.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import type { Transport } from "#agent/ports/mesh-transport.ts";
+import type { LeaseManager } from "#agent/host/supervision/lease-manager.ts";
+import { Supervisor } from "#agent/host/supervision/supervisor.ts";
+import { uptimeMs } from "#agent/host/supervision/uptime.ts";
+import { userOf } from "#agent/host/supervision/system-users.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import { MIGRATE_TASK } from "#shared/instances/move-plans.ts";
+import { VERIFY_OS_TASK } from "#shared/instances/os-definitions.ts";
+import {
+  PREPARE_TRANSFER_TASK,
+  RECEIVE_INSTANCE_TASK,
+  SEND_INSTANCE_TASK,
+} from "#shared/instances/cross-cluster-moves.ts";
+import { CATCH_UP_TASK, SETTLE_TASK } from "#shared/instances/job-steps.ts";
+import { EXPORT_TASK, IMPORT_TASK, RECREATE_DISKS_TASK } from "#shared/instances/operation-plans.ts";
+import {
+  INSTANCES_PER_HOST_MAX,
+  INSTANCES_WITH_OUTPUT_MAX,
+  type HostInstances,
+  type InstanceExport,
+  type InstanceKind,
+} from "#shared/model/instances.ts";
+import { awaitedStep, liveJobs } from "#shared/registry/queries/jobs.ts";
+import { GatedInstanceKind } from "#shared/registry/records/instance.ts";
+import { levelGatedValues } from "#shared/registry/reducers/level-gated-values.ts";
+import { MeshConsoles } from "./consoles.ts";
+import { OsInstaller } from "./definitions/os-installer.ts";
+import { openVolumes, type LvmVolumes } from "./storage/disks/lvm-volumes.ts";
+import { DiskSpaceMonitor, onePathPerDevice } from "#agent/instances/storage/disk-space-monitor.ts";
+import { openDrivers, type HostDrivers } from "./host-drivers.ts";
+import { Exports } from "#agent/instances/storage/archives/exports.ts";
+import { InstanceReconciler } from "./instance-reconciler.ts";
+import { FENCE_DIRECTORY, InstanceLeases } from "./leases.ts";
+import { MeshUsage } from "./usage-queries.ts";
+import { Migrations } from "./live-migration.ts";
+import { parseOrBadRequest, isPlainUuid, PlainUuid } from "./input-validation.ts";
+import { outputConsole } from "./output-console.ts";
+import { RemoteReceiver } from "./transfer/cross-cluster-receiver.ts";
+import { RemoteSender } from "./transfer/cross-cluster-sender.ts";
+import { ReplicationPrimary } from "./replication/primary.ts";
+import { ReplicationSecondary } from "./replication/secondary.ts";
+import { holdToReplace, untilCaughtUp } from "./replication-tasks.ts";
+import { StartSlots } from "./start-slots.ts";
+import { InstanceStorage } from "#agent/instances/storage/instance-storage.ts";
+import { DiskTransfers } from "#agent/instances/transfer/disk-transfers.ts";
+import { usageOnHost, type NamedUsage } from "./usage-sampling.ts";
+
+const InstanceTaskParams = Type.Object({ uuid: PlainUuid });
+const RecreateDisksParams = Type.Object({
+  ...InstanceTaskParams.properties,
+  /** The disks to recreate, or null for all lost disks. */
+  disks: Type.Union([Type.Array(PlainUuid), Type.Null()]),
+});
+/** Interval between usage measurements and export scans. `IDLE_MEASURE_MS` applies on a host without instances. */
+const MEASURE_EVERY_MS = 10_000;
+const IDLE_MEASURE_MS = 60_000;
+/** Smallest relative change in disk capacity that is reported. */
+const CAPACITY_CHANGE_MIN = 0.01;
+/** Changes within this interval are reported together. */
+const NOTIFY_INTERVAL_MS = 100;
+/** Delay before the first change after a quiet period is reported, so that related changes are included. */
+const NOTIFY_DELAY_MS = 20;
+const READ_BARRIER_TIMEOUT_MS = 2500;
+
+interface Deps {
+  readonly registry: Registry;
+  readonly leaseManager: LeaseManager;
+  readonly clock: Clock;
+  readonly log: Log;
+  readonly transport: Pick<Transport, "self" | "request" | "onRequest">;
+  /** If omitted, driver calls are not timed. */
+  readonly timings?: Timings;
+}
+
+interface Options {
+  readonly dataDir: string;
+  readonly systems: readonly SystemSetting[];
+  /** Directory for local instance disks. */
+  readonly directory: string;
+  /** Per-instance quota in MiB for files other than disks. Unlimited if 0 or omitted. */
+  readonly homeMb?: number;
+  /** Directory for instance exports. */
+  readonly exports: string;
+  /** Directory for disks shared between hosts, if any. */
+  readonly shared: string | null;
+  /** LVM volume group for instance disks, if any. */
+  readonly volumeGroup?: string | null;
+  /** File with the secret shared by clusters that transfer instances to each other, if any. */
+  readonly secretPath: string | null;
+  /** Listen address for elastic cluster load balancers. Omitted if this host runs none. */
+  readonly balancer?: string;
+}
+
+/** The part of a host's instance report that is constant while the agent runs. */
+type HostCapabilities = Pick<HostInstances, "systems" | "shared" | "limits" | "balancer">;
+
+/** Reconciles every instance that the registry assigns to this host. */
+export class InstanceManager implements LocalInstances, AsyncDisposable {
+  readonly consoles: Consoles;
+  readonly usages: Usages;
+  readonly #deps: Deps;
+  readonly #migrations: Migrations;
+  readonly #drivers: HostDrivers["drivers"];
+  readonly #definitions: OsInstaller;
+  readonly #startSlots = new StartSlots();
+  readonly #leases: InstanceLeases;
+  readonly #storage: InstanceStorage;
+  readonly #volumes: LvmVolumes | undefined;
+  readonly #transfers: DiskTransfers;
+  readonly #exports: Exports;
+  readonly #sender: RemoteSender;
+  readonly #receiver: RemoteReceiver;
+  readonly #outputDirectory: string;
+  readonly #capabilities: HostCapabilities;
+  readonly #reconcilers = new Map<string, InstanceReconciler>();
+  readonly #listeners = new Set<() => void>();
+  readonly #stack = new AsyncDisposableStack();
+  readonly #stopped = new AbortController();
+  #measureTimer: IntervalTimer | null = null;
+  #usage: readonly NamedUsage[] = [];
+  #diskCapacity: number | null = null;
+  #exported: readonly InstanceExport[] = [];
+  readonly #changes: Debouncer;
+  /** UUIDs of instances whose disks were being received when the previous agent run ended. */
+  #leftovers: readonly string[] = [];
+  #hasRemovedOrphanedOutput = false;
+
+  private constructor(deps: Deps, options: Options, capabilities: HostCapabilities, found: HostDrivers) {
+    const { registry, clock, log } = deps;
+    const { dataDir, systems, directory: local, shared } = options;
+    const directory = join(dataDir, "instances");
+    this.#deps = deps;
+    const notify = (): void => {
+      for (const listener of this.#listeners) listener();
+    };
+    this.#changes = new Debouncer(deps, notify, { afterMs: NOTIFY_DELAY_MS, everyMs: NOTIFY_INTERVAL_MS });
+    this.#capabilities = capabilities;
+    const { signal: stopped } = this.#stopped;
+    this.#volumes = openVolumes({ ...deps, stopped }, options.volumeGroup ?? null);
+    this.#storage = new InstanceStorage({ local, shared, volumes: this.#volumes, stopped });
+    const stored = (uuid: string) =>
+      registry.state.instances.get(uuid) ?? ({ uuid, diskTemplate: "file" } as const);
+    this.#outputDirectory = directory;
+    const disks = {
+      directoryOf: (uuid: string): string => this.#storage.directoryOf(stored(uuid)),
+      pack: (uuid: string, signal: AbortSignal) => this.#storage.pack(stored(uuid), signal),
+      hold: (uuid: string, signal: AbortSignal) => this.#ensureReconciler(uuid).hold(signal),
+      ownerOf: (system: string) => {
+        const user = systems.find(({ name }) => name === system)?.user ?? null;
+        // An unusable user is reported when the instance starts.
+        return userOf(user).catch(() => null);
+      },
+    };
+    const replacing = { hold: (uuid: string, signal: AbortSignal) => this.#holdToReplace(uuid, signal) };
+    const exportOf = (name: string): string => this.#exports.directoryOf(name);
+    this.#transfers = this.#stack.use(new DiskTransfers({ ...deps, ...disks, exportOf }));
+    this.#exports = new Exports(
+      { registry, transfers: this.#transfers, ...disks, ...replacing },
+      { directory: options.exports, dataDir },
+    );
+    const { self } = deps.transport;
+    const receiverDeps = { registry, clock, self, storage: this.#storage, ...disks, ...replacing };
+    this.#sender = new RemoteSender({ ...deps, ...disks }, options);
+    this.#receiver = this.#stack.use(new RemoteReceiver(receiverDeps, options));
+    const supervisor = this.#stack.use(new Supervisor({ clock, log }));
+    this.#drivers = this.#stack.use(found).drivers;
+    this.#definitions = new OsInstaller({ registry, clock, self }, found.definitions);
+    const { vm: driver } = found.drivers;
+    const reconcilerOf = (uuid: string): InstanceReconciler => this.#ensureReconciler(uuid);
+    this.#migrations = new Migrations({ ...deps, uptimeMs, driver, storage: this.#storage, reconcilerOf });
+    const runExclusive = <T>(uuid: string, work: () => Promise<T>): Promise<T> =>
+      this.#ensureReconciler(uuid).runExclusive(work);
+    new ReplicationSecondary({ ...deps, driver, storage: this.#storage, runExclusive }).serve();
+    const connect = async (uuid: string, kind: ConsoleKind) =>
+      kind === "output"
+        ? outputConsole({ runner: found.drivers.process, clock }, uuid)
+        : driver.console(uuid, kind);
+    this.consoles = this.#stack.use(new MeshConsoles({ ...deps, connect }));
+    this.usages = new MeshUsage({ ...deps, own: () => this.#usage });
+    const onExpiring = (uuid: string): void => void this.#requestStop(uuid);
+    this.#leases = new InstanceLeases({ ...deps, uptimeMs, supervisor, onExpiring }, { self, directory });
+  }
+
+  /** Probes this host's capabilities without starting or changing any instance. */
+  static async open(deps: Deps, options: Options): Promise<InstanceManager> {
+    const { dataDir, systems, directory, shared, balancer, homeMb = 0 } = options;
+    await mkdir(join(dataDir, "instances"), { recursive: true, mode: 0o711 });
+    if (systems.length > 0) await makeDirectory(directory, 0o711);
+    let opened: InstanceManager | null = null;
+    const onEnd = (uuid: string): void => {
+      if (opened !== null) opened.#reconcilers.get(uuid)?.wake();
+    };
+    const { self } = deps.transport;
+    const found = await openDrivers({ ...deps, onEnd }, { self, dataDir, systems, local: directory, homeMb });
+    const name =
+      shared === null
+        ? null
+        : await sharedDirectoryId(shared).catch((err: unknown) => {
+            deps.log.warn(
+              { err },
+              "shared directory is unusable; instances that need it will not be placed on this host",
+            );
+            return null;
+          });
+    const capabilities = {
+      systems: found.systems,
+      shared: name,
+      limits: found.limits,
+      ...(balancer === undefined ? {} : { balancer }),
+    };
+    opened = new InstanceManager(deps, options, capabilities, found);
+    return opened;
+  }
+
+  async start(): Promise<void> {
+    const { registry, clock } = this.#deps;
+    this.#stack.use(this.#leases).start();
+    this.#measureTimer = this.#stack.use(clock.every(MEASURE_EVERY_MS, () => void this.#measure()));
+    this.#stack.use(
+      registry.watch(["instances"], (changes) => {
+        if (changes === null) this.#wakeAll();
+        else for (const { id } of changes) this.#wake(id);
+      }),
+    );
+    if (this.#capabilities.systems.length > 0)
+      this.#stack.use(registry.watch(["cluster"], () => this.#changes.schedule()));
+    this.#leftovers = await this.#storage.listArriving();
+    const known = await Promise.all(
+      [...Object.values(this.#drivers), this.#storage].map((one) => one.list()),
+    );
+    for (const uuid of known.flat().filter(isPlainUuid)) this.#ensureReconciler(uuid);
+    this.#wakeAll();
+    await this.#measure();
+    await this.#watchDisks();
+  }
+
+  reports(): HostInstances {
+    let quoted = 0;
+    const reports = [...this.#reconcilers.values()].flatMap(({ report }) => {
+      if (report?.end === undefined) return report ?? [];
+      quoted += 1;
+      return quoted <= INSTANCES_WITH_OUTPUT_MAX ? report : { ...report, end: { ...report.end, said: "" } };
+    });
+    return {
+      ...this.#capabilities,
+      systems: this.#capabilities.systems.filter(({ kind }) => this.#mayOffer(kind)),
+      used: Math.round(this.#usage.reduce((sum, { memory = 0 }) => sum + memory, 0) / 2 ** 20),
+      ...(this.#diskCapacity === null ? {} : { room: this.#diskCapacity }),
+      ...this.#volumes?.offer,
+      output: this.#outputDirectory,
+      exports: [...this.#exported],
+      instances: reports.slice(0, INSTANCES_PER_HOST_MAX),
+    };
+  }
+
+  /** The most recently measured usage. */
+  get usage(): readonly NamedUsage[] {
+    return this.#usage;
+  }
+
+  onChange(listener: () => void): Disposable {
+    this.#listeners.add(listener);
+    return { [Symbol.dispose]: () => this.#listeners.delete(listener) };
+  }
+
+  /** Handlers for the instance tasks that jobs assign to this host. */
+  get works(): readonly TaskHandler[] {
+    return [
+      {
+        name: SETTLE_TASK,
+        execute: async ({ params, signal, appendLog }) => {
+          const { uuid } = parseOrBadRequest(InstanceTaskParams, params);
+          const reconciler = this.#ensureReconciler(uuid);
+          using _followed = this.#definitions.follow(uuid, { signal, appendLog });
+          const former = reconciler.startTimes;
+          const state = await reconciler.settled(signal);
+          const slow = reconciler.startTimes === former ? null : reconciler.startTimes?.slowStartMessage;
+          if (typeof slow === "string") appendLog(slow);
+          const end = state === "up" || state === "failed" ? await reconciler.earlyExitReason(signal) : null;
+          if (end !== null) appendLog(`it was started, and runs no more: ${end}`);
+          return { state };
+        },
+      },
+      {
+        name: CATCH_UP_TASK,
+        execute: (task) =>
+          untilCaughtUp(
+            this.#deps,
+            this.#ensureReconciler(parseOrBadRequest(InstanceTaskParams, task.params).uuid),
+            task,
+          ),
+      },
+      { name: VERIFY_OS_TASK, execute: (task) => this.#definitions.verify(task) },
+      { name: MIGRATE_TASK, execute: (task) => this.#migrations.send(task) },
+      { name: RECREATE_DISKS_TASK, execute: (task) => this.#recreateDisks(task) },
+      {
+        name: EXPORT_TASK,
+        execute: async (task) => {
+          await this.#exports.write(task);
+          await this.#measure();
+          return null;
+        },
+      },
+      { name: IMPORT_TASK, execute: (task) => this.#exports.read(task) },
+      { name: PREPARE_TRANSFER_TASK, execute: () => this.#sender.prepare() },
+      { name: SEND_INSTANCE_TASK, execute: (task) => this.#sender.send(task) },
+      { name: RECEIVE_INSTANCE_TASK, execute: (task) => this.#receiver.receive(task) },
+    ];
+  }
+
+  /** Stops reconciling and leaves the instances running. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#stopped.abort(new Error("the agent stops"));
+    this.#changes[Symbol.dispose]();
+    await Promise.all([...this.#reconcilers.values()].map((reconciler) => reconciler[Symbol.asyncDispose]()));
+    await this.#stack.disposeAsync();
+  }
+
+  /** Checks that the rules level allows an instance kind. Older agents would drop a report with an unknown kind. */
+  #mayOffer(kind: InstanceKind): boolean {
+    const { cluster, level } = this.#deps.registry.state;
+    return cluster === null || levelGatedValues(GatedInstanceKind, kind).every(([, since]) => since <= level);
+  }
+
+  async #recreateDisks({ params, signal, appendLog }: HostTask): Promise<null> {
+    const { uuid, disks } = parseOrBadRequest(RecreateDisksParams, params);
+    using _held = await this.#holdToReplace(uuid, signal);
+    const instance = this.#deps.registry.state.instances.get(uuid);
+    if (instance === undefined) throw new AppError("instance_not_found", { instance: uuid });
+    const recreated = await this.#storage.recreateLost(instance, disks);
+    const indexes = instance.disks.flatMap((disk, index) => (recreated.includes(disk.uuid) ? [index] : []));
+    appendLog(indexes.length === 0 ? "no disk was lost" : `made anew, empty: disk ${indexes.join(", ")}`);
+    return null;
+  }
+
+  #holdToReplace(uuid: string, signal: AbortSignal): Promise<Disposable> {
+    return holdToReplace(this.#deps, this.#ensureReconciler(uuid), { uuid, signal });
+  }
+
+  /** Monitors free space on each file system that instances share with the agent. */
+  async #watchDisks(): Promise<void> {
+    if (this.#capabilities.systems.length === 0) return;
+    const running = (): string[] =>
+      [...this.#reconcilers].flatMap(([uuid, { report }]) => (report?.state === "up" ? [uuid] : []));
+    const deps = { ...this.#deps, drivers: this.#drivers, storage: this.#storage, running };
+    for (const directory of await onePathPerDevice([this.#outputDirectory, this.#storage.local])) {
+      const watch = this.#stack.use(new DiskSpaceMonitor(deps, directory));
+      watch.start();
+      this.#stack.use(this.onChange(() => watch.wake()));
+    }
+  }
+
+  #wakeAll(): void {
+    for (const reconciler of this.#reconcilers.values()) reconciler.wake();
+    for (const uuid of this.#deps.registry.state.instances.keys()) this.#wake(uuid);
+  }
+
+  #wake(uuid: string): void {
+    const { registry, transport } = this.#deps;
+    const { self } = transport;
+    const known = this.#reconcilers.get(uuid);
+    const { host, former, replica } = registry.state.instances.get(uuid) ?? {};
+    if (known !== undefined) known.wake();
+    // A member could have written anything to the registry, so only a plain UUID may become a directory name.
+    else if ([host, former, replica?.host].includes(self) && isPlainUuid(uuid)) this.#ensureReconciler(uuid);
+  }
+
+  #ensureReconciler(uuid: string): InstanceReconciler {
+    const known = this.#reconcilers.get(uuid);
+    if (known !== undefined) return known;
+    const reconciler: InstanceReconciler = new InstanceReconciler(
+      {
+        ...this.#deps,
+        self: this.#deps.transport.self,
+        transfers: this.#transfers,
+        drivers: this.#drivers,
+        definitions: this.#definitions,
+        leases: this.#leases,
+        startSlots: this.#startSlots,
+        storage: this.#storage,
+        primary: new ReplicationPrimary(
+          { ...this.#deps, driver: this.#drivers.vm, storage: this.#storage },
+          uuid,
+          () => reconciler.wake(),
+        ),
+        onChange: () => this.#changes.schedule(),
+        onGone: () => {
+          if (this.#reconcilers.get(uuid) === reconciler) this.#reconcilers.delete(uuid);
+          void reconciler[Symbol.asyncDispose]();
+          // The instance may have been assigned to this host again in the meantime.
+          const { registry, transport } = this.#deps;
+          if (registry.state.instances.get(uuid)?.host === transport.self) this.#wake(uuid);
+        },
+      },
+      uuid,
+    );
+    this.#reconcilers.set(uuid, reconciler);
+    if (!this.#stopped.signal.aborted) reconciler.start();
+    this.#measureTimer?.resume();
+    return reconciler;
+  }
+
+  async #requestStop(uuid: string): Promise<void> {
+    this.#deps.log.warn(
+      { instance: uuid },
+      "stopping an instance because this host is cut off from the cluster",
+    );
+    for (const driver of Object.values(this.#drivers)) await driver.requestStop(uuid).catch(() => undefined);
+  }
+
+  /** Removes partially received disks whose instance has moved elsewhere or whose job has ended. */
+  async #removeAbandonedTransfers(): Promise<void> {
+    const { registry } = this.#deps;
+    if (this.#leftovers.length === 0) return;
+    await registry.readBarrier({ timeoutMs: READ_BARRIER_TIMEOUT_MS });
+    const { state } = registry;
+    const awaited = JSON.stringify(liveJobs(state).map(awaitedStep));
+    const isExpected = (uuid: string): boolean =>
+      awaited.includes(uuid) || (state.instances.get(uuid)?.source ?? null) !== null;
+    for (const uuid of this.#leftovers) if (!isExpected(uuid)) await this.#storage.discard(uuid);
+    this.#leftovers = this.#leftovers.filter(isExpected);
+  }
+
+  /** Removes the output of instances that were deleted or moved while this agent could not clean up. */
+  async #removeOrphanedOutput(): Promise<void> {
+    const { registry } = this.#deps;
+    if (this.#hasRemovedOrphanedOutput || registry.state.cluster === null) return;
+    const entries = await readdir(this.#outputDirectory, { withFileTypes: true });
+    const directories = entries.filter((entry) => entry.isDirectory() && entry.name !== FENCE_DIRECTORY);
+    const storedUuids = new Set(await this.#storage.list());
+    await registry.readBarrier({ timeoutMs: READ_BARRIER_TIMEOUT_MS });
+    const { self } = this.#deps.transport;
+    for (const { name: uuid } of directories) {
+      const { host = null, former = null, source = null } = registry.state.instances.get(uuid) ?? {};
+      const isHere =
+        [host, former, source].includes(self) || this.#reconcilers.has(uuid) || storedUuids.has(uuid);
+      if (!isHere) await rm(join(this.#outputDirectory, uuid), { recursive: true, force: true });
+    }
+    this.#hasRemovedOrphanedOutput = true;
+  }
+
+  /** Cleans up, then refreshes usage, disk capacity and the list of exports. Never rejects. */
+  async #measure(): Promise<void> {
+    if (this.#reconcilers.size === 0) this.#measureTimer?.pause(IDLE_MEASURE_MS);
+    // Not awaited, because LVM may hang on a failing disk.
+    void this.#volumes?.measure().then((isUpdated) => isUpdated && this.#changes.schedule());
+    for (const clean of [
+      () => this.#removeAbandonedTransfers(),
+      () => this.#removeOrphanedOutput(),
+      () => this.#storage.prune(),
+    ])
+      await clean().catch(() => undefined); // Without quorum, cleanup is retried later.
+    try {
+      const exported = await this.#exports.list();
+      const diskCapacity = this.#capabilities.systems.length > 0 ? await this.#storage.capacityMib() : null;
+      const isUpdated = JSON.stringify(exported) !== JSON.stringify(this.#exported);
+      this.#exported = exported;
+      const hasChanged =
+        diskCapacity !== null &&
+        Math.abs(diskCapacity - (this.#diskCapacity ?? 0)) > diskCapacity * CAPACITY_CHANGE_MIN;
+      if (hasChanged) this.#diskCapacity = diskCapacity;
+      if (isUpdated || hasChanged) this.#changes.schedule();
+      this.#usage = await usageOnHost(this.#drivers, this.#storage, this.#deps, this.#usage);
+    } catch (err) {
+      this.#deps.log.warn({ err }, "failed to measure instance resource usage");
+    }
+  }
+}
+
+/**
+ * Returns the ID by which hosts recognize a shared directory; the first host writes it. The directory is not created
+ * here, because that would hide a missing mount.
+ */
+async function sharedDirectoryId(directory: string): Promise<string> {
+  const path = join(directory, ".muster-folder");
+  await writeFile(path, `${randomUUID()}\n`, { flag: "wx", mode: 0o644 }).catch((error: unknown) => {
+    if (!(error instanceof Error && "code" in error && error.code === "EEXIST")) throw error;
+  });
+  return (await readFile(path, "utf8")).trim();
+}

@@ -1,0 +1,51 @@
+import { Type } from "typebox";
+
+import { PlainUuid } from "#agent/instances/input-validation.ts";
+import { BlockRange, BLOCK_RANGES_MAX } from "#shared/instances/block-ranges.ts";
+import { DiskWriters } from "#shared/instances/disk-writers.ts";
+
+// Requests that an instance's host sends to the host of its disk replica, in this order.
+
+export const OPEN = "instances.replica.open";
+export const COMPARE = "instances.replica.compare";
+export const WRITE = "instances.replica.write";
+export const FINISH = "instances.replica.finish";
+
+/** Maximum number of blocks per request. */
+export const COMPARE_BLOCKS_MAX = 64;
+export const WRITE_BLOCKS_MAX = 4;
+
+const Index = Type.Integer({ minimum: 0 });
+
+export const OpenRequest = Type.Object({
+  uuid: PlainUuid,
+  epoch: Index,
+  writers: DiskWriters,
+  /** The TLS key with which QEMU will mirror the guest's writes. Null if the guest is stopped. */
+  key: Type.Union([Type.String({ pattern: "^[0-9a-f]{64}$" }), Type.Null()]),
+});
+export const OpenResponse = Type.Object({
+  /** Session ID, so that delayed requests from an earlier resync have no effect. */
+  session: Type.String(),
+  /** The port that accepts mirrored writes, or 0 if there is none. */
+  port: Type.Integer({ minimum: 0, maximum: 65_535 }),
+  /** Whether the replica was ever fully synced. If not, it may lack more than the tracked changes. */
+  wasWhole: Type.Boolean(),
+  /** The replica's allocated blocks, by disk UUID. */
+  written: Type.Record(PlainUuid, Type.Array(BlockRange, { maxItems: BLOCK_RANGES_MAX })),
+});
+
+export const Session = Type.Object({ uuid: PlainUuid, session: Type.String() });
+const Blocks = (max: number) => ({
+  ...Session.properties,
+  disk: PlainUuid,
+  blocks: Type.Array(Index, { maxItems: max }),
+});
+/** The response lists the blocks whose hashes differ on the replica. */
+export const CompareRequest = Type.Object({
+  ...Blocks(COMPARE_BLOCKS_MAX),
+  hashes: Type.Array(Type.String()),
+});
+export const CompareResponse = Type.Array(Index, { maxItems: COMPARE_BLOCKS_MAX });
+/** Block data is in base64. The response is sent once the blocks are on disk. */
+export const WriteRequest = Type.Object({ ...Blocks(WRITE_BLOCKS_MAX), data: Type.Array(Type.String()) });

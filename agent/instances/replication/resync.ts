@@ -1,0 +1,116 @@
+import type { Static } from "typebox";
+
+import type { InstancePaths } from "#agent/instances/drivers/driver.ts";
+import type { DiskMirror } from "#agent/instances/drivers/qemu/disk-mirror.ts";
+import { parseOrBadRequest } from "#agent/instances/input-validation.ts";
+import type { Wire } from "#agent/ports/mesh-transport.ts";
+import { blockBatches, countBlocks, mergeRanges, type BlockRange } from "#shared/instances/block-ranges.ts";
+import { DiskFile } from "./disk-file.ts";
+import {
+  COMPARE,
+  COMPARE_BLOCKS_MAX,
+  CompareResponse,
+  FINISH,
+  WRITE,
+  WRITE_BLOCKS_MAX,
+  type OpenResponse,
+} from "./protocol.ts";
+
+// Resyncs a disk replica. A running guest already writes to both copies, so a block that matched once stays equal. A
+// copied block may overwrite a newer guest write, so it is compared again. Blocks that keep differing are copied with
+// the guest paused.
+
+/** The guest is paused for a final copy once at most this many blocks remain, or after `PASSES_MAX` passes. */
+const PAUSED_BLOCKS_MAX = 16;
+const PASSES_MAX = 10;
+
+/** Resync progress, in blocks. */
+export interface Progress {
+  all: number;
+  compared: number;
+  sent: number;
+}
+
+type Guest = Pick<DiskMirror, "changesOf" | "drain" | "whilePaused">;
+
+interface ResyncContext {
+  readonly disks: InstancePaths["disks"];
+  readonly opened: Static<typeof OpenResponse>;
+  /** The running guest's disk mirror, or null if the guest is stopped. */
+  readonly mirror: Guest | null;
+  /** Sends a request to the replica's host within this resync session. */
+  readonly request: (method: string, body: Readonly<Record<string, Wire>>) => Promise<Wire>;
+  readonly progress: Progress;
+}
+
+interface SuspectBlocks {
+  readonly uuid: string;
+  readonly file: DiskFile;
+  readonly runs: readonly BlockRange[];
+}
+
+/** Resolves once the replica matches these disks and both are synced to storage. */
+export async function catchUp(context: ResyncContext): Promise<void> {
+  const { disks, opened, mirror, request } = context;
+  await using files = new AsyncDisposableStack();
+  const all: SuspectBlocks[] = [];
+  for (const disk of disks) {
+    const { uuid } = disk;
+    const file = files.use(await DiskFile.open(disk, "read"));
+    const changed = opened.wasWhole ? await mirror?.changesOf(uuid) : null;
+    const runs = changed ?? mergeRanges([...(await file.written()), ...(opened.written[uuid] ?? [])]);
+    all.push({ uuid, file, runs: runs.map(([from, to]) => [from, Math.min(to, file.blocks)]) });
+  }
+  const copied = await copyDiffering(all, context);
+  if (mirror === null) for (const { file } of all) await file.sync();
+  else await converge(copied, mirror, context);
+  await request(FINISH, {});
+}
+
+async function converge(
+  copied: readonly SuspectBlocks[],
+  mirror: Guest,
+  context: ResyncContext,
+): Promise<void> {
+  let suspects = copied;
+  for (let passes = 1; sizeOf(suspects) > 0; passes += 1) {
+    const left = suspects;
+    if (passes === PASSES_MAX || (passes > 1 && sizeOf(left) <= PAUSED_BLOCKS_MAX))
+      return mirror.whilePaused(() => copyDiffering(left, context));
+    // Drain first, or the comparison could miss a write that has reached only one copy.
+    await mirror.drain();
+    suspects = await copyDiffering(left, context);
+  }
+}
+
+/** Copies the blocks that differ on the replica and returns them. */
+async function copyDiffering(
+  suspects: readonly SuspectBlocks[],
+  { request, progress }: ResyncContext,
+): Promise<SuspectBlocks[]> {
+  progress.all += sizeOf(suspects);
+  const copied: SuspectBlocks[] = [];
+  for (const { uuid: disk, file, runs } of suspects) {
+    const sent: BlockRange[] = [];
+    for (const blocks of blockBatches(runs, COMPARE_BLOCKS_MAX)) {
+      const response = await request(COMPARE, { disk, blocks, hashes: await file.hashes(blocks) });
+      const differing = mergeRanges(
+        parseOrBadRequest(CompareResponse, response).map((block) => [block, block + 1]),
+      );
+      for (const batch of blockBatches(differing, WRITE_BLOCKS_MAX)) {
+        const data: string[] = [];
+        for (const block of batch) data.push((await file.read(block)).toString("base64"));
+        await request(WRITE, { disk, blocks: batch, data });
+        progress.sent += batch.length;
+      }
+      sent.push(...differing);
+      progress.compared += blocks.length;
+    }
+    copied.push({ uuid: disk, file, runs: mergeRanges(sent) });
+  }
+  return copied;
+}
+
+function sizeOf(suspects: readonly SuspectBlocks[]): number {
+  return suspects.reduce((sum, { runs }) => sum + countBlocks(runs), 0);
+}

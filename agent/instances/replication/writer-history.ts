@@ -1,0 +1,79 @@
+import { join } from "node:path";
+
+import { Type, type Static } from "typebox";
+import { Value } from "typebox/value";
+
+import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
+import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
+import { laterWriter, withWriter, DiskWriters } from "#shared/instances/disk-writers.ts";
+import { nameOf } from "#shared/registry/queries/members.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+
+const FILE = "history.json";
+/** Version of the file's format. Agents before 0.4.0 wrote this format without the field. */
+const FORMAT = 1;
+
+/** Records which hosts have written a guest's disks. Stored next to the disks if several hosts may run it. */
+const WriterHistory = Type.Object({
+  /** Exports include the history file, so it is ignored if this UUID is another instance's. */
+  uuid: Type.String(),
+  writers: DiskWriters,
+  /** Set until a replica's first full sync: the replica's `madeAt`, or 0 if its disks were lost. */
+  unfinished: Type.Optional(Type.Integer()),
+});
+export type WriterHistory = Readonly<Static<typeof WriterHistory>>;
+
+class NewerFormatError extends Error {}
+
+/** Returns null if the instance has no history file. */
+export async function readHistory(directory: string, uuid: string): Promise<WriterHistory | null> {
+  const path = join(directory, FILE);
+  const text = await WorkloadPath.entry(path)
+    .readText()
+    .catch(() => null);
+  if (text === null) return null;
+  const { format = FORMAT, ...found } = fieldsOf(text);
+  if (typeof format === "number" && format > FORMAT)
+    throw new NewerFormatError(
+      `${path} has format ${format}, and this agent reads format ${FORMAT}; upgrade muster`,
+    );
+  if (format !== FORMAT || !Value.Check(WriterHistory, found))
+    throw new Error(`${path} is damaged; remove it if these disks are the newest`);
+  return found.uuid === uuid ? found : null;
+}
+
+/** A `catch` handler for replicas, which rebuild a damaged history but must not overwrite one of a newer format. */
+export function nullIfDamaged(error: unknown): null {
+  if (error instanceof NewerFormatError) throw error;
+  return null;
+}
+
+function fieldsOf(text: string): Readonly<Record<string, unknown>> {
+  try {
+    return { ...(JSON.parse(text) as object) };
+  } catch {
+    return {};
+  }
+}
+
+export function writeHistory(directory: string, history: WriterHistory): Promise<void> {
+  return writeFileAtomic(join(directory, FILE), `${JSON.stringify({ format: FORMAT, ...history })}\n`, 0o600);
+}
+
+/**
+ * Records the instance's host as the disks' writer. Rejects if the history has a writer newer than the local registry.
+ */
+export async function claimDisks(
+  directory: string,
+  { uuid, term, host }: Instance,
+  state: Readonly<RegistryState>,
+): Promise<DiskWriters> {
+  const { writers: before = [] } = (await readHistory(directory, uuid)) ?? {};
+  const later = laterWriter(before, state.index);
+  if (later !== undefined)
+    throw new Error(`its disks were taken over by ${later.host}, of which this cluster does not know`);
+  const writers = withWriter(before, { term, host: nameOf(state, host ?? "") });
+  if (writers !== before) await writeHistory(directory, { uuid, writers });
+  return writers;
+}

@@ -1,0 +1,36 @@
+import { spawn, type ChildProcess } from "node:child_process";
+import { PassThrough, pipeline, type Readable } from "node:stream";
+
+import { childEnvironment } from "#agent/host/programs/child-environment.ts";
+
+/** Marker file in an instance's directory that records which move delivered its disks. Never archived. */
+export const ARRIVAL_MARKER = "arrived";
+
+/** A directory being streamed as a tar archive. */
+export interface ArchiveStream {
+  readonly content: Readable;
+  /** Resolves to true once the whole directory has been read. */
+  readonly isComplete: Promise<boolean>;
+  readonly stop: () => void;
+}
+
+/** Streams a directory as a sparse tar archive. The matching parser is in tar-reader.ts. */
+export function pack(directory: string): ArchiveStream {
+  const formatArgs = ["--format=gnu", "--numeric-owner", "--sparse"];
+  const args = ["-C", directory, ...formatArgs, `--exclude=./${ARRIVAL_MARKER}`, "-cf", "-", "."];
+  const child = spawn("tar", args, {
+    stdio: ["ignore", "pipe", "ignore"],
+    env: childEnvironment("tool"),
+  });
+  // Node discards a child process's output if the child exits before anything reads it.
+  const content = pipeline(child.stdout, new PassThrough(), () => undefined);
+  return { content, isComplete: exitsSuccessfully(child), stop: () => void child.kill("SIGKILL") };
+}
+
+/** Resolves to false if the process fails, is killed or cannot be spawned. */
+async function exitsSuccessfully(child: ChildProcess): Promise<boolean> {
+  return new Promise((resolve) => {
+    child.once("exit", (code) => resolve(code === 0));
+    child.once("error", () => resolve(false));
+  });
+}

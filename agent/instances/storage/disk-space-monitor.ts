@@ -1,0 +1,155 @@
+import { stat } from "node:fs/promises";
+
+import { readDiskSpace } from "#agent/lib/files/disk-space.ts";
+import type { IntervalTimer, Clock } from "#agent/ports/clock.ts";
+import type { Log } from "#agent/ports/log.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import {
+  instanceFillingDisk,
+  isLowOnSpace,
+  CHECK_INTERVAL_MS_MIN,
+  nextCheckDelayMs,
+  reserveOf,
+  type DiskUsageSample,
+} from "#shared/instances/disk-reserve.ts";
+import { DISK_TEMPLATES } from "#shared/model/instances.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import { pruneRetired } from "./disks/retired-disks.ts";
+import type { Drivers } from "#agent/instances/drivers/driver.ts";
+import type { InstanceStorage } from "./instance-storage.ts";
+
+const MIB = 1024 * 1024;
+/** Maximum age of the per-instance usage figures while the disk is low on space. */
+const USAGE_AGE_MS_MAX = 60_000;
+/**
+ * Measuring usage walks all files. While something other than an instance fills the disk, it may take at most this
+ * fraction of the time.
+ */
+const MEASURE_TIME_FRACTION = 0.05;
+/** Check interval while no instance is running or the disk cannot be queried. */
+const IDLE_MS = 10_000;
+
+interface Deps {
+  readonly clock: Clock;
+  readonly log: Log;
+  readonly registry: Pick<Registry, "state">;
+  readonly drivers: Drivers;
+  readonly storage: Pick<InstanceStorage, "local" | "directoryOf" | "allocatedDiskBytes">;
+  /** Returns the UUIDs of the running instances. */
+  readonly running: () => readonly string[];
+}
+
+export async function onePathPerDevice(directories: readonly string[]): Promise<readonly string[]> {
+  const disks = new Map<number, string>();
+  for (const directory of directories) disks.set((await stat(directory)).dev, directory);
+  return [...disks.values()];
+}
+
+/**
+ * Prevents instances from filling a disk that the agent and databases need, by killing the instance that consumes the
+ * reserve.
+ */
+export class DiskSpaceMonitor implements AsyncDisposable {
+  readonly #deps: Deps;
+  readonly #path: string;
+  #lastUsage: (DiskUsageSample & { readonly atMs: number }) | null = null;
+  #timer: IntervalTimer | null = null;
+  #pendingCheck: Promise<void> | null = null;
+  #hasFailed = false;
+
+  constructor(deps: Deps, path: string) {
+    this.#deps = deps;
+    this.#path = path;
+  }
+
+  start(): void {
+    this.#timer = this.#deps.clock.every(CHECK_INTERVAL_MS_MIN, () => {
+      this.#pendingCheck ??= this.#tick().finally(() => (this.#pendingCheck = null));
+    });
+  }
+
+  /** Triggers a check. Call when an instance has started. */
+  wake(): void {
+    this.#timer?.resume();
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#timer?.[Symbol.dispose]();
+    await this.#pendingCheck;
+  }
+
+  async #tick(): Promise<void> {
+    this.#timer?.pause(
+      await this.#check().catch((error: unknown) => {
+        this.#warnOnce(error);
+        return IDLE_MS;
+      }),
+    );
+  }
+
+  #warnOnce(err: unknown): void {
+    if (!this.#hasFailed) this.#deps.log.warn({ err }, "failed to measure the disk usage of instances");
+    this.#hasFailed = true;
+  }
+
+  /** Checks free space and returns the delay until the next check. */
+  async #check(): Promise<number> {
+    const { log, clock } = this.#deps;
+    const running = this.#running;
+    if (running.length === 0) return IDLE_MS;
+    const disk = await readDiskSpace(this.#path);
+    if (!isLowOnSpace(disk)) {
+      this.#lastUsage = null;
+      return nextCheckDelayMs(disk);
+    }
+    await pruneRetired(this.#deps.storage.local).catch((error: unknown) => this.#warnOnce(error));
+    const before = this.#lastUsage;
+    const isStale = before === null || clock.monotonicMs() - before.atMs > USAGE_AGE_MS_MAX;
+    if (!isStale && (disk.freeBytes >= reserveOf(disk) || disk.freeBytes >= before.freeBytes))
+      return nextCheckDelayMs(disk);
+    const startedMs = clock.monotonicMs();
+    const taken = (await Promise.all(running.map((one) => this.#measure(one)))).flat();
+    const now = {
+      ...(await readDiskSpace(this.#path)),
+      usedByInstance: new Map(taken),
+      atMs: clock.monotonicMs(),
+    };
+    this.#lastUsage = now;
+    if (before === null || now.freeBytes >= reserveOf(now)) return nextCheckDelayMs(now);
+    const culprit = instanceFillingDisk(before, now);
+    if (culprit === null)
+      return Math.max(nextCheckDelayMs(now), (now.atMs - startedMs) / MEASURE_TIME_FRACTION);
+    const reserveMib = Math.round(reserveOf(now) / MIB);
+    const reason = `it took the last of its host's disk, of which ${reserveMib} MiB stay free; make room, then start it`;
+    log.error(
+      { instance: culprit, free_bytes: now.freeBytes },
+      "killing an instance that is filling the disk",
+    );
+    for (const { uuid, kind } of running)
+      if (uuid === culprit) await this.#deps.drivers[kind].killAndKeepStopped(uuid, reason);
+    return nextCheckDelayMs(now);
+  }
+
+  /** Running instances on local storage. Those on shared storage cannot fill this host's disk. */
+  get #running(): readonly Instance[] {
+    const { registry, running } = this.#deps;
+    const all = running().flatMap((uuid) => registry.state.instances.get(uuid) ?? []);
+    return all.filter(({ diskTemplate }) => !DISK_TEMPLATES[diskTemplate].isShared);
+  }
+
+  /**
+   * Measures an instance's usage excluding its disks, which may grow to their allotted size. Returns no entry on
+   * failure, so that other instances are still measured.
+   */
+  async #measure(instance: Instance): Promise<readonly (readonly [string, number])[]> {
+    const { storage, drivers } = this.#deps;
+    const { uuid, kind } = instance;
+    try {
+      const bytes = await drivers[kind].diskUsageBytes(uuid, storage.directoryOf(instance));
+      return [[uuid, bytes - (await storage.allocatedDiskBytes(instance))]];
+    } catch (error) {
+      this.#warnOnce(error);
+      return [];
+    }
+  }
+}

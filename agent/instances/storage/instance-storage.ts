@@ -1,0 +1,455 @@
+import { lstat, mkdir, mkdtemp, mkdtempDisposable, readdir, rename } from "node:fs/promises";
+import { basename, dirname, join } from "node:path";
+
+import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
+import { makeDirectory } from "#agent/lib/files/make-directory.ts";
+import { readDiskSpace } from "#agent/lib/files/disk-space.ts";
+import { syncDirectory, writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
+import { DISK_TEMPLATES, diskFormOf, type DiskForm, type DiskTemplate } from "#shared/model/instances.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import { pack, type ArchiveStream } from "#agent/instances/storage/archives/pack.ts";
+import { qcow2Files } from "./disks/qcow2-files.ts";
+import { DISK_FILE_PREFIX, RAW_FILES, rawFileOf, allocatedBytesOf } from "./disks/raw-files.ts";
+import { pruneRetired, retire, RETIRED_DIRECTORY, retiredEntries } from "./disks/retired-disks.ts";
+import { SCRATCH_PREFIX, type DiskStore, type DiskOwner } from "./disks/disk-store.ts";
+import type { InstancePaths } from "#agent/instances/drivers/driver.ts";
+import { requirePlainUuid } from "#agent/instances/input-validation.ts";
+
+const MIB = 1024 * 1024;
+const HOME = "home";
+/** Marker file with the disks' installation number (see `Instance`), then one line per created disk. */
+const INSTALL_MARKER = "installed";
+
+/** Suffix of a directory whose disks are still being received. */
+export const ARRIVING_SUFFIX = ".arriving";
+
+type InstanceRef = Pick<Instance, "uuid" | "diskTemplate" | "diskFormat">;
+type StoredInstance = InstanceRef & Pick<Instance, "disks" | "installed" | "made">;
+
+interface Options {
+  /** Directory for instances stored only on this host. */
+  readonly local: string;
+  /** Directory shared with other hosts, if any. */
+  readonly shared: string | null;
+  /** Omitted if this host has no volume group. */
+  readonly volumes?: DiskStore | undefined;
+  /** Aborts long-running operations. */
+  readonly stopped?: AbortSignal;
+}
+
+/** Called before removing a disk that the instance does not list. Rejects if the instance record is stale. */
+type Confirm = () => Promise<void>;
+
+/**
+ * Installs a system. Data disks that survive a reinstall appear at `paths` only after `exposeDataDisks`, which may have
+ * to copy them.
+ */
+export type Install = (
+  paths: InstancePaths,
+  exposeDataDisks: (signal: AbortSignal) => Promise<void>,
+) => Promise<void>;
+
+interface InstallMarker {
+  readonly installed: number;
+  readonly disks: ReadonlySet<string>;
+}
+
+/** Thrown when previously created disks are missing. */
+export class DisksLostError extends Error {
+  /** UUIDs of the missing disks. */
+  readonly disks: readonly string[];
+
+  constructor(directory: string, disks: readonly string[]) {
+    super(`its disks are missing from ${directory}; bring them back, or have them made anew`);
+    this.disks = disks;
+  }
+}
+
+/** Manages instance directories and which disks they have. A `DiskStore` stores the disks themselves. */
+export class InstanceStorage {
+  readonly local: string;
+  readonly #shared: string | null;
+  readonly #stores: Readonly<Record<DiskForm, DiskStore | undefined>>;
+  #pruningShared: Promise<void> | null = null;
+
+  constructor({ local, shared, volumes, stopped = new AbortController().signal }: Options) {
+    this.local = local;
+    this.#shared = shared;
+    this.#stores = { raw: RAW_FILES, qcow2: qcow2Files(stopped), volume: volumes };
+  }
+
+  /**
+   * Creates missing disks and grows undersized ones. Rejects with `DisksLostError` if a created disk is gone.
+   *
+   * @param install Called with raw files for a new installation. The disks count as created once it resolves.
+   */
+  async ensure(instance: StoredInstance, install?: Install, confirm?: Confirm): Promise<InstancePaths> {
+    const { uuid, diskTemplate, disks, installed } = instance;
+    const owner = this.#ownerOf(instance);
+    const marker = await readMarker(owner.directory);
+    const isNew =
+      marker === null
+        ? !instance.made || !DISK_TEMPLATES[diskTemplate].hasDisks
+        : marker.installed < installed;
+    if (!isNew) return this.#ensureExisting(instance, marker, false, confirm);
+    if (marker === null) await this.remove(uuid, diskTemplate);
+    const dataDisks = marker === null ? [] : await this.#retireSystem(instance, marker);
+    await makeHome(owner.directory);
+    if (install !== undefined) {
+      for (const disk of disks)
+        if (!dataDisks.includes(disk.uuid))
+          await RAW_FILES.ensure(owner, disk, { isNew: true, isInUse: false });
+      await install(pathsIn(RAW_FILES, owner, disks), (signal) =>
+        this.#copyToRaw(instance, dataDisks, signal),
+      );
+    }
+    return this.#reconcileDisks(instance, null, false, confirm);
+  }
+
+  /** Moves all files of an instance aside, before `remove` would delete them. */
+  async retire(instance: StoredInstance): Promise<void> {
+    const directory = this.directoryOf(instance);
+    if ((await readMarker(directory)) === null) return;
+    const paths = (await readdir(directory)).map((name) => join(directory, name));
+    await retire(dirname(directory), instance, paths);
+  }
+
+  /** Deletes the files retained from an instance's earlier reinstalls. */
+  async removeRetired(instance: InstanceRef): Promise<void> {
+    for (const entry of await retiredEntries(dirname(this.directoryOf(instance))))
+      if (basename(entry).startsWith(`${instance.uuid}.`)) await WorkloadPath.entry(entry).remove();
+  }
+
+  /** Deletes retired files that have expired, or whose space is needed. */
+  async prune(): Promise<void> {
+    await pruneRetired(this.local);
+    // A share may hang, so the caller does not wait for it, and only one pass runs there.
+    if (this.#shared !== null && this.#pruningShared === null)
+      this.#pruningShared = pruneRetired(this.#shared)
+        .catch(() => undefined)
+        .finally(() => (this.#pruningShared = null));
+  }
+
+  /** Like `ensure`, but for a running instance. */
+  async ensureWhileRunning(instance: StoredInstance, confirm?: Confirm): Promise<InstancePaths> {
+    const marker = await readMarker(this.directoryOf(instance));
+    if (marker !== null && marker.installed < instance.installed)
+      throw new Error("it is to be installed anew; restart it");
+    return this.#ensureExisting(instance, marker, true, confirm);
+  }
+
+  /** Creates empty disks for an incoming live migration. Shared or mirrored disks are in use and left untouched. */
+  async prepareForMigration(instance: StoredInstance): Promise<InstancePaths> {
+    const { isShared, isMirrored } = DISK_TEMPLATES[instance.diskTemplate];
+    if (isShared || isMirrored) return this.pathsOf(instance);
+    await this.remove(instance.uuid, instance.diskTemplate);
+    return this.ensure({ ...instance, made: false });
+  }
+
+  pathsOf(instance: StoredInstance): InstancePaths {
+    const form = diskFormOf(instance);
+    const paths = pathsIn(this.#storeOf(instance), this.#ownerOf(instance), instance.disks);
+    return form === "raw" ? paths : { ...paths, form };
+  }
+
+  /** Streams an instance's directory as an archive with raw disk files. The disks must not be written meanwhile. */
+  async pack(instance: InstanceRef, signal: AbortSignal): Promise<ArchiveStream> {
+    const [store, owner] = [this.#storeOf(instance), this.#ownerOf(instance)];
+    const { directory } = owner;
+    if (store.raw === undefined) return pack(directory);
+    const copy = await mkdtemp(join(directory, SCRATCH_PREFIX));
+    const remove = (): Promise<void> =>
+      WorkloadPath.entry(copy)
+        .remove()
+        .catch(() => undefined);
+    try {
+      await mkdir(join(copy, HOME));
+      if ((await readMarker(directory)) !== null)
+        await new WorkloadPath(directory).below(INSTALL_MARKER).copyTo(join(copy, INSTALL_MARKER));
+      const arrived = await RAW_FILES.list(owner);
+      for (const disk of arrived.keys())
+        await WorkloadPath.entry(rawFileOf(directory, disk)).linkTo(rawFileOf(copy, disk));
+      for (const disk of (await store.list(owner)).keys())
+        if (!arrived.has(disk)) await store.raw.write(owner, disk, rawFileOf(copy, disk), signal);
+      signal.throwIfAborted();
+    } catch (error) {
+      await remove();
+      throw error;
+    }
+    const packing = pack(copy);
+    return { ...packing, isComplete: packing.isComplete.then((isWhole) => remove().then(() => isWhole)) };
+  }
+
+  /** Recreates lost disks as empty ones, either all or those in `only`, and returns their UUIDs. */
+  async recreateLost(instance: StoredInstance, only: readonly string[] | null): Promise<readonly string[]> {
+    const directory = this.directoryOf(instance);
+    const marker = await readMarker(directory);
+    const isNew = marker === null ? !instance.made : marker.installed < instance.installed;
+    if (isNew) return []; // The pending installation creates the disks anyway.
+    const [store, owner] = [this.#storeOf(instance), this.#ownerOf(instance)];
+    const existing = await store.list(owner);
+    const lost = (await this.#findLostDisks(instance, marker, existing)).filter(
+      (uuid) => only?.includes(uuid) !== false,
+    );
+    await makeHome(directory);
+    for (const disk of instance.disks)
+      if (lost.includes(disk.uuid))
+        await store.ensure(owner, disk, { isNew: !existing.has(disk.uuid), isInUse: false });
+    await writeMarker(directory, instance, marker);
+    return lost;
+  }
+
+  /** Returns the UUIDs of all instances with a local directory on this host. */
+  async list(): Promise<readonly string[]> {
+    const names = await readdir(this.local).catch(() => []);
+    return names.filter((name) => name !== RETIRED_DIRECTORY && !name.endsWith(ARRIVING_SUFFIX));
+  }
+
+  /** Returns the UUIDs of instances whose disks are only partially received. */
+  async listArriving(): Promise<readonly string[]> {
+    const names = await readdir(this.local).catch(() => []);
+    return names.flatMap((name) =>
+      name.endsWith(ARRIVING_SUFFIX) ? [name.slice(0, -ARRIVING_SUFFIX.length)] : [],
+    );
+  }
+
+  /** Removes an instance's partially received disks. */
+  async discard(uuid: string): Promise<void> {
+    await WorkloadPath.entry(join(this.local, `${requirePlainUuid(uuid)}${ARRIVING_SUFFIX}`)).remove();
+  }
+
+  /** Returns this host's total capacity for disks: free space plus what disks already occupy. */
+  async capacityMib(): Promise<number> {
+    let { freeBytes: bytes } = await readDiskSpace(this.local);
+    const own = (await this.list()).map((uuid) => join(this.local, uuid));
+    for (const directory of [...own, ...(await retiredEntries(this.local))]) {
+      const names = await readdir(directory).catch(() => []);
+      for (const name of names)
+        if (name.startsWith(DISK_FILE_PREFIX)) bytes += await allocatedBytesOf(join(directory, name));
+    }
+    return Math.floor(bytes / MIB);
+  }
+
+  /** Returns the space that an instance's disk files occupy, each capped at its configured size. */
+  async allocatedDiskBytes(instance: InstanceRef & Pick<Instance, "disks">): Promise<number> {
+    const [store, owner] = [this.#stores[diskFormOf(instance)], this.#ownerOf(instance)];
+    let bytes = 0;
+    for (const { uuid, size } of instance.disks)
+      bytes += Math.min(size * MIB, (await store?.allocatedBytes(owner, uuid)) ?? 0);
+    return bytes;
+  }
+
+  async remove(uuid: string, diskTemplate: DiskTemplate): Promise<void> {
+    const owner = this.#ownerOf({ uuid, diskTemplate });
+    // Remove the directory last: its presence is the only record that volumes remain to be removed.
+    const isKnown = async (): Promise<boolean> => (await this.list()).includes(uuid);
+    if (DISK_TEMPLATES[diskTemplate].inVolumes && (this.#stores.volume !== undefined || (await isKnown()))) {
+      const store = this.#storeOf({ diskTemplate });
+      for (const disk of (await store.list(owner)).keys()) await store.remove(owner, disk);
+    }
+    await WorkloadPath.entry(owner.directory).remove();
+  }
+
+  directoryOf({ uuid, diskTemplate }: Pick<Instance, "uuid" | "diskTemplate">): string {
+    const name = requirePlainUuid(uuid);
+    if (!DISK_TEMPLATES[diskTemplate].isShared) return join(this.local, name);
+    if (this.#shared === null) throw new Error("this host has no shared folder");
+    return join(this.#shared, name);
+  }
+
+  #ownerOf(instance: InstanceRef): DiskOwner {
+    return { uuid: instance.uuid, directory: this.directoryOf(instance) };
+  }
+
+  #storeOf(instance: Omit<InstanceRef, "uuid">): DiskStore {
+    const store = this.#stores[diskFormOf(instance)];
+    if (store === undefined) throw new Error("this host's settings name no volume_group");
+    return store;
+  }
+
+  /** Clears the first disk and the home directory for a reinstall. Resolves with the uuids of the data disks, which stay. */
+  async #retireSystem(instance: StoredInstance, { installed }: InstallMarker): Promise<readonly string[]> {
+    const [store, owner] = [this.#storeOf(instance), this.#ownerOf(instance)];
+    const { uuid, directory } = owner;
+    const [first] = instance.disks;
+    const files = first === undefined ? [] : [store, RAW_FILES].map((one) => one.pathOf(owner, first.uuid));
+    const paths = (await readdir(directory)).map((name) => join(directory, name));
+    const system = paths.filter((path) => path === join(directory, HOME) || files.includes(path));
+    await retire(dirname(directory), { uuid, installed }, system);
+    // A logical volume is not a file in the directory, so it cannot be retired.
+    if (first !== undefined) await store.remove(owner, first.uuid);
+    await pruneRetired(dirname(directory), (first?.size ?? 0) * MIB);
+    return [...(await store.list(owner)).keys(), ...(await RAW_FILES.list(owner)).keys()];
+  }
+
+  /**
+   * A raw file later replaces its disk (see `importRawFiles`), so it is renamed into place only when complete and
+   * synced.
+   */
+  async #copyToRaw(instance: StoredInstance, disks: readonly string[], signal: AbortSignal): Promise<void> {
+    const [store, owner] = [this.#storeOf(instance), this.#ownerOf(instance)];
+    if (store.raw === undefined) return;
+    const present = await RAW_FILES.list(owner);
+    for (const disk of disks.filter((uuid) => !present.has(uuid))) {
+      await using scratch = await mkdtempDisposable(join(owner.directory, SCRATCH_PREFIX));
+      const copy = rawFileOf(scratch.path, disk);
+      await store.raw.write(owner, disk, copy, signal);
+      await WorkloadPath.entry(copy).syncFiles();
+      await rename(copy, rawFileOf(owner.directory, disk));
+    }
+  }
+
+  /** Reconciles the disks of an instance that is already installed. */
+  async #ensureExisting(
+    instance: StoredInstance,
+    marker: InstallMarker | null,
+    isInUse: boolean,
+    confirm?: Confirm,
+  ): Promise<InstancePaths> {
+    const { directory } = this.#ownerOf(instance);
+    if (marker !== null) return this.#reconcileDisks(instance, marker, isInUse, confirm);
+    if (!DISK_TEMPLATES[instance.diskTemplate].hasDisks) return this.pathsOf(instance);
+    throw new DisksLostError(
+      directory,
+      instance.disks.map(({ uuid }) => uuid),
+    );
+  }
+
+  /** @param marker Null for a new installation, whose missing disks do not count as lost. */
+  async #reconcileDisks(
+    instance: StoredInstance,
+    marker: InstallMarker | null,
+    isInUse: boolean,
+    confirm?: Confirm,
+  ): Promise<InstancePaths> {
+    const [store, owner] = [this.#storeOf(instance), this.#ownerOf(instance)];
+    const { directory } = owner;
+    const existing = await store.list(owner);
+    const lost = marker === null ? [] : await this.#findLostDisks(instance, marker, existing);
+    if (lost.length > 0) throw new DisksLostError(directory, lost);
+    const isDesired = (disk: string): boolean => instance.disks.some(({ uuid }) => uuid === disk);
+    const arrived = store.raw === undefined ? [] : (await RAW_FILES.list(owner)).keys();
+    if (![...existing.keys(), ...arrived].every(isDesired)) await confirm?.();
+    await makeHome(directory);
+    for (const name of await readdir(directory))
+      if (name.startsWith(SCRATCH_PREFIX)) await WorkloadPath.entry(join(directory, name)).remove();
+    for (const disk of existing.keys()) if (!isDesired(disk)) await store.remove(owner, disk);
+    const imported = isInUse ? [] : await importRawFiles(store, owner, instance.disks);
+    for (const disk of instance.disks) {
+      const usable = existing.get(disk.uuid);
+      if (!imported.includes(disk.uuid) && (usable ?? 0) < Math.max(1, disk.size))
+        await store.ensure(owner, disk, { isNew: usable === undefined, isInUse });
+    }
+    await writeMarker(directory, instance, marker);
+    return this.pathsOf(instance);
+  }
+
+  /**
+   * Without a marker file, all disks count as lost unless they were never created.
+   *
+   * @param existing The disks in the instance's store.
+   */
+  async #findLostDisks(
+    instance: StoredInstance,
+    marker: InstallMarker | null,
+    existing: ReadonlyMap<string, number>,
+  ): Promise<readonly string[]> {
+    const all = instance.disks.map(({ uuid }) => uuid);
+    if (marker === null) return instance.made ? all : [];
+    const arrived = await RAW_FILES.list(this.#ownerOf(instance));
+    return all.filter((uuid) => marker.disks.has(uuid) && !existing.has(uuid) && !arrived.has(uuid));
+  }
+}
+
+function pathsIn(store: DiskStore, owner: DiskOwner, disks: Instance["disks"]): InstancePaths {
+  return {
+    home: join(owner.directory, HOME),
+    disks: disks.map(({ uuid, size }) => ({ uuid, path: store.pathOf(owner, uuid), size })),
+  };
+}
+
+/**
+ * Converts installed or received raw files into disks and returns their UUIDs. Each file is kept until its disk is
+ * complete.
+ */
+async function importRawFiles(
+  store: DiskStore,
+  owner: DiskOwner,
+  disks: Instance["disks"],
+): Promise<readonly string[]> {
+  if (store.raw === undefined) return [];
+  const imported: string[] = [];
+  for (const uuid of (await RAW_FILES.list(owner)).keys()) {
+    const [disk, file] = [disks.find((one) => one.uuid === uuid), rawFileOf(owner.directory, uuid)];
+    // Skip symlinks, whose targets do not belong to the instance.
+    if (disk !== undefined && (await lstat(file)).isFile()) {
+      await store.raw.read(owner, disk, file);
+      imported.push(uuid);
+    }
+    await RAW_FILES.remove(owner, uuid);
+    // If the raw file reappeared after a power loss, it would overwrite everything the guest has written since.
+    await syncDirectory(owner.directory);
+  }
+  return imported;
+}
+
+/** Renames received disk files to the instance's disk UUIDs. `before` lists the original UUIDs in the same order. */
+export async function renameDisks(
+  directory: string,
+  disks: Instance["disks"],
+  before: readonly string[],
+): Promise<void> {
+  for (const [i, { uuid, size }] of disks.entries()) {
+    const oldUuid = before[i];
+    if (oldUuid === undefined) continue;
+    const bytes = (await lstat(rawFileOf(directory, oldUuid))).size;
+    if (bytes > size * MIB)
+      throw new Error(`disk ${i} has ${Math.ceil(bytes / MIB)} MiB, and needs as much room`);
+    await rename(rawFileOf(directory, oldUuid), rawFileOf(directory, uuid));
+  }
+}
+
+/** Replaces an instance's directory with a received one. */
+export async function adoptDirectory(
+  arrived: string,
+  directory: string,
+  { disks, installed }: Pick<Instance, "disks" | "installed">,
+): Promise<void> {
+  await WorkloadPath.entry(join(arrived, INSTALL_MARKER)).remove();
+  await writeMarker(arrived, { disks, installed }, null);
+  await WorkloadPath.entry(directory).remove();
+  await rename(arrived, directory);
+  await syncDirectory(dirname(directory));
+}
+
+async function makeHome(directory: string): Promise<void> {
+  await makeDirectory(directory, 0o711); // The instance's user must be able to traverse the directory.
+  const home = join(directory, HOME);
+  await mkdir(home, { recursive: true, mode: 0o700 });
+  if (!(await lstat(home)).isDirectory()) throw new Error(`${home} is a link, and has to be a folder`);
+}
+
+async function readMarker(directory: string): Promise<InstallMarker | null> {
+  const text = await new WorkloadPath(directory)
+    .below(INSTALL_MARKER)
+    .readText()
+    .catch(() => null);
+  if (text === null) return null;
+  const [installed, ...disks] = text.trimEnd().split("\n");
+  return { installed: Number(installed), disks: new Set(disks) };
+}
+
+async function writeMarker(
+  directory: string,
+  { disks, installed }: Pick<Instance, "disks" | "installed">,
+  before: InstallMarker | null,
+): Promise<void> {
+  const newest = Math.max(before?.installed ?? 0, installed);
+  const isSame =
+    before?.installed === newest &&
+    before.disks.size === disks.length &&
+    disks.every(({ uuid }) => before.disks.has(uuid));
+  if (isSame) return;
+  const lines = [newest, ...disks.map(({ uuid }) => uuid)];
+  await writeFileAtomic(join(directory, INSTALL_MARKER), lines.map((line) => `${line}\n`).join(""), 0o600);
+}

@@ -1,0 +1,305 @@
+import { randomUUID } from "node:crypto";
+import { dirname } from "node:path";
+
+import { Type, type Static } from "typebox";
+
+import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
+import { syncDirectory } from "#agent/lib/files/atomic-write.ts";
+import type { Clock } from "#agent/ports/clock.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import type { Transport } from "#agent/ports/mesh-transport.ts";
+import type { SystemUser } from "#agent/host/supervision/system-users.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import { EXPORT_TASK, IMPORT_TASK } from "#shared/instances/operation-plans.ts";
+import { lazyValidator } from "#shared/lib/lazy-validator.ts";
+import { awaitedStep, liveJobs } from "#shared/registry/queries/jobs.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import { ARRIVAL_MARKER, pack, type ArchiveStream } from "#agent/instances/storage/archives/pack.ts";
+import { parseOrBadRequest, PlainName, PlainUuid } from "#agent/instances/input-validation.ts";
+import { ARRIVING_SUFFIX } from "#agent/instances/storage/instance-storage.ts";
+import { ArchiveExtractor } from "#agent/instances/storage/archives/extractor.ts";
+
+const METHOD = "instances.disks";
+/** Payload size of one response, before base64 encoding. */
+const CHUNK_BYTES = 512 * 1024;
+const REQUEST_TIMEOUT_MS = 30_000;
+const ARCHIVE_WAIT_MS = REQUEST_TIMEOUT_MS / 2;
+/** How long this host waits for its registry to catch up before refusing a request. */
+const READ_BARRIER_TIMEOUT_MS = 5000;
+/** Attempts per chunk before the whole transfer has to restart. */
+const TRIES = 10;
+const RETRY_MS = 1000;
+/** An outgoing transfer is dropped after this long without a request. */
+const IDLE_MS = 60_000;
+
+/** What a host can send: the disks of an instance that is moving or being exported, or an existing export. */
+const TransferSubject = Type.Union([
+  Type.Object({ kind: Type.Enum(["move", "instance"]), of: PlainUuid }),
+  Type.Object({ kind: Type.Literal("export"), of: PlainName }),
+]);
+type TransferSubject = Readonly<Static<typeof TransferSubject>>;
+
+const ChunkRequest = Type.Intersect([
+  TransferSubject,
+  Type.Object({
+    /** Random ID chosen by the receiver to distinguish transfer attempts. */
+    transfer: Type.String({ maxLength: 64 }),
+    piece: Type.Integer({ minimum: 0 }),
+  }),
+]);
+const requestChecker = lazyValidator(ChunkRequest);
+const ChunkResponse = Type.Object({ data: Type.String(), last: Type.Boolean() });
+const responseChecker = lazyValidator(ChunkResponse);
+
+interface Deps {
+  readonly registry: Pick<Registry, "state" | "readBarrier">;
+  readonly transport: Pick<Transport, "self" | "request" | "onRequest">;
+  readonly clock: Clock;
+  /** Returns an instance's directory on this host. */
+  readonly directoryOf: (uuid: string) => string;
+  /** Streams an instance's directory as an archive. May be slow to start. */
+  readonly pack: (uuid: string, signal: AbortSignal) => Promise<ArchiveStream>;
+  /** Returns the directory of the named export. */
+  readonly exportOf: (name: string) => string;
+  /** Keeps an instance stopped until the result is disposed, so that its disks do not change. */
+  readonly hold: (uuid: string, signal: AbortSignal) => Promise<Disposable>;
+  /** Returns the user that a system runs as on this host. */
+  readonly ownerOf: (system: string) => Promise<SystemUser | null>;
+}
+
+interface DownloadOptions {
+  /** The target directory, which is recreated. */
+  readonly into: string;
+  readonly disks: Instance["disks"];
+  readonly owner?: SystemUser | null;
+  readonly signal: AbortSignal;
+  /** Called before each chunk. May throw to abort the download. */
+  readonly check?: () => void;
+}
+
+/** An archive being sent to another host. */
+interface Outgoing {
+  readonly transfer: string;
+  readonly archive: Promise<Archive>;
+  readonly controller: AbortController;
+  piece: number;
+  /** Cached for retries, since a response may be lost or arrive after the receiver's timeout. */
+  lastResponse: Promise<Chunk>;
+  isActive: boolean;
+}
+
+interface Archive {
+  readonly isComplete: ArchiveStream["isComplete"];
+  readonly chunks: AsyncIterator<Buffer>;
+  /** Releases the instance that was stopped for this archive. */
+  readonly end: () => void;
+}
+
+type Chunk = Static<typeof ChunkResponse>;
+
+/** Copies instance disks between hosts as sparse archives, chunk by chunk. */
+export class DiskTransfers implements Disposable {
+  readonly #deps: Deps;
+  readonly #outgoing = new Map<string, Outgoing>();
+  #idleTimer: Disposable | null = null;
+
+  constructor(deps: Deps) {
+    this.#deps = deps;
+    deps.transport.onRequest(METHOD, (from, body) => this.#serve(from, body));
+  }
+
+  /**
+   * Fetches a moved instance's disks from its source host. Rejects on failure, on abort, or if the instance is
+   * reassigned meanwhile.
+   */
+  async fetch(
+    { uuid, term, source, disks, system }: Pick<Instance, "uuid" | "term" | "source" | "disks" | "system">,
+    signal: AbortSignal,
+  ): Promise<void> {
+    const directory = this.#deps.directoryOf(uuid);
+    const arrived = await new WorkloadPath(directory)
+      .below(ARRIVAL_MARKER)
+      .readText()
+      .catch(() => "");
+    if (source === null || Number(arrived) === term) return;
+    const unfinished = `${directory}${ARRIVING_SUFFIX}`;
+    const check = (): void => {
+      if (this.#deps.registry.state.instances.get(uuid)?.term !== term)
+        throw new AppError("change_refused", {
+          what: "fetch its disks",
+          reason: "it has another host by now",
+        });
+    };
+    const owner = await this.#deps.ownerOf(system);
+    const options = { into: unfinished, disks, owner, signal, check };
+    await this.download({ kind: "move", of: uuid }, source, options);
+    await new WorkloadPath(unfinished).below(ARRIVAL_MARKER).write(`${term}\n`);
+    // Any existing local copy is outdated.
+    await WorkloadPath.entry(directory).remove();
+    await WorkloadPath.entry(unfinished).moveTo(WorkloadPath.entry(directory));
+    await syncDirectory(dirname(directory));
+  }
+
+  /** Resolves once the whole archive is unpacked and synced to disk. */
+  async download(
+    subject: TransferSubject,
+    source: string,
+    { into, disks, owner = null, signal, check }: DownloadOptions,
+  ): Promise<void> {
+    parseOrBadRequest(TransferSubject, subject);
+    const diskMax = Math.max(0, ...disks.map(({ size }) => size));
+    await using archive = await ArchiveExtractor.into(into, { diskMax, owner, keepsLinks: true });
+    const transfer = randomUUID();
+    for (let piece = 0, isLast = false; !isLast; piece += 1) {
+      check?.();
+      const { data, last } = await this.#requestChunk(source, { ...subject, transfer, piece }, signal);
+      await archive.write(Buffer.from(data, "base64"));
+      isLast = last;
+    }
+    await archive.finish();
+  }
+
+  [Symbol.dispose](): void {
+    for (const key of this.#outgoing.keys()) this.#drop(key);
+    this.#idleTimer?.[Symbol.dispose]();
+  }
+
+  async #requestChunk(
+    source: string,
+    body: Static<typeof ChunkRequest>,
+    signal: AbortSignal,
+  ): Promise<Chunk> {
+    const { transport, clock } = this.#deps;
+    if (source === transport.self) return this.#serve(source, body);
+    for (let tries = 1; ; tries += 1) {
+      try {
+        const reply: unknown = await transport.request(source, "bulk", METHOD, body, {
+          timeoutMs: REQUEST_TIMEOUT_MS,
+          signal,
+        });
+        if (responseChecker.Check(reply)) return reply;
+        throw new AppError("peer_refused", { peer: source, reason: "it sends disks in an unknown form" });
+      } catch (error) {
+        const isLost = error instanceof AppError && /^peer_(?:unreachable|timeout)$/.test(error.kind);
+        if (!isLost || tries === TRIES) throw error;
+        await clock.sleep(RETRY_MS, signal);
+      }
+    }
+  }
+
+  async #serve(from: string, body: unknown): Promise<Chunk> {
+    if (!requestChecker.Check(body))
+      throw new AppError("bad_request", { field: "body", rule: "is malformed" });
+    const { kind, of, transfer, piece } = body;
+    // Only the authorized host gets the disks. Its registry may be ahead, so catch up before refusing.
+    if (!this.#isAuthorized(from, body)) await this.#catchUp();
+    if (!this.#isAuthorized(from, body))
+      throw new AppError("change_refused", {
+        what: "hand over its disks",
+        reason: "the registry names another host",
+      });
+    // Several hosts may read an export concurrently. Other transfers have a single receiver.
+    const key = kind === "export" ? transfer : `${kind} ${of}`;
+    const known = this.#outgoing.get(key);
+    const current = known?.transfer === transfer ? known : piece === 0 ? this.#begin(key, body) : null;
+    if (current === null || piece < current.piece || piece > current.piece + 1)
+      throw new AppError("change_refused", {
+        what: "go on with its disks",
+        reason: "they have to be sent anew",
+      });
+    current.isActive = true;
+    if (piece > current.piece) {
+      current.piece = piece;
+      current.lastResponse = this.#nextChunk(current.archive);
+    }
+    return current.lastResponse;
+  }
+
+  /** Returns an empty chunk if the archive is slow to start, so that the receiver does not time out. */
+  async #nextChunk(archive: Promise<Archive>): Promise<Chunk> {
+    const controller = new AbortController();
+    const timeout = this.#deps.clock.sleep(ARCHIVE_WAIT_MS, controller.signal).then(() => null);
+    const started = await Promise.race([archive, timeout]).finally(() => controller.abort());
+    return started === null ? { data: "", last: false } : readChunk(started);
+  }
+
+  async #catchUp(): Promise<void> {
+    await this.#deps.registry.readBarrier({ timeoutMs: READ_BARRIER_TIMEOUT_MS }).catch(() => undefined);
+  }
+
+  /** Allows only the host that an instance has moved to, or one with a job task to write or read the export. */
+  #isAuthorized(from: string, { kind, of }: TransferSubject): boolean {
+    const { registry, transport } = this.#deps;
+    if (kind === "move") {
+      const instance = registry.state.instances.get(of);
+      return instance?.host === from && instance.source === transport.self;
+    }
+    const [work, key] = kind === "instance" ? [EXPORT_TASK, "uuid"] : [IMPORT_TASK, "export"];
+    return liveJobs(registry.state).some((job) => {
+      const step = awaitedStep(job);
+      if (step?.do !== "hosts" || step.work !== work) return false;
+      return step.tasks.some(({ peer, params }) => peer === from && params[key] === of);
+    });
+  }
+
+  #begin(key: string, { kind, of, transfer }: Static<typeof ChunkRequest>): Outgoing {
+    this.#drop(key);
+    const controller = new AbortController();
+    const archive = this.#open({ kind, of }, controller.signal);
+    archive.catch(() => undefined); // Opening the archive may fail while no request is awaiting it.
+    const lastResponse = Promise.resolve({ data: "", last: false });
+    const outgoing: Outgoing = { transfer, archive, controller, piece: -1, lastResponse, isActive: true };
+    this.#outgoing.set(key, outgoing);
+    this.#idleTimer ??= this.#deps.clock.every(IDLE_MS, () => this.#dropIdle());
+    return outgoing;
+  }
+
+  async #open({ kind, of }: TransferSubject, signal: AbortSignal): Promise<Archive> {
+    const { exportOf, hold } = this.#deps;
+    const held = kind === "instance" ? await hold(of, signal) : null;
+    const end = (): void => held?.[Symbol.dispose]();
+    if (signal.aborted) end();
+    signal.throwIfAborted();
+    const packing = async (): Promise<ArchiveStream> =>
+      kind === "export" ? pack(exportOf(of)) : this.#deps.pack(of, signal);
+    const { content, isComplete, stop } = await packing().catch((error: unknown) => {
+      end();
+      throw error;
+    });
+    const stopAll = (): void => {
+      stop();
+      end();
+    };
+    if (signal.aborted) stopAll();
+    signal.addEventListener("abort", stopAll, { once: true });
+    return { isComplete, chunks: content[Symbol.asyncIterator]() as AsyncIterator<Buffer>, end };
+  }
+
+  #dropIdle(): void {
+    for (const [key, outgoing] of this.#outgoing) {
+      if (!outgoing.isActive) this.#drop(key);
+      outgoing.isActive = false;
+    }
+  }
+
+  #drop(key: string): void {
+    this.#outgoing.get(key)?.controller.abort();
+    this.#outgoing.delete(key);
+  }
+}
+
+async function readChunk({ isComplete, chunks, end }: Archive): Promise<Chunk> {
+  const found: Buffer[] = [];
+  let bytes = 0;
+  while (bytes < CHUNK_BYTES) {
+    const { done, value } = await chunks.next();
+    if (done === true) {
+      end();
+      if (!(await isComplete)) throw new Error("the disks of an instance cannot be read");
+      return { data: Buffer.concat(found).toString("base64"), last: true };
+    }
+    found.push(value);
+    bytes += value.length;
+  }
+  return { data: Buffer.concat(found).toString("base64"), last: false };
+}

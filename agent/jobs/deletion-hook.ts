@@ -1,0 +1,84 @@
+import { BlockedAddressError } from "#agent/lib/outbound/ssrf-guard.ts";
+import { outboundAddressFilter, type Network } from "#agent/lib/outbound/address-filter.ts";
+import type { Clock } from "#agent/ports/clock.ts";
+import type { HostTask, TaskHandler } from "#agent/ports/jobs.ts";
+import type { Log } from "#agent/ports/log.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import { effectivePolicies } from "#shared/elastic/effective-policies.ts";
+import { DELETION_HOOK_TASK, type DeletionHookParams } from "#shared/elastic/plans/deletion-hook.ts";
+import type { PendingNodeRemoval } from "#shared/registry/records/pending-node-removal.ts";
+import { postJson } from "./http-post.ts";
+
+/** Concurrency limit and timeout for webhook calls. */
+const CALLS_MAX = 8;
+const CALL_MS_MAX = 10_000;
+/** Retry delay for one node's webhook call. Doubles up to `BACKOFF_MS_MAX`. */
+const BACKOFF_INITIAL_MS = 500;
+const BACKOFF_MS_MAX = 8000;
+
+interface Deps {
+  readonly registry: Pick<Registry, "state">;
+  readonly clock: Clock;
+  readonly log: Log;
+}
+
+/**
+ * Calls a deletion policy's webhook once for each node about to be deleted. A 2xx status acknowledges the call; the
+ * response body is never exposed. After a restart, nodes that still wait are sent again.
+ */
+export function deletionHookHandler(
+  { registry, clock, log }: Deps,
+  { allowed }: { readonly allowed: readonly Network[] },
+): TaskHandler {
+  const isOpen = outboundAddressFilter(allowed);
+
+  /** Retries until the webhook acknowledges the node or the node no longer waits. */
+  const notify = async (
+    url: URL,
+    { id, node }: PendingNodeRemoval,
+    { job, signal }: HostTask,
+  ): Promise<true> => {
+    const body = { lifecycle_action_token: id, node_id: node, lifecycle_transition_type: "termination" };
+    for (let waitMs = BACKOFF_INITIAL_MS; ; waitMs = Math.min(waitMs * 2, BACKOFF_MS_MAX)) {
+      if (registry.state.departures.get(id)?.waits !== true) return true;
+      const call = AbortSignal.any([signal, AbortSignal.timeout(CALL_MS_MAX)]);
+      try {
+        const status = await postJson(url, body, { isOpen, signal: call });
+        if (status >= 200 && status < 300) return true;
+        log.warn({ job, status }, "webhook rejected the notification");
+      } catch (error) {
+        signal.throwIfAborted();
+        if (error instanceof BlockedAddressError) throw error;
+        log.warn({ job, code: (error as NodeJS.ErrnoException).code }, "webhook did not respond");
+      }
+      await clock.sleep(waitMs, signal);
+    }
+  };
+
+  return {
+    name: DELETION_HOOK_TASK,
+    execute: async (task) => {
+      const { cluster: id, action } = task.params as unknown as DeletionHookParams;
+      const cluster = registry.state.elasticClusters.get(id);
+      const hook = cluster === undefined ? null : effectivePolicies(registry.state, cluster).deletion?.hook;
+      if (typeof hook?.url !== "string") return null;
+      const url = new URL(hook.url);
+      const waiting = [...registry.state.departures.values()].filter(
+        (one) => one.waits && one.action === action,
+      );
+      const work = waiting.values();
+      const worker = async (): Promise<void> => {
+        for (const departure of work) await notify(url, departure, task);
+      };
+      const calls = await Promise.allSettled(Array.from({ length: CALLS_MAX }, worker));
+      const failure: unknown = calls.find(({ status }) => status === "rejected");
+      task.signal.throwIfAborted();
+      task.appendLog(
+        failure === undefined
+          ? `The webhook was told of ${waiting.length} node(s).`
+          : "The webhook is not called: hosts may not call its address (senlin.webhooks_to).",
+      );
+      return null;
+    },
+  };
+}

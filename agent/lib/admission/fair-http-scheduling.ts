@@ -1,0 +1,54 @@
+import type { RequestListener } from "node:http";
+import type { Socket } from "node:net";
+
+import type { Clock } from "#agent/ports/clock.ts";
+import { HTTP_PIPELINED_MAX } from "#shared/lib/limits.ts";
+import { FairShareLimiter } from "#shared/lib/fair-share-limiter.ts";
+import { rateLimitKeyOf } from "#shared/lib/rate-limit-key.ts";
+import { WorkQueue } from "./work-queue.ts";
+
+interface Connection {
+  readonly source: string;
+  /** Releases the slot of each pipelined request, oldest first. */
+  readonly pipelined: (() => void)[];
+}
+
+/**
+ * Serves one request per connection at a time, through a WorkQueue. Node alone would start all pipelined requests at once, thousands per
+ * packet. A connection that exceeds its address's share of them is closed, which pipelining clients must expect (RFC 9112, section 9.3.2).
+ */
+export function withFairScheduling(
+  clock: Pick<Clock, "monotonicMs">,
+  serve: RequestListener,
+): RequestListener {
+  const work = new WorkQueue({ clock });
+  const slots = new FairShareLimiter(HTTP_PIPELINED_MAX);
+  const connections = new WeakMap<Socket, Connection>();
+  const track = (socket: Socket): Connection => {
+    const connection: Connection = { source: rateLimitKeyOf(socket.remoteAddress ?? ""), pipelined: [] };
+    connections.set(socket, connection);
+    socket.once("close", () => {
+      for (const release of connection.pipelined) release();
+    });
+    return connection;
+  };
+  return (request, response) => {
+    const { socket } = request;
+    if (socket.destroyed) return;
+    const { source, pipelined } = connections.get(socket) ?? track(socket);
+    const start = (): void =>
+      work.run(source, () => {
+        if (!socket.destroyed) serve(request, response);
+      });
+    // A response gets its socket once the previous response has been sent.
+    if (response.socket !== null) return start();
+    const release = slots.take(source);
+    if (release === null) return void socket.destroy();
+    pipelined.push(release);
+    response.once("socket", () => {
+      pipelined.shift()?.();
+      // Node is still assigning the socket, and would finish a synchronous response twice.
+      queueMicrotask(start);
+    });
+  };
+}

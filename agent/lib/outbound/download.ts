@@ -1,0 +1,71 @@
+import { request as httpRequest, type IncomingMessage, type RequestOptions } from "node:http";
+import { request as httpsRequest } from "node:https";
+import { pipeline, type Readable } from "node:stream";
+import { createBrotliDecompress, createUnzip } from "node:zlib";
+
+import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
+import { BlockedAddressError, guardedLookup } from "./ssrf-guard.ts";
+import { outboundAddressFilter } from "./address-filter.ts";
+
+const REDIRECTS = new Set([301, 302, 303, 307, 308]);
+const REDIRECTS_MAX = 20;
+const HEADERS = { "user-agent": `muster/${SOFTWARE_VERSION}`, accept: "*/*", connection: "close" };
+/** Object stores send the encoding that a file was uploaded with, whatever the request accepts. */
+const DECODERS = new Map([
+  ["gzip", createUnzip],
+  ["x-gzip", createUnzip],
+  ["deflate", createUnzip],
+  ["br", createBrotliDecompress],
+]);
+
+interface Download {
+  readonly body: Readable;
+  /** Download size, or null if the server does not declare it. */
+  readonly bytes: number | null;
+}
+
+/**
+ * Starts downloading a URL from this host's settings. The URL is trusted but its redirects are not: they may lead only
+ * to allowed outbound addresses or the original server's address. Rejects with a message that completes "URL cannot be
+ * fetched: …".
+ */
+export async function download(source: string, signal: AbortSignal): Promise<Download> {
+  let url = new URL(source);
+  let response = await get(url, { signal });
+  const first = response.socket.remoteAddress;
+  const isAllowed = outboundAddressFilter([]);
+  for (let count = 0; REDIRECTS.has(response.statusCode ?? 0); count += 1) {
+    response.destroy();
+    if (count === REDIRECTS_MAX) throw new Error(`its server redirects more than ${REDIRECTS_MAX} times`);
+    url = new URL(response.headers.location ?? "", url);
+    try {
+      response = await get(url, {
+        signal,
+        lookup: guardedLookup(url, (one) => one === first || isAllowed(one)),
+      });
+    } catch (error) {
+      if (!(error instanceof BlockedAddressError)) throw error;
+      const remedy = "if that is intended, name the final URL in the settings";
+      throw new Error(`its server redirects to ${url.host}, a local or reserved address; ${remedy}`, {
+        cause: error,
+      });
+    }
+  }
+  const { statusCode = 0, headers } = response;
+  if (statusCode >= 300) {
+    response.destroy();
+    throw new Error(`its server answers ${statusCode}`);
+  }
+  const decoder = DECODERS.get(headers["content-encoding"]?.toLowerCase() ?? "");
+  if (decoder !== undefined) return { body: pipeline(response, decoder(), () => undefined), bytes: null };
+  return { body: response, bytes: Number(headers["content-length"]) || null };
+}
+
+function get(url: URL, options: RequestOptions): Promise<IncomingMessage> {
+  return new Promise((resolve, reject) => {
+    const request = url.protocol === "https:" ? httpsRequest : httpRequest;
+    request(url, { ...options, headers: HEADERS }, resolve)
+      .on("error", reject)
+      .end();
+  });
+}

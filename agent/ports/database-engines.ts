@@ -1,0 +1,53 @@
+import type { SocketAddress } from "#agent/ports/listen-address.ts";
+import type { EngineKind } from "#shared/model/engine-kinds.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import type { RedisFile } from "#shared/lib/redis-access-files.ts";
+import type { EngineStatus } from "#shared/model/engine-status.ts";
+
+/** Queries hosts for the status of their databases. */
+export interface EngineReports {
+  /** Returns the current status of all databases on a local or remote host. Rejects with `AppError` on timeout. */
+  of(peer: MemberId): Promise<readonly EngineStatus[]>;
+}
+
+/** Operator-supplied options for a database. */
+export interface EngineCfg {
+  readonly uuid: string;
+  readonly cfg: Readonly<Record<string, unknown>>;
+}
+
+/** A database that would reject its options, and the reason. */
+export interface EngineOptionsError {
+  readonly uuid: string;
+  readonly reason: string;
+}
+
+/** Validates options against the databases on a host, without changing anything. */
+export interface EngineOptionsValidator {
+  /**
+   * Returns validation errors from the host's responsive databases. Rejects if the host is unresponsive or its agent is
+   * too old.
+   */
+  validate(peer: MemberId, cfgs: readonly EngineCfg[]): Promise<readonly EngineOptionsError[]>;
+}
+
+/** Paths of operator-supplied Redis credential files, by setting name. Reread for each connection. */
+export type RedisFiles = Readonly<Partial<Record<RedisFile, string>>>;
+
+/** A database as this host's configuration declares it. */
+export interface EngineSetting {
+  readonly engine: EngineKind;
+  /** Unique on its host. */
+  readonly name: string;
+  /** If null, the database keeps its existing uuid or gets a new one. */
+  readonly uuid: string | null;
+  readonly workDir: string;
+  readonly listen: SocketAddress;
+  /** Command that starts the database. If null, the engine's packaged binary is used. */
+  readonly command: readonly [string, ...string[]] | null;
+  /** Whether the agent keeps the database running. */
+  readonly managed: boolean;
+  /** If false, the database runs as the agent's user instead of in its own systemd unit. Defaults to true. */
+  readonly isolated?: boolean;
+  readonly files?: RedisFiles;
+}

@@ -1,0 +1,146 @@
+import { fileURLToPath } from "node:url";
+
+import type { Container, ContainerNic, StartUnitRequest } from "#agent/ports/privileged.ts";
+import { bridgePortCommands } from "./tap-devices.ts";
+
+// Builds a container's configuration (OCI Runtime Specification 1.0). The root helper generates it, so that no command
+// from the agent runs outside the container.
+
+const LAUNCHER = fileURLToPath(new URL("./container.sh", import.meta.url));
+export const RUNTIMES = ["runc", "crun"] as const;
+/** Host path of the containers' init process, which forwards signals and reaps orphans. */
+export const CONTAINER_INIT = "/usr/bin/catatonit";
+/**
+ * Root must create this file to allow containers, because the kernel mounts disks that the agent's user has written.
+ */
+export const CONTAINERS_OPT_IN_FILE = "/etc/muster/allow-containers";
+/** The ids that a container's users have on its disks, its root first. The same on all hosts, as disks move. container.sh maps them to a range of its own. */
+export const CONTAINER_IDS = { first: 0x6f_ff_00_00, count: 0x1_00_00 } as const;
+const PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+
+/** Capabilities that a container has over its own files, users and processes. */
+const CAPABILITIES =
+  "CHOWN DAC_OVERRIDE FOWNER FSETID KILL SETGID SETUID SETPCAP SETFCAP SYS_CHROOT NET_BIND_SERVICE";
+const NETWORK_CAPABILITIES = "NET_ADMIN NET_RAW";
+/** Unprivileged system calls that expose kernel attack surface and that programs can do without. */
+const BLOCKED_SYSCALLS =
+  "add_key bpf clone3 io_uring_enter io_uring_register io_uring_setup keyctl perf_event_open request_key userfaultfd";
+const [EPERM, ENOSYS] = [1, 38];
+const CLONE_NEWUSER = 0x10_00_00_00;
+
+/** Returns a disk's mount point inside the container. */
+export const mountPointOf = (index: number): string => (index === 0 ? "/" : `/mnt/disk${index}`);
+
+type Run = Pick<StartUnitRequest, "command" | "variables">;
+
+/**
+ * Returns the command that root executes to run `inside` in a container.
+ *
+ * @param owner The user that must own the disks, or null if the agent itself is root.
+ */
+export function containerLaunchCommand(container: Container, inside: Run, owner: number | null): Run {
+  const { runtime, untilS, disks, hostname, nameServers } = container;
+  return {
+    command: ["bash", LAUNCHER, String(untilS ?? "-"), runtime, String(owner ?? "-"), ...disks],
+    variables: {
+      PATH,
+      MUSTER_CONTAINER: JSON.stringify(configOf(container, inside)),
+      MUSTER_IDS: `${CONTAINER_IDS.first} ${CONTAINER_IDS.count}`,
+      MUSTER_HOSTS: `127.0.0.1 localhost ${hostname}\n::1 localhost`,
+      MUSTER_RESOLVER: nameServers.map((address) => `nameserver ${address}`).join("\n"),
+    },
+  };
+}
+
+function configOf(container: Container, { command, variables }: Run): object {
+  const { hostname, cards } = container;
+  const hasNics = cards.length > 0;
+  const capabilities = (hasNics ? `${CAPABILITIES} ${NETWORK_CAPABILITIES}` : CAPABILITIES)
+    .split(" ")
+    .map((one) => `CAP_${one}`);
+  const ids = [{ containerID: 0, hostID: CONTAINER_IDS.first, size: CONTAINER_IDS.count }];
+  const namespaces = ["user", "pid", "mount", "ipc", "uts", "cgroup", ...(hasNics ? ["network"] : [])];
+  const environment = { ...variables, PATH, HOME: "/root", container: "muster" };
+  const hooks = cards
+    .flatMap(nicSetupCommands)
+    .map((args) => ({ path: "/usr/bin/env", args: ["env", ...args] }));
+  return {
+    ociVersion: "1.0.2",
+    hostname,
+    root: { path: "disk0" },
+    process: {
+      args: ["/dev/init", "--", ...command],
+      env: Object.entries(environment).map(([name, value]) => `${name}=${value}`),
+      cwd: "/",
+      user: { uid: 0, gid: 0, umask: 0o022 },
+      capabilities: { bounding: capabilities, effective: capabilities, permitted: capabilities },
+      noNewPrivileges: true,
+    },
+    mounts: mountsOf(container),
+    hooks: { createRuntime: hooks.map((hook) => ({ ...hook, env: [`PATH=${PATH}`] })) },
+    linux: {
+      namespaces: namespaces.map((type) => ({ type })),
+      uidMappings: ids,
+      gidMappings: ids,
+      maskedPaths: ["/proc/keys", "/proc/timer_list", "/proc/sched_debug", "/sys/firmware", "/sys/fs"],
+      seccomp: { defaultAction: "SCMP_ACT_ALLOW", syscalls: seccompRules() },
+    },
+  };
+}
+
+function mountsOf({ disks, cards }: Container): readonly object[] {
+  const fresh = (type: string, destination: string, ...options: string[]): object => {
+    return { type, source: type, destination, options: ["nosuid", ...options] };
+  };
+  const bound = (source: string, destination: string, ...options: string[]): object => {
+    return { type: "bind", source, destination, options: ["rbind", "nosuid", "nodev", ...options] };
+  };
+  return [
+    fresh("proc", "/proc", "nodev", "noexec"),
+    fresh("tmpfs", "/dev", "mode=755", "size=64m"),
+    fresh("devpts", "/dev/pts", "noexec", "newinstance", "ptmxmode=0666", "mode=0620"),
+    fresh("tmpfs", "/dev/shm", "nodev", "mode=1777"),
+    fresh("tmpfs", "/run", "nodev", "mode=755"),
+    // Only a container with its own network namespace may mount its own sysfs.
+    cards.length > 0
+      ? fresh("sysfs", "/sys", "nodev", "noexec", "ro")
+      : bound("/sys", "/sys", "noexec", "ro"),
+    bound(CONTAINER_INIT, "/dev/init", "ro"),
+    bound("/run/hosts", "/etc/hosts"),
+    bound("/run/resolv.conf", "/etc/resolv.conf"),
+    ...disks.map((_, index) => bound(`/run/disk${index}`, mountPointOf(index))).slice(1),
+  ];
+}
+
+/** Also blocks new user namespaces, which would grant full capabilities and expose much more of the kernel. */
+function seccompRules(): readonly object[] {
+  const args = [{ index: 0, value: CLONE_NEWUSER, valueTwo: CLONE_NEWUSER, op: "SCMP_CMP_MASKED_EQ" }];
+  return [
+    { names: BLOCKED_SYSCALLS.split(" "), action: "SCMP_ACT_ERRNO", errnoRet: ENOSYS },
+    { names: ["clone", "unshare"], action: "SCMP_ACT_ERRNO", errnoRet: EPERM, args },
+  ];
+}
+
+/** An OCI hook receives the container's state, including its PID, on stdin. */
+const ENTER_CONTAINER_NETNS = String.raw`exec nsenter --net --target "$(sed -n 's/.*"pid": *\([0-9]*\).*/\1/p')" "$@"`;
+
+/** Returns the commands that create a veth pair between the container and the host's network namespace. */
+function nicSetupCommands(nic: ContainerNic, index: number): readonly (readonly string[])[] {
+  const { name, mac, address, gateway } = nic;
+  const inside = (line: string): string[] => [
+    "sh",
+    "-c",
+    ENTER_CONTAINER_NETNS,
+    "sh",
+    "ip",
+    ...line.split(" "),
+  ];
+  const own = `eth${index}`;
+  return [
+    inside(`link add ${own} address ${mac} type veth peer name ${name} netns 1`),
+    ...bridgePortCommands(name, nic),
+    inside(`link set ${own} up`),
+    ...(address === null ? [] : [inside(`address add ${address} dev ${own}`)]),
+    ...(gateway === null ? [] : [inside(`route add default via ${gateway} dev ${own} onlink`)]),
+  ];
+}

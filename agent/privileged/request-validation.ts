@@ -1,0 +1,184 @@
+import { isIP } from "node:net";
+import { dirname } from "node:path";
+
+import type {
+  BridgePort,
+  InstallOsRequest,
+  LvmRequest,
+  PrivilegedRequest,
+  StartUnitRequest,
+  TapRequest,
+  VolumeRequest,
+} from "#agent/ports/privileged.ts";
+import { RUNTIMES } from "./container-config.ts";
+import { BRIDGE_NAME, TAP_NAME } from "./tap-devices.ts";
+import { isSandbox } from "./systemd-units.ts";
+import { isVolumeOf } from "./lvm-volumes.ts";
+
+const KINDS = [
+  "start",
+  "signal",
+  "take",
+  "tell",
+  "weigh",
+  "limit",
+  "fence",
+  "lvm",
+  "volume",
+  "tap",
+  "install",
+];
+const SIGNALS = ["SIGTERM", "SIGKILL"];
+/** Other names, such as `install-…` and `fence-…`, are reserved for the helper's own units, which run as root. */
+const UNIT = /^(?:database|instance|balancer|sandbox)-[A-Za-z0-9][A-Za-z0-9._-]{0,99}$/;
+const VARIABLE = /^(?:PATH|LANG|LC_ALL|TZ|HOME|PORT|MUSTER_INSTANCE|(?:INSTANCE|DISK|NIC|OSP)_[A-Z0-9_]*)$/;
+/** An absolute path without `.` or `..` segments. */
+const ANY_PATH = /^(?:\/(?!\.\.?(?:\/|$))[^/\0]+)+$/;
+/**
+ * A path that is safe in unit settings, which systemd stores unquoted. A segment may contain spaces, but not end in
+ * one.
+ */
+const PATH = /^(?:\/(?!\.\.?(?:\/|$))[^/:"'\\%\p{Cc}]+(?<! ))+$/u;
+
+/** The allowed LVM commands, with arguments joined by spaces. Arguments cannot contain whitespace. */
+const LVM_COMMANDS = [
+  /^(?:pvs|vgs) --reportformat json --units b --nosuffix -o [a-z_,]+$/,
+  // Require a path in /dev: a tag could match many devices, and the agent could swap any other path after its group was
+  // checked.
+  /^pvchange --allocatable [yn] -- \/dev(?!\/(?:shm|fd)\/)(?:\/(?!\.\.?(?:\/|$))[\w+.:=@-]+)+$/,
+  /^vgreduce --removemissing -- [\w+.][\w+.-]*$/,
+];
+
+type UntrustedFields = Readonly<Record<string, unknown>>;
+
+/** Parses and validates a request from the agent. Throws if it is invalid. */
+export function parseHelperRequest(text: string): PrivilegedRequest | InstallOsRequest {
+  const request = JSON.parse(text) as UntrustedFields;
+  const {
+    do: kind,
+    unit,
+    folders: directories = [],
+    signal = "SIGTERM",
+    limits = { memory: 1, vcpus: 1 },
+  } = request;
+  check(KINDS.includes(kind as string), "no such order");
+  if (kind === "lvm") {
+    const { command } = request;
+    check(isStringArray(command) && command.every((one) => !/\s/.test(one)), "no command of LVM");
+    check(
+      LVM_COMMANDS.some((pattern) => pattern.test(command.join(" "))),
+      "LVM is not asked for that",
+    );
+    return request as unknown as LvmRequest;
+  }
+  if (kind === "volume") return request as unknown as VolumeRequest; // Validated by `volumeCommand`.
+  if (kind === "tap") return readTap(request);
+  if (kind === "install") return readInstall(request);
+  if (kind === "fence") {
+    check(
+      unit === "fence-instances" && isSharedDirectory({ path: request["folder"] }, ANY_PATH),
+      "no folder",
+    );
+    return request as unknown as PrivilegedRequest;
+  }
+  check(typeof unit === "string" && UNIT.test(unit), "no name of a unit");
+  // The paths of a sandbox do not appear in its settings.
+  const pathPattern = isSandbox(unit) ? ANY_PATH : PATH;
+  check(SIGNALS.includes(signal as string), "no such signal");
+  check(
+    Array.isArray(directories) &&
+      directories.every((one: UntrustedFields) => isSharedDirectory(one, pathPattern)),
+    "no list of folders",
+  );
+  check(
+    Object.values(limits as object).every((one) => typeof one === "number" && one > 0),
+    "no limits",
+  );
+  const { after = "", lines = 1 } = request;
+  check(/^[1-9]\d{0,4}$/.test(JSON.stringify(lines)), "no number of lines");
+  check(typeof after === "string" && /^[\w=;]{0,256}$/.test(after), "no place in the journal");
+  if (kind === "start") {
+    const { command, workDir, variables = {}, room = 0, volumes = [] } = request;
+    check(isStringArray(volumes) && volumes.every((one) => isVolumeOf(unit, one)), "no volumes of its own");
+    check(Number.isSafeInteger(room) && (room as number) >= 0, "no size");
+    check(isStringArray(command) && command.length > 0, "no command");
+    check(
+      typeof workDir === "string" &&
+        pathPattern.test(workDir) &&
+        directories.some(({ path }) => `${workDir}/`.startsWith(`${path}/`)),
+      "it starts in none of its folders",
+    );
+    check(isStringArray(Object.values(variables as object)), "no variables");
+    check(
+      Object.keys(variables as object).every((name) => VARIABLE.test(name)),
+      "no name of a variable",
+    );
+    if (request["container"] !== undefined)
+      checkContainer(request["container"] as UntrustedFields, directories as StartUnitRequest["folders"]);
+  }
+  return request as unknown as PrivilegedRequest;
+}
+
+/** Checks only the paths. `installationOf` validates the rest against the OS definition. */
+function readInstall(request: UntrustedFields): InstallOsRequest {
+  const { folder: directory, disks } = request;
+  const isDisk = (disk: UntrustedFields | null): boolean =>
+    typeof disk?.["path"] === "string" && disk["path"].startsWith("/");
+  check(typeof directory === "string" && PATH.test(directory), "no folder");
+  check(disks === null || (Array.isArray(disks) && disks.every(isDisk)), "no disks");
+  return request as unknown as InstallOsRequest;
+}
+
+function readTap({ name, to, unit }: UntrustedFields): TapRequest {
+  check(typeof name === "string" && TAP_NAME.test(name), "no name of a tap device");
+  check(unit === undefined || (typeof unit === "string" && UNIT.test(unit)), "no name of a unit");
+  const owner = unit === undefined ? {} : { unit };
+  if (to === null) return { do: "tap", name, to, ...owner };
+  return { do: "tap", name, to: readPort((to ?? {}) as UntrustedFields), ...owner };
+}
+
+function readPort({ bridge, vlan }: UntrustedFields): BridgePort {
+  check(typeof bridge === "string" && BRIDGE_NAME.test(bridge), "no name of a bridge");
+  check(
+    vlan === null || (typeof vlan === "number" && Number.isInteger(vlan) && vlan > 0 && vlan < 4095),
+    "no VLAN",
+  );
+  return { bridge, vlan };
+}
+
+function checkContainer(container: UntrustedFields, directories: StartUnitRequest["folders"]): void {
+  const { runtime, hostname, disks, cards, nameServers, untilS } = container;
+  const matches = (text: unknown, pattern: RegExp): text is string =>
+    typeof text === "string" && pattern.test(text);
+  const isAddress = (text: unknown): boolean => matches(text, /^[\da-f.:]+$/i) && isIP(text) !== 0;
+  const isOwn = (disk: string): boolean =>
+    PATH.test(disk) && directories.some(({ path }) => path === dirname(disk));
+  check(
+    RUNTIMES.some((one) => one === runtime),
+    "no runtime",
+  );
+  check(matches(hostname, /^[\w.-]{1,64}$/), "no name of a host");
+  check(isStringArray(disks) && disks.length > 0 && disks.every(isOwn), "no disks in its folders");
+  check(isStringArray(nameServers) && nameServers.every(isAddress), "no name servers");
+  check(untilS === null || Number.isSafeInteger(untilS), "no time");
+  check(Array.isArray(cards), "no cards");
+  for (const nic of cards as readonly UntrustedFields[]) {
+    const { name, mac, address, gateway } = nic;
+    readPort(nic);
+    check(matches(name, TAP_NAME) && matches(mac, /^[\da-f:]{17}$/), "no card");
+    check(address === null || matches(address, /^[\da-f.:]+\/\d+$/i), "no address");
+    check(gateway === null || isAddress(gateway), "no gateway");
+  }
+}
+
+function isSharedDirectory({ path, names = [] }: UntrustedFields, pattern: RegExp): boolean {
+  return typeof path === "string" && pattern.test(path) && isStringArray(names);
+}
+
+function isStringArray(value: unknown): value is readonly string[] {
+  return Array.isArray(value) && value.every((one) => typeof one === "string" && !one.includes("\0"));
+}
+
+function check(condition: boolean, message: string): asserts condition {
+  if (!condition) throw new Error(`not understood: ${message}`);
+}

@@ -1,0 +1,33 @@
+import { spawn } from "node:child_process";
+import { mkdirSync, mkdtempSync, writeFileSync } from "node:fs";
+import { text } from "node:stream/consumers";
+
+import { pinArguments, variablesFile, variablesText } from "./systemd-units.ts";
+
+// systemd resolves the paths in a unit's settings after the helper has checked them, and the agent could swap them in
+// between. So each start gets a stage: a new root-owned directory with the unit's variables and bind mounts of the
+// checked directories.
+
+const STAGES = "/run/muster-privileged";
+
+export interface CheckedDirectory {
+  readonly path: string;
+  /** `DEVICE:INODE` at the time of the check. */
+  readonly identity: string;
+}
+
+/** Creates a staging directory and returns its path. pin.sh removes it when this process exits for any reason. */
+export async function createStage(
+  variables: Readonly<Record<string, string>>,
+  directories: readonly CheckedDirectory[] = [],
+): Promise<string> {
+  mkdirSync(STAGES, { recursive: true, mode: 0o700 });
+  const stage = mkdtempSync(`${STAGES}/`);
+  const pairs = directories.flatMap(({ identity, path }) => [identity, path]);
+  const holder = spawn("systemd-run", pinArguments([stage, ...pairs]));
+  const errors = text(holder.stderr);
+  const { done } = await holder.stdout[Symbol.asyncIterator]().next();
+  if (done === true) throw new Error((await errors).trim() || "the unit's directories cannot be mounted");
+  writeFileSync(variablesFile(stage), variablesText(variables), { mode: 0o600, flag: "wx" });
+  return stage;
+}

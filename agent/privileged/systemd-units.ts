@@ -1,0 +1,289 @@
+import { createHash } from "node:crypto";
+import { isIP } from "node:net";
+import { basename, dirname } from "node:path";
+import { fileURLToPath } from "node:url";
+
+import type { StartUnitRequest, UnitLimits } from "#agent/ports/privileged.ts";
+import { containerLaunchCommand } from "./container-config.ts";
+import type { Installation } from "./os-definitions.ts";
+
+// The transient units that the helper starts, as arguments of systemd-run(1).
+
+/** A throwaway unit for a program that reads untrusted files: see agent/host/supervision/sandbox.ts. */
+export const isSandbox = (unit: string): boolean => unit.startsWith("sandbox-");
+
+export const serviceOf = (unit: string): string => `muster-${unit}.service`;
+
+/**
+ * Derives a unit's UID and GID, in the otherwise unassigned range 0x70000000 to 0x7fffffff (systemd: docs/UIDS-GIDS).
+ */
+export function userOf(unit: string): number {
+  const hash = createHash("sha256").update(unit).digest().readUInt32BE();
+  return 0x70_00_00_00 + (hash & 0x0f_ff_ff_ff);
+}
+
+/** Sandboxing applied to every isolated workload; see systemd.exec(5). */
+const COMMON_PROPERTIES = [
+  "NoNewPrivileges=yes",
+  "ProtectSystem=strict",
+  "ProtectHome=tmpfs",
+  "TemporaryFileSystem=/var/lib/muster:ro /run:ro",
+  "InaccessiblePaths=-/etc/muster",
+  "BindReadOnlyPaths=-/run/systemd/resolve -/run/resolvconf -/run/NetworkManager", // /etc/resolv.conf may be a symlink into these directories.
+  "PrivateTmp=yes",
+  "ProtectControlGroups=yes",
+  "ProtectKernelModules=yes",
+  "RestrictRealtime=yes",
+  "LockPersonality=yes",
+  "SystemCallArchitectures=native",
+  "LimitNOFILE=65536",
+  // At host shutdown the agent stops first, so that it can hand over its primaries.
+  "Before=muster.service",
+];
+
+/** Additional restrictions for workloads other than containers. */
+const PROGRAM_PROPERTIES = [
+  "ProtectClock=yes",
+  "ProtectKernelLogs=yes",
+  "ProtectKernelTunables=yes",
+  "ProtectProc=invisible",
+  "RestrictAddressFamilies=AF_UNIX AF_INET AF_INET6 AF_NETLINK",
+  "RestrictNamespaces=yes",
+  "RestrictSUIDSGID=yes",
+  // The agent must read the program's files. Their directories are closed to all other users.
+  "UMask=0000",
+];
+
+/** Additional settings for a container's launcher, which keeps running as root. */
+const CONTAINER_PROPERTIES = [
+  "KillMode=mixed", // The launcher forwards SIGTERM to the container.
+  "DevicePolicy=closed",
+  "DeviceAllow=/dev/loop-control rw",
+  "DeviceAllow=block-loop rw",
+  "RestrictAddressFamilies=AF_UNIX AF_INET AF_INET6 AF_NETLINK AF_PACKET",
+];
+
+const SANDBOX_PROPERTIES = [
+  "PrivateNetwork=yes",
+  "RuntimeMaxSec=2h",
+  "TimeoutStopSec=1",
+  "CollectMode=inactive-or-failed",
+];
+
+/** Devices that a VM may open, besides harmless ones such as /dev/null. */
+const MACHINE_DEVICES = ["DevicePolicy=closed", "DeviceAllow=/dev/kvm rw", "DeviceAllow=/dev/net/tun rw"];
+
+/** Host details needed to configure a VM's unit. */
+export interface MachineHost {
+  /** ID of the group that may open /dev/kvm. */
+  readonly kvmGroup: number | null;
+  /** The text of /etc/resolv.conf. */
+  readonly resolver: string;
+}
+
+/**
+ * With user-mode networking QEMU connects on the guest's behalf, so block loopback and link-local addresses, except
+ * name servers.
+ */
+function guestIpFilter({ resolver }: MachineHost): readonly string[] {
+  const servers = [...resolver.matchAll(/^nameserver\s+([^\s%]+)/gm)].map(([, address = ""]) => address);
+  return [
+    "IPAddressDeny=localhost",
+    "IPAddressDeny=link-local",
+    ...servers.filter((one) => isIP(one) !== 0).map((one) => `IPAddressAllow=${one}`),
+  ];
+}
+
+export function limitsOf({ memory, vcpus }: UnitLimits): readonly string[] {
+  return [`MemoryMax=${Math.round(memory)}M`, `CPUQuota=${Math.round(vcpus * 100)}%`];
+}
+
+export const variablesFile = (stage: string): string => `${stage}/variables`;
+
+/** Formats variables as an `EnvironmentFile`; see systemd.exec(5). */
+export function variablesText(variables: StartUnitRequest["variables"]): string {
+  const lines = Object.entries(variables).map(
+    ([name, value]) => `${name}="${value.replaceAll(/["\\$`]/g, String.raw`\$&`)}"\n`,
+  );
+  return lines.join("");
+}
+
+/** systemd expands `$NAME`, `${NAME}` and `$$` in a command's arguments, so each `$` is escaped: systemd.service(5), "Command lines". */
+function runArguments(
+  options: readonly string[],
+  properties: readonly string[],
+  command: readonly string[],
+): readonly string[] {
+  return [
+    "--quiet",
+    ...options,
+    ...properties.map((property) => `--property=${property}`),
+    "--",
+    ...command.map((word) => word.replaceAll("$", () => "$$")),
+  ];
+}
+
+/** A mount point in the unit's own tmpfs, which the agent cannot redirect. */
+const fixedPath = (index: number): string => `/var/lib/muster/${index}`;
+
+export function unitCommandOf(request: StartUnitRequest): Pick<StartUnitRequest, "command" | "variables"> {
+  const { container, unit, folders: directories, command, variables } = request;
+  // setpriv looks the program up inside the unit; systemd-run would do that as root, in the helper's directory and PATH.
+  if (container === undefined) return { command: ["setpriv", "--no-new-privs", "--", ...command], variables };
+  const disks = container.disks.map(
+    (disk) => `${fixedPath(directories.findIndex(({ path }) => path === dirname(disk)))}/${basename(disk)}`,
+  );
+  return containerLaunchCommand({ ...container, disks }, request, userOf(unit));
+}
+
+interface StartContext {
+  /** The root-owned staging directory; see staging-directory.ts. */
+  readonly stage: string;
+  /** Directories above the unit's own that its user cannot enter. */
+  readonly closed?: readonly string[];
+  readonly host?: MachineHost;
+}
+
+/** The arguments of systemd-run(1) for a workload. No shell reads them. */
+export function startArguments(request: StartUnitRequest, context: StartContext): readonly string[] {
+  const { unit, command, limits, container } = request;
+  const { stage, host = { kvmGroup: null, resolver: "" } } = context;
+  const [program = ""] = command;
+  const properties = [
+    ...COMMON_PROPERTIES,
+    ...(container === undefined ? unprivilegedProperties(request, host) : CONTAINER_PROPERTIES),
+    ...(isSandbox(unit) ? SANDBOX_PROPERTIES : []),
+    ...mountsOf(request, context),
+    `SyslogIdentifier=${basename(program).replaceAll(/[^\w.+-]/g, "_")}`,
+    // Pass variables in a file: they may be secret, and arguments are visible to other users.
+    `EnvironmentFile=${variablesFile(stage)}`,
+    ...(limits === undefined ? [] : [...limitsOf(limits), "IOAccounting=yes", "IPAccounting=yes"]),
+  ];
+  const description = `--description=${unit.replace("-", " ")}, run by muster`;
+  return runArguments(
+    ["--service-type=exec", `--unit=${serviceOf(unit)}`, description],
+    properties,
+    unitCommandOf(request).command,
+  );
+}
+
+/** A container's launcher runs as root, so paths from the agent must not determine its unit's mount points. */
+function mountsOf(
+  { unit, workDir, folders: directories, container }: StartUnitRequest,
+  { stage, closed = [] }: StartContext,
+): readonly string[] {
+  if (container !== undefined || isSandbox(unit))
+    return [
+      ...directories.map((_, index) => `BindPaths=${stage}/${index}:${fixedPath(index)}`),
+      `WorkingDirectory=${container === undefined ? fixedPath(0) : "/"}`,
+    ];
+  return [
+    ...closed.map((path) => `TemporaryFileSystem="${path}:ro"`),
+    ...directories.map(({ path }, index) => `BindPaths=${stage}/${index}:"${path}"`),
+    `WorkingDirectory=${workDir}`,
+  ];
+}
+
+function unprivilegedProperties(
+  { unit, lowPorts = false, isMachine = false, volumes = [] }: StartUnitRequest,
+  host: MachineHost,
+): readonly string[] {
+  const devices = [...MACHINE_DEVICES, ...volumes.map((path) => `DeviceAllow=${path} rw`)];
+  const capabilities = lowPorts ? "CAP_NET_BIND_SERVICE" : "";
+  return [
+    ...PROGRAM_PROPERTIES,
+    ...(isMachine ? [...devices, ...guestIpFilter(host)] : ["PrivateDevices=yes"]),
+    // Without DynamicUser=, systemd refuses an id that is not in the user database.
+    "DynamicUser=yes",
+    `User=${userOf(unit)}`,
+    ...(isMachine && host.kvmGroup !== null ? [`SupplementaryGroups=${host.kvmGroup}`] : []),
+    `CapabilityBoundingSet=${capabilities}`,
+    `AmbientCapabilities=${capabilities}`,
+  ];
+}
+
+const PIN = fileURLToPath(new URL("./pin.sh", import.meta.url));
+
+/** Returns the systemd-run arguments for pin.sh, which must not get its own mount namespace. */
+export function pinArguments(args: readonly string[]): readonly string[] {
+  return runArguments(
+    ["--collect", "--pipe", "--description=prepares the start of a unit for muster"],
+    ["NoNewPrivileges=yes", "RuntimeMaxSec=90"],
+    ["/bin/bash", PIN, ...args],
+  );
+}
+
+/** Returns the systemd-run arguments to run and await a system tool that needs devices or all files. */
+export function toolArguments(
+  command: readonly string[],
+  needs: "disks" | "network" = "disks",
+): readonly string[] {
+  const properties = [
+    "NoNewPrivileges=yes",
+    "ProtectHome=yes",
+    needs === "disks" ? "PrivateNetwork=yes" : "CapabilityBoundingSet=CAP_NET_ADMIN",
+    "RuntimeMaxSec=50",
+    "Environment=LC_ALL=C LVM_SUPPRESS_FD_WARNINGS=1",
+  ];
+  return runArguments(
+    ["--collect", "--wait", "--pipe", `--description=looks after ${needs} for muster`],
+    properties,
+    command,
+  );
+}
+
+/** Time for cleanup, added to an installation's own time limit. */
+const CLEANUP_S = 60;
+
+/** Returns the systemd-run arguments for an OS definition's scripts, which run with full root privileges. */
+export function installArguments(
+  { name, command, cleanup }: Installation,
+  seconds: number,
+  stage: string,
+): readonly string[] {
+  const properties = [
+    "PrivateTmp=yes",
+    // The variables file is optional because it is gone once the unit has started, and cleanup must still run.
+    `EnvironmentFile=-${variablesFile(stage)}`,
+    `RuntimeMaxSec=${seconds + CLEANUP_S}`,
+    `ExecStopPost=${cleanup.join(" ")}`,
+  ];
+  return runArguments(
+    ["--collect", "--pipe", `--unit=${serviceOf(name)}`, "--description=runs an OS definition for muster"],
+    properties,
+    command,
+  );
+}
+
+/** Returns a find(1) command that prints the block count of each file a user owns, one per line. */
+export function diskUsageArguments(user: number, directories: readonly string[]): readonly string[] {
+  const args = ["-xdev", "-ignore_readdir_race", "-user", String(user), "-printf", String.raw`%b\n`];
+  return ["find", "/tmp", "/var/tmp", ...directories, ...args];
+}
+
+/** Returns a setquota(8) command that limits a user's space on a file system. 0 removes the limit. */
+export function quotaArguments(user: number, quotaMib: number, disk: string): readonly string[] {
+  return ["setquota", "-u", String(user), "0", String(quotaMib * 1024), "0", "0", disk];
+}
+
+const FENCE = fileURLToPath(new URL("./fence-units.sh", import.meta.url));
+
+/** Returns the systemd-run arguments for the fence, which kills instances when their leases expire. */
+export function fenceArguments(directory: string): readonly string[] {
+  const properties = [
+    "NoNewPrivileges=yes",
+    "CapabilityBoundingSet=CAP_KILL CAP_DAC_READ_SEARCH",
+    "ProtectSystem=strict",
+    "PrivateNetwork=yes",
+    "PrivateDevices=yes",
+  ];
+  return runArguments(
+    [
+      "--collect",
+      `--unit=${serviceOf("fence-instances")}`,
+      "--description=ends instances of muster with their leases",
+    ],
+    properties,
+    ["bash", FENCE, directory],
+  );
+}

@@ -1,0 +1,85 @@
+import type { Clock } from "#agent/ports/clock.ts";
+import type { EngineReports } from "#agent/ports/database-engines.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import { fail, pass, type Check } from "#agent/services/checks/check.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
+import type { EngineStatus } from "#shared/model/engine-status.ts";
+import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
+import type { DeclaredEngine } from "#shared/registry/records/member.ts";
+import type { MonitoredService } from "./service-monitor.ts";
+
+/** The agent's own service name. */
+const AGENT = "muster-agent";
+
+const CHECK_DEFAULTS = { disabled: false, intervalMs: 10_000, timeoutMs: null, fall: 2, rise: 2 };
+
+interface Deps {
+  readonly registry: Pick<Registry, "state" | "status">;
+  readonly engines: EngineReports;
+  readonly clock: Clock;
+  readonly self: MemberId;
+}
+
+export interface BuiltInService {
+  readonly subject: MonitoredService;
+  readonly check: Check;
+}
+
+/**
+ * Returns the implicit services: the agent, grouped under the cluster's name, and each database, grouped by replica
+ * set.
+ */
+export function builtInServices(deps: Deps, engines: readonly DeclaredEngine[]): BuiltInService[] {
+  const { registry } = deps;
+  const agent: BuiltInService = {
+    subject: {
+      ...CHECK_DEFAULTS,
+      name: AGENT,
+      binary: AGENT,
+      cluster: () => registry.state.cluster?.name ?? null,
+    },
+    check: async ({ begin }) => {
+      begin();
+      const { halted } = registry.status();
+      return halted === null ? pass(SOFTWARE_VERSION) : fail(halted);
+    },
+  };
+  const statuses = new SharedStatuses(deps);
+  const databases = engines.map(({ uuid, name, engine }): BuiltInService => ({
+    subject: { ...CHECK_DEFAULTS, name, binary: engine, cluster: () => replicaSetOf(registry, uuid) },
+    check: async ({ begin }) => {
+      begin();
+      const status = (await statuses.now()).find((one) => one.uuid === uuid);
+      if (status === undefined || status.report === null) return fail(status?.error ?? "does not answer");
+      if (status.error !== null) return { state: "warning", output: status.error };
+      return pass(`${engine} ${status.report.version}`);
+    },
+  }));
+  return [agent, ...databases];
+}
+
+function replicaSetOf({ state }: Pick<Registry, "state">, uuid: string): string | null {
+  const sets = appliedConfiguration(state)?.replicaSets ?? [];
+  return sets.find(({ nodes }) => nodes.some((node) => node.uuid === uuid))?.uuid ?? null;
+}
+
+/** Lets concurrent checks share one status query of all databases. */
+class SharedStatuses {
+  readonly #deps: Deps;
+  #last: { readonly atMs: number; readonly statuses: Promise<readonly EngineStatus[]> } | null = null;
+
+  constructor(deps: Deps) {
+    this.#deps = deps;
+  }
+
+  now(): Promise<readonly EngineStatus[]> {
+    const { clock, engines, self } = this.#deps;
+    const atMs = clock.monotonicMs();
+    if (this.#last === null || atMs - this.#last.atMs > CACHE_TTL_MS)
+      this.#last = { atMs, statuses: engines.of(self) };
+    return this.#last.statuses;
+  }
+}
+
+const CACHE_TTL_MS = 500;

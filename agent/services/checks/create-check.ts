@@ -1,0 +1,36 @@
+import type { Clock } from "#agent/ports/clock.ts";
+import type { CommandRunner } from "#agent/services/commands/command-runner.ts";
+import type { CheckSetting, ServiceSetting } from "#shared/services/service-config.ts";
+import type { Check } from "./check.ts";
+import { httpCheck } from "./http.ts";
+import { processCheck } from "./process.ts";
+import type { ProcessTable } from "./process-table.ts";
+import { scriptCheck } from "./script.ts";
+import { systemdCheck } from "./systemd.ts";
+import { tcpCheck } from "./tcp.ts";
+
+export interface CheckDeps {
+  readonly clock: Clock;
+  readonly commands: CommandRunner;
+  readonly processes: ProcessTable;
+}
+
+/** Creates the active health check for a service that sends no heartbeats. */
+export function checkOf(
+  { clock, commands, processes }: CheckDeps,
+  check: Exclude<CheckSetting, { kind: "heartbeat" }>,
+  { user }: Pick<ServiceSetting, "user">,
+): Check {
+  switch (check.kind) {
+    case "systemd":
+      return systemdCheck({ clock, commands }, check.unit);
+    case "process":
+      return processCheck(processes, check.name);
+    case "tcp":
+      return tcpCheck(check);
+    case "http":
+      return httpCheck(check);
+    case "script":
+      return scriptCheck(commands, { ...check, user });
+  }
+}

@@ -1,0 +1,266 @@
+import { Debouncer } from "#agent/lib/clock/debounce.ts";
+import type { IntervalTimer, Clock } from "#agent/ports/clock.ts";
+import type { EngineReports } from "#agent/ports/database-engines.ts";
+import type { Log } from "#agent/ports/log.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import type { LocalServices } from "#agent/ports/services.ts";
+import { fail } from "#agent/services/checks/check.ts";
+import { checkOf, type CheckDeps } from "#agent/services/checks/create-check.ts";
+import { Heartbeat } from "#agent/services/checks/heartbeat.ts";
+import { ProcessTable } from "#agent/services/checks/process-table.ts";
+import { CommandRunner } from "#agent/services/commands/command-runner.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { SERVICES_PER_HOST_MAX, type ServiceReport } from "#shared/model/services.ts";
+import type { DeclaredEngine } from "#shared/registry/records/member.ts";
+import { uncheckedHealth, type Verdict } from "#shared/services/health.ts";
+import { truncateOutputs } from "#shared/services/truncate-outputs.ts";
+import type { ServiceSetting } from "#shared/services/service-config.ts";
+import { ServiceHooks } from "./hooks.ts";
+import { ServiceLocalState } from "./local-state.ts";
+import { builtInServices } from "./built-in.ts";
+import { registrationOf } from "./registration.ts";
+import { ServiceMonitor } from "./service-monitor.ts";
+
+/** Interval at which the scheduler starts due checks. */
+const TICK_MS = 1000;
+/** Changes within this window are published together. */
+const DEBOUNCE_MS = 200;
+
+interface Deps {
+  readonly registry: Registry;
+  readonly engines: EngineReports;
+  readonly clock: Clock;
+  readonly log: Log;
+  readonly self: MemberId;
+}
+
+interface Options {
+  readonly dataDir: string;
+  /** Distinguishes this agent's check processes from those of other agents on the host. */
+  readonly uuid: string;
+  readonly configured: readonly ServiceSetting[];
+  readonly engines: readonly DeclaredEngine[];
+  /** Default heartbeat timeout. */
+  readonly silentMs: number;
+}
+
+interface Entry {
+  readonly monitor: ServiceMonitor;
+  /** Set only for services with a heartbeat check. */
+  readonly heartbeat: Heartbeat | null;
+  /** How long a locally registered service may fail before it is removed. Null for other services. */
+  readonly forgetAfterMs: number | null;
+}
+
+/** Schedules the health checks of this host's services and publishes status changes. */
+export class Services implements LocalServices, AsyncDisposable {
+  readonly #deps: Deps;
+  readonly #options: Options;
+  readonly #localState: ServiceLocalState;
+  readonly #checks: CheckDeps;
+  /** Services in report order. */
+  readonly #entries = new Map<string, Entry>();
+  readonly #listeners = new Set<() => void>();
+  readonly #stack = new AsyncDisposableStack();
+  readonly #stopped = new AbortController();
+  #timer: IntervalTimer | null = null;
+  #published = "";
+  readonly #changes: Debouncer;
+
+  private constructor(deps: Deps, options: Options, localState: ServiceLocalState) {
+    const { clock } = deps;
+    this.#deps = deps;
+    this.#changes = this.#stack.use(new Debouncer(deps, () => this.#publish(), { afterMs: DEBOUNCE_MS }));
+    this.#options = options;
+    this.#localState = localState;
+    const commands = this.#stack.use(new CommandRunner(deps, { owner: options.uuid }));
+    this.#checks = { clock, commands, processes: new ProcessTable(clock) };
+  }
+
+  /** Loads the services without running any checks. */
+  static async open(deps: Deps, options: Options): Promise<Services> {
+    const localState = await ServiceLocalState.open(options.dataDir, deps.log);
+    const services = new Services(deps, options, localState);
+    services.#addAll();
+    return services;
+  }
+
+  #addAll(): void {
+    const { engines, configured } = this.#options;
+    const { clock, log } = this.#deps;
+    for (const { subject, check } of builtInServices(this.#deps, engines)) {
+      const health = this.#localState.healthOf(subject.name) ?? uncheckedHealth();
+      const monitor = new ServiceMonitor(clock, { subject, check, health });
+      this.#entries.set(subject.name, { monitor, heartbeat: null, forgetAfterMs: null });
+    }
+    for (const setting of configured) this.#entries.set(setting.name, this.#entryOf(setting, null));
+    for (const [name, definition] of this.#localState.registered) {
+      try {
+        if (this.#entries.has(name)) throw new Error("the configuration has it now");
+        const setting = registrationOf(name, definition);
+        this.#entries.set(name, this.#entryOf(setting, setting.forgetAfterMs));
+      } catch (error) {
+        log.warn({ service: name, err: error }, "ignoring a previously registered service");
+      }
+    }
+  }
+
+  #entryOf(setting: ServiceSetting, forgetAfterMs: number | null): Entry {
+    const { clock } = this.#deps;
+    const health = this.#localState.healthOf(setting.name) ?? uncheckedHealth();
+    const subject = { ...setting, cluster: () => setting.cluster };
+    if (setting.check.kind !== "heartbeat") {
+      const check = checkOf(this.#checks, setting.check, setting);
+      return {
+        monitor: new ServiceMonitor(clock, { subject, check, health }),
+        heartbeat: null,
+        forgetAfterMs,
+      };
+    }
+    const silentMs = setting.timeoutMs ?? this.#options.silentMs;
+    const before = health.since === null ? fail("has not reported itself yet") : health;
+    const heartbeat = new Heartbeat(clock, { silentMs, before });
+    // A self-reported status takes effect immediately. Polling only detects missed heartbeats.
+    const own = { ...subject, fall: 1, rise: 1, timeoutMs: null, intervalMs: Math.ceil(silentMs / 4) };
+    const monitor = new ServiceMonitor(clock, { subject: own, check: () => heartbeat.check(), health });
+    return { monitor, heartbeat, forgetAfterMs };
+  }
+
+  start(): void {
+    const { registry, clock } = this.#deps;
+    this.#timer = this.#stack.use(clock.every(TICK_MS, () => this.#tick()));
+    // The service cluster that a service belongs to can depend on the registry.
+    this.#stack.use(registry.watch(["cluster", "configVersions"], () => this.#publishIfChanged()));
+    const hooks = { ...this.#deps, commands: this.#checks.commands, localState: this.#localState };
+    this.#stack.use(new ServiceHooks(hooks, this.#options.configured)).start();
+    this.#tick();
+  }
+
+  reports(): readonly ServiceReport[] {
+    return truncateOutputs([...this.#entries.values()].map(({ monitor }) => monitor.report));
+  }
+
+  onChange(listener: () => void): Disposable {
+    this.#listeners.add(listener);
+    return { [Symbol.dispose]: () => this.#listeners.delete(listener) };
+  }
+
+  async register(name: string, definition: Readonly<Record<string, unknown>>): Promise<ServiceReport> {
+    const setting = registrationOf(name, definition);
+    const known = this.#entries.get(name);
+    if (known !== undefined && known.forgetAfterMs === null) {
+      throw new AppError("change_refused", {
+        what: `register ${name}`,
+        reason: "this host has a service of that name by its configuration",
+      });
+    }
+    if (known === undefined && this.#entries.size >= SERVICES_PER_HOST_MAX)
+      throw new AppError("limit_reached", { what: "services on one host", limit: SERVICES_PER_HOST_MAX });
+    known?.monitor.end();
+    const entry = this.#entryOf(setting, setting.forgetAfterMs);
+    this.#entries.set(name, entry);
+    this.#localState.register(name, definition);
+    await this.#localState.save();
+    this.#tick();
+    return entry.monitor.report;
+  }
+
+  async deregister(name: string): Promise<void> {
+    const known = this.#requireEntry(name);
+    if (known.forgetAfterMs === null) {
+      throw new AppError("change_refused", {
+        what: `forget ${name}`,
+        reason: "it is in the configuration of this host",
+      });
+    }
+    this.#forget(name, known);
+    await this.#localState.save();
+  }
+
+  heartbeat(name: string, verdict: Verdict): ServiceReport {
+    const { heartbeat, monitor } = this.#requireEntry(name);
+    if (heartbeat === null) {
+      throw new AppError("change_refused", {
+        what: `take a heartbeat of ${name}`,
+        reason: "it does not report itself: its check is another one",
+      });
+    }
+    const before = monitor.health;
+    heartbeat.record(verdict);
+    monitor.recordVerdict(verdict);
+    if (before.since !== monitor.health.since) this.#publishIfChanged();
+    return monitor.report;
+  }
+
+  #requireEntry(name: string): Entry {
+    const known = this.#entries.get(name);
+    if (known === undefined) throw new AppError("not_found", { what: `the service ${name} on this host` });
+    return known;
+  }
+
+  #forget(name: string, { monitor }: Entry): void {
+    monitor.end();
+    this.#entries.delete(name);
+    this.#localState.forget(name);
+    this.#publishIfChanged();
+  }
+
+  #tick(): void {
+    // Run checks due within half a tick now, instead of delaying them to the next tick.
+    const nowMs = this.#deps.clock.monotonicMs() + TICK_MS / 2;
+    for (const [name, entry] of this.#entries) {
+      if (entry.monitor.dueMs <= nowMs) void this.#runCheck(name, entry);
+    }
+    this.#pauseUntilDue();
+  }
+
+  async #runCheck(name: string, entry: Entry): Promise<void> {
+    const { monitor, forgetAfterMs } = entry;
+    const before = monitor.health;
+    await monitor.poll();
+    if (this.#stopped.signal.aborted || this.#entries.get(name) !== entry) return;
+    if (forgetAfterMs !== null && monitor.failedMs >= forgetAfterMs) {
+      this.#deps.log.warn({ service: name }, "deregistering a service after a prolonged failure");
+      this.#forget(name, entry);
+    } else if (before.since !== monitor.health.since) this.#publishIfChanged();
+    this.#pauseUntilDue();
+  }
+
+  /** Pauses the timer until the next check is due, to avoid waking an idle agent. */
+  #pauseUntilDue(): void {
+    const due = Math.min(...[...this.#entries.values()].map(({ monitor }) => monitor.dueMs));
+    const restMs = due - this.#deps.clock.monotonicMs() - TICK_MS / 2;
+    if (due === Infinity) return;
+    if (restMs > TICK_MS) this.#timer?.pause(restMs);
+    else this.#timer?.resume();
+  }
+
+  #publishIfChanged(): void {
+    if (JSON.stringify(this.reports()) !== this.#published) this.#changes.schedule();
+  }
+
+  #publish(): void {
+    this.#published = JSON.stringify(this.reports());
+    for (const listener of this.#listeners) listener();
+    void this.#persist();
+  }
+
+  /** Never rejects. */
+  async #persist(): Promise<void> {
+    this.#localState.setHealth([...this.#entries].map(([name, { monitor }]) => [name, monitor.health]));
+    try {
+      await this.#localState.save();
+    } catch (error) {
+      this.#deps.log.warn({ err: error }, "failed to save the service state");
+    }
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#stopped.abort(new Error("the agent stops"));
+    this.#changes[Symbol.dispose]();
+    for (const { monitor } of this.#entries.values()) monitor.end();
+    await this.#stack.disposeAsync();
+    await this.#persist();
+  }
+}

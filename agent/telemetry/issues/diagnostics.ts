@@ -1,0 +1,207 @@
+import { Type, type Static, type TSchema } from "typebox";
+
+import { BackupDirectory } from "#agent/lib/files/backup-directory.ts";
+import type { Clock } from "#agent/ports/clock.ts";
+import type { DatabaseBackupSetting } from "#agent/ports/database-backups.ts";
+import type { Inventory } from "#agent/ports/inventory.ts";
+import type { Diagnostics, WorkloadLogQuery } from "#agent/ports/issues.ts";
+import type { Membership } from "#agent/ports/membership.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import type { Transport, Wire } from "#agent/ports/mesh-transport.ts";
+import { findPrivileged } from "#agent/host/supervision/root-helper-client.ts";
+import { validOrNull } from "#shared/contract/validate.ts";
+import type { Finding } from "#shared/contract/issues.ts";
+import { AppError, isKind } from "#shared/errors/app-error.ts";
+import { findingsOf, PortProbe, type DoctorMeasurements } from "#shared/issues/doctor-checks.ts";
+import { clocksOff } from "#shared/issues/hosts.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { HOSTS_QUERIED_MAX, LOG_LINES_MAX } from "#shared/lib/limits.ts";
+import { nameOf } from "#shared/registry/queries/members.ts";
+
+import { probeMemberPorts, measureSyncLatency } from "./port-and-disk-probes.ts";
+import { readOutput, type OutputChunk } from "./workload-output.ts";
+
+/** Response timeout of each mesh method. */
+const TIMEOUTS_MS = { "host.applied": 1000, "host.knock": 4000, "host.output": 10_000 } as const;
+const SYNC_MS_MAX = 10_000;
+
+const Applied = Type.Object({ applied: Type.Integer() });
+const ProbeResponse = Type.Object({ knocks: Type.Array(PortProbe, { maxItems: 16 }) });
+const Output = Type.Object({ text: Type.String(), cursor: Type.String({ maxLength: 500 }) });
+const OutputRequest = Type.Object({
+  kind: Type.Enum(["database", "instance"]),
+  uuid: Type.String({ maxLength: 128 }),
+  lines: Type.Integer({ minimum: 1, maximum: LOG_LINES_MAX }),
+  cursor: Type.String({ maxLength: 500 }),
+});
+
+interface Deps {
+  readonly transport: Pick<Transport, "self" | "request" | "onRequest" | "connected">;
+  readonly registry: Pick<Registry, "state" | "status">;
+  readonly membership: Pick<Membership, "view" | "isAlive">;
+  readonly inventory: Pick<Inventory, "current">;
+  readonly clock: Clock;
+  readonly certificate: () => DoctorMeasurements["certificate"];
+  /** Returns a workload's output directory and systemd unit name, or null if it is not on this host. */
+  readonly programOf: (
+    query: WorkloadLogQuery,
+  ) => { readonly directory: string; readonly unit: string } | null;
+}
+
+interface Options {
+  readonly name: string;
+  readonly dataDir: string;
+  readonly database: { readonly backups: DatabaseBackupSetting };
+}
+
+/** Fetches and serves diagnostic data that is not gossiped, when an operator requests it. */
+export class MeshDiagnostics implements Diagnostics {
+  readonly #deps: Deps;
+  readonly #options: Options;
+  /** In-flight probes, shared by concurrent callers. */
+  #lags: Promise<ReadonlyMap<MemberId, number>> | null = null;
+  #sync: Promise<number | string> | null = null;
+  #backupProbe: Promise<string | null> | null = null;
+
+  constructor(deps: Deps, options: Options) {
+    this.#deps = deps;
+    this.#options = options;
+  }
+
+  start(): void {
+    const { transport, registry } = this.#deps;
+    transport.onRequest("host.applied", async () => ({ applied: registry.state.index }));
+    // Probe only the caller's own addresses.
+    transport.onRequest("host.knock", async (from) => {
+      const member = registry.state.members.get(from);
+      return { knocks: member === undefined ? [] : await probeMemberPorts(member) };
+    });
+    transport.onRequest("host.output", async (_from, body) => {
+      const query = validOrNull(OutputRequest, body);
+      if (query === null) throw new AppError("bad_request", { field: "body", rule: "has an unknown form" });
+      return this.#output(query);
+    });
+  }
+
+  lags(): Promise<ReadonlyMap<MemberId, number>> {
+    this.#lags ??= this.#queryLags().finally(() => (this.#lags = null));
+    return this.#lags;
+  }
+
+  async logs(host: MemberId, query: WorkloadLogQuery): Promise<OutputChunk> {
+    const { transport, registry } = this.#deps;
+    if (host === transport.self) return this.#output(query);
+    const peer = nameOf(registry.state, host);
+    return this.#request(host, "host.output", Output, query).catch((error: unknown) => {
+      if (isKind(error, "peer_refused"))
+        throw new AppError("peer_refused", { peer, reason: "its agent is too old to send logs" });
+      const isSilent = isKind(error, "peer_unreachable") || isKind(error, "peer_timeout");
+      throw isSilent ? new AppError("peer_unreachable", { peer }) : error;
+    });
+  }
+
+  async examine(): Promise<readonly Finding[]> {
+    const { transport, registry, membership, inventory, clock, certificate } = this.#deps;
+    const { name: host, dataDir: directory } = this.#options;
+    const { state } = registry;
+    const silent = [...state.members.keys()].filter((peer) => !membership.isAlive(peer));
+    const members = this.#selectPeers([...silent, ...state.members.keys()]).flatMap(
+      (peer) => state.members.get(peer) ?? [],
+    );
+    const others = members.map(async (member) => {
+      const back = this.#request(member.peer, "host.knock", ProbeResponse).then(
+        ({ knocks: probes }) => probes,
+        () => null,
+      );
+      const { rttMs } = membership.view(member.peer);
+      return { host: member.name, rttMs, there: await probeMemberPorts(member), back: await back };
+    });
+    const [syncMs, backups, ...reached] = await Promise.all([
+      this.#syncTime(),
+      this.#backupDirectory(),
+      ...others,
+    ]);
+    return findingsOf({
+      host,
+      now: clock.now(),
+      directory,
+      syncMs,
+      ...(backups && { backups }),
+      isSynchronized: inventory.current().live.clock.synchronized,
+      clocksOff: clocksOff({ self: transport.self, membership, registry: state }),
+      certificate: certificate(),
+      others: reached,
+    });
+  }
+
+  /** Returns the voters, followed by as many of `peers` as the limit allows. */
+  #selectPeers(peers: readonly MemberId[]): MemberId[] {
+    const { transport, registry } = this.#deps;
+    const all = new Set([...registry.status().config.voters, ...peers]);
+    return [...all].filter((peer) => peer !== transport.self).slice(0, HOSTS_QUERIED_MAX);
+  }
+
+  async #queryLags(): Promise<ReadonlyMap<MemberId, number>> {
+    const { transport, registry, membership } = this.#deps;
+    const { index } = registry.state;
+    const lags = new Map<MemberId, number>();
+    let newest = index;
+    const targets = this.#selectPeers(transport.connected()).filter((peer) => membership.isAlive(peer));
+    await Promise.allSettled(
+      targets.map(async (peer) => {
+        const { applied } = await this.#request(peer, "host.applied", Applied);
+        lags.set(peer, Math.max(0, index - applied));
+        newest = Math.max(newest, applied);
+      }),
+    );
+    return lags.set(transport.self, Math.max(0, newest - registry.state.index));
+  }
+
+  async #syncTime(): Promise<number | string> {
+    const { clock } = this.#deps;
+    this.#sync ??= measureSyncLatency(this.#options.dataDir, clock).finally(() => (this.#sync = null));
+    return this.#withTimeout(this.#sync, "it hangs");
+  }
+
+  async #backupDirectory(): Promise<DoctorMeasurements["backups"]> {
+    const { dataDir, database } = this.#options;
+    const { place: path, bucket } = database.backups;
+    if (bucket !== undefined) return undefined;
+    this.#backupProbe ??= new BackupDirectory({ path, dataDir })
+      .checkWritable()
+      .finally(() => (this.#backupProbe = null));
+    return { path, fault: await this.#withTimeout(this.#backupProbe, `${path} does not respond`) };
+  }
+
+  /** The probe's result, or `timedOut` if the disk hangs. */
+  async #withTimeout<T>(probe: Promise<T>, timedOut: T): Promise<T> {
+    const over = new AbortController();
+    const late = this.#deps.clock.sleep(SYNC_MS_MAX, over.signal).catch(() => undefined);
+    const found = await Promise.race([probe, late.then(() => timedOut)]);
+    over.abort();
+    return found;
+  }
+
+  async #output(query: WorkloadLogQuery): Promise<OutputChunk> {
+    const program = this.#deps.programOf(query);
+    if (program === null)
+      throw new AppError("not_found", {
+        what: `a program that the agent of ${this.#options.name} runs for that ${query.kind}`,
+      });
+    return readOutput(program, query, await findPrivileged());
+  }
+
+  async #request<S extends TSchema>(
+    peer: MemberId,
+    method: keyof typeof TIMEOUTS_MS,
+    schema: S,
+    body: Wire = {},
+  ): Promise<Static<S>> {
+    const response = await this.#deps.transport.request(peer, "bulk", method, body, {
+      timeoutMs: TIMEOUTS_MS[method],
+    });
+    const known = validOrNull(schema, response);
+    if (known === null) throw new AppError("peer_refused", { peer, reason: "it answers in an unknown form" });
+    return known;
+  }
+}

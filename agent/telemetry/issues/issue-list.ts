@@ -1,0 +1,43 @@
+import type { Clock } from "#agent/ports/clock.ts";
+import type { Issues } from "#agent/ports/issues.ts";
+import type { Membership } from "#agent/ports/membership.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import type { Issue } from "#shared/contract/issues.ts";
+import type { IssueContext } from "#shared/issues/rule-types.ts";
+import { issuesOf } from "#shared/issues/evaluate-rules.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+
+/** Start times from an older issue list are discarded, since an issue may have ended and recurred. */
+const PREVIOUS_LIST_TTL_MS = 300_000;
+
+interface Deps {
+  readonly self: MemberId;
+  readonly registry: Pick<Registry, "state" | "status">;
+  readonly membership: Pick<Membership, "view">;
+  readonly clock: Pick<Clock, "now" | "monotonicMs">;
+  readonly split: () => IssueContext["split"];
+  /** Refreshes this host's own issues without waiting for the next poll. */
+  readonly refresh?: () => void;
+}
+
+/** Evaluates the rules in shared/issues on request only. */
+export class IssueList implements Issues {
+  readonly #deps: Deps;
+  #last: readonly Issue[] = [];
+  /** Monotonic time of the last listing. */
+  #lastMs = 0;
+
+  constructor(deps: Deps) {
+    this.#deps = deps;
+  }
+
+  list(): readonly Issue[] {
+    const { self, registry, membership, clock, split, refresh } = this.#deps;
+    refresh?.();
+    if (clock.monotonicMs() - this.#lastMs > PREVIOUS_LIST_TTL_MS) this.#last = [];
+    this.#lastMs = clock.monotonicMs();
+    const known = { self, membership, registry: registry.state, consensus: registry.status() };
+    this.#last = issuesOf({ ...known, now: clock.now(), split: split() }, this.#last);
+    return this.#last;
+  }
+}

@@ -1,0 +1,64 @@
+import { open, rm } from "node:fs/promises";
+import { connect } from "node:net";
+import { join } from "node:path";
+
+import type { Clock } from "#agent/ports/clock.ts";
+import type { PortProbe } from "#shared/issues/doctor-checks.ts";
+import { errorCode } from "#shared/lib/error-code.ts";
+import type { Member } from "#shared/registry/records/member.ts";
+
+const CONNECT_TIMEOUT_MS = 2000;
+/** Maximum number of a member's addresses probed per kind (API, mesh). */
+const ADDRESSES_TRIED = 4;
+const SYNCS = 5;
+
+/** Tests a TCP connection to a member's registered addresses. Never rejects. */
+export function probeMemberPorts({ api_urls, mesh_addrs }: Member): Promise<PortProbe[]> {
+  const api = api_urls.flatMap((text) => {
+    const url = /^https?:/.test(text) ? URL.parse(text) : null;
+    const port = Number(url?.port || (url?.protocol === "https:" ? 443 : 80));
+    return url === null ? [] : [{ what: "API", host: url.hostname.replaceAll(/^\[|\]$/g, ""), port }];
+  });
+  const mesh = mesh_addrs.flatMap((text) => {
+    const [, host, port] = /^\/\w+\/([^/]+)\/tcp\/(\d{1,5})/.exec(text) ?? [];
+    return host === undefined || Number(port) > 65_535 ? [] : [{ what: "mesh", host, port: Number(port) }];
+  });
+  const places = [...api.slice(0, ADDRESSES_TRIED), ...mesh.slice(0, ADDRESSES_TRIED)];
+  return Promise.all(places.map(async (place) => ({ ...place, error: await probePort(place) })));
+}
+
+function probePort({ host, port }: { readonly host: string; readonly port: number }): Promise<string | null> {
+  return new Promise((resolve) => {
+    const socket = connect({ host, port, timeout: CONNECT_TIMEOUT_MS });
+    const end = (error: string | null): void => {
+      socket.destroy();
+      resolve(error);
+    };
+    socket.once("connect", () => end(null));
+    socket.once("timeout", () => end("ETIMEDOUT"));
+    socket.on("error", (error) => end(errorCode(error) ?? error.message));
+  });
+}
+
+/** Returns the median latency of a few small synced writes in milliseconds, or an error string. */
+export async function measureSyncLatency(
+  directory: string,
+  clock: Pick<Clock, "monotonicMs">,
+): Promise<number | string> {
+  const path = join(directory, "doctor.probe");
+  try {
+    await using file = await open(path, "w", 0o600);
+    const times: number[] = [];
+    while (times.length < SYNCS) {
+      const fromMs = clock.monotonicMs();
+      await file.write(Buffer.alloc(4096));
+      await file.datasync();
+      times.push(clock.monotonicMs() - fromMs);
+    }
+    return times.toSorted((a, b) => a - b)[Math.floor(SYNCS / 2)] ?? 0;
+  } catch (error) {
+    return errorCode(error) ?? String(error);
+  } finally {
+    await rm(path, { force: true }).catch(() => undefined);
+  }
+}

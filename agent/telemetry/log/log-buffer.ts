@@ -1,0 +1,95 @@
+import { randomBytes } from "node:crypto";
+
+import type { RecentLog, LogRange, LogText } from "#agent/ports/log.ts";
+import { LOG_BYTES_MAX } from "#shared/lib/limits.ts";
+import { escapeControls } from "#shared/lib/escape-control-chars.ts";
+
+const LINE_END = 0x0a;
+/** Longer log lines are truncated. Each character takes at most three bytes. */
+const LINE_CHARS_MAX = 8 * 1024;
+/** Matches log field values that can be printed without quotes. */
+const BARE = /^[\w./:@+-]+$/;
+
+/**
+ * In-memory buffer of the agent's latest log lines, with secrets already masked. When full it drops the older half, so
+ * each line costs one copy and creates no garbage.
+ */
+export class LogLineBuffer implements RecentLog {
+  readonly #bytes = Buffer.alloc(LOG_BYTES_MAX);
+  #length = 0;
+  /** Total bytes evicted from the buffer. */
+  #dropped = 0;
+  /** Distinguishes this process's log cursors from those issued before a restart. */
+  readonly #runId = randomBytes(4).toString("hex");
+  readonly #waiters = new Set<() => void>();
+  readonly #host: string;
+
+  /** @param host This host's name, which is on every log line and is omitted from the output. */
+  constructor(host: string) {
+    this.#host = host;
+  }
+
+  /** Appends a JSON log line, which must include its trailing newline. */
+  add(line: string): void {
+    const truncated = line.length > LINE_CHARS_MAX ? `${line.slice(0, LINE_CHARS_MAX)}…\n` : line;
+    if (this.#length + 3 * truncated.length > LOG_BYTES_MAX) {
+      const from = this.#bytes.indexOf(LINE_END, this.#length >> 1) + 1;
+      this.#bytes.copyWithin(0, from, this.#length);
+      this.#length -= from;
+      this.#dropped += from;
+    }
+    this.#length += this.#bytes.write(truncated, this.#length);
+    for (const wake of this.#waiters) wake();
+  }
+
+  read({ lines, cursor }: LogRange): LogText {
+    const [runId, offset] = cursor.split(".");
+    const from = runId === this.#runId ? Math.max(0, Number(offset) - this.#dropped) : 0;
+    const all = this.#bytes.toString("utf8", from, this.#length).split("\n").slice(0, -1);
+    const text = (cursor === "" ? all.slice(-lines) : all).map(
+      (line) => `${escapeControls(formatLine(line, this.#host))}\n`,
+    );
+    return { text: text.join(""), cursor: this.#cursor };
+  }
+
+  async waitForMore(cursor: string, signal: AbortSignal): Promise<void> {
+    if (cursor !== this.#cursor || signal.aborted) return;
+    await new Promise<void>((resolve) => {
+      const wake = (): void => {
+        this.#waiters.delete(wake);
+        signal.removeEventListener("abort", wake);
+        resolve();
+      };
+      this.#waiters.add(wake);
+      signal.addEventListener("abort", wake);
+    });
+  }
+
+  get #cursor(): string {
+    return `${this.#runId}.${this.#dropped + this.#length}`;
+  }
+}
+
+/**
+ * Formats a JSON log line as `2026-01-01T00:00:00.000Z INFO api: request status=201`. Truncated lines are returned
+ * unchanged.
+ */
+function formatLine(line: string, host: string): string {
+  let fields: Record<string, unknown>;
+  try {
+    fields = JSON.parse(line) as typeof fields;
+  } catch {
+    return line;
+  }
+  const { time, level, part, msg, pid: _pid, ...rest } = fields;
+  const formatValue = (value: unknown): string =>
+    typeof value === "string" && BARE.test(value) ? value : JSON.stringify(value);
+  const others = Object.entries(rest).filter(([name, value]) => name !== "host" || value !== host);
+  return [
+    formatValue(time),
+    formatValue(level).toUpperCase(),
+    ...(part === undefined ? [] : [`${formatValue(part)}:`]),
+    ...(typeof msg === "string" ? [msg] : []),
+    ...others.map(([name, value]) => `${name}=${formatValue(value)}`),
+  ].join(" ");
+}

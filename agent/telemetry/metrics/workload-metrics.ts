@@ -1,0 +1,131 @@
+import { Counter, Gauge, type Metric } from "prom-client";
+
+import type { Clock } from "#agent/ports/clock.ts";
+import type { Membership } from "#agent/ports/membership.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import type { LocalServices } from "#agent/ports/services.ts";
+import { instanceViews, type InstanceView } from "#shared/instances/status-views.ts";
+import type { EngineStatus } from "#shared/model/engine-status.ts";
+import { serviceClusters } from "#shared/services/cluster-views.ts";
+
+interface Deps {
+  readonly registry: Pick<Registry, "state">;
+  readonly membership: Membership;
+  readonly clock: Pick<Clock, "now">;
+  readonly services: Pick<LocalServices, "reports">;
+  /** Returns the status of this host's databases, or an empty list on timeout. Never rejects. */
+  readonly databases: () => Promise<readonly EngineStatus[]>;
+}
+
+/** Extracts a metric value. Undefined means unknown, and the series is omitted. */
+type MetricReader = (status: EngineStatus) => number | boolean | undefined;
+
+const DATABASE_METRICS: readonly (readonly [name: string, help: string, read: MetricReader])[] = [
+  ["up", "1 while a database of this host answers.", ({ report }) => report !== null],
+  ["takes_writes", "1 while it takes the writes of its replica set.", ({ report }) => report?.takesWrites],
+  ["data_bytes", "Memory that its data takes.", ({ report }) => report?.dataBytes],
+  ["connections", "Its connections.", ({ report }) => report?.connections],
+  [
+    "requests_total",
+    "Requests since its start, where its engine counts them.",
+    ({ report }) => report?.counts?.requests,
+  ],
+  [
+    "replication_lag_seconds",
+    "The longest lag on its links to other copies, where its engine tells it.",
+    ({ report }) => {
+      const lags = report?.replication.flatMap(({ lagS }) => lagS ?? []) ?? [];
+      return lags.length === 0 ? undefined : Math.max(...lags);
+    },
+  ],
+];
+
+const INSTANCE_STATES = {
+  running: "running",
+  ADMIN_down: "stopped",
+  ADMIN_offline: "stopped",
+  USER_down: "stopped",
+  ERROR_up: "failed",
+  ERROR_down: "failed",
+  ERROR_wrongnode: "failed",
+  ERROR_nodedown: "host_down",
+  ERROR_nodeoffline: "host_down",
+} as const satisfies Record<InstanceView["status"], string>;
+
+/**
+ * Returns metrics for databases, instances and services. Series labelled by name cover only this host, which bounds
+ * their cardinality.
+ */
+export function workloadMetrics(deps: Deps): readonly Metric[] {
+  const { registry, membership, clock, services } = deps;
+  return [
+    ...databaseMetrics(deps),
+    byState("muster_instances", "Instances of the cluster.", Object.values(INSTANCE_STATES), () =>
+      instanceViews({ registry: registry.state, membership }).map(({ status }) => INSTANCE_STATES[status]),
+    ),
+    byState("muster_service_clusters", "Clusters of services.", ["up", "down", "disabled"], () =>
+      serviceClusters(registry.state, membership, clock.now()).map((one) =>
+        one.disabled ? "disabled" : one.state,
+      ),
+    ),
+    new Gauge({
+      name: "muster_service_up",
+      help: "1 while a service of this host passes its check, also with a warning.",
+      labelNames: ["name", "service_cluster"],
+      registers: [],
+      collect() {
+        this.reset();
+        for (const { name, cluster, state } of services.reports())
+          this.set({ name, service_cluster: cluster ?? "" }, state === "fail" ? 0 : 1);
+      },
+    }),
+  ];
+}
+
+function byState(
+  name: string,
+  help: string,
+  states: readonly string[],
+  now: () => readonly string[],
+): Metric {
+  return new Gauge({
+    name,
+    help: `${help} Every agent tells of all.`,
+    labelNames: ["state"],
+    registers: [],
+    collect() {
+      const found = Map.groupBy(now(), (state) => state);
+      for (const state of states) this.set({ state }, found.get(state)?.length ?? 0);
+    },
+  });
+}
+
+function databaseMetrics({ registry, databases }: Deps): readonly Metric[] {
+  const labelsOf = (node: string) => {
+    const set = registry.state.replicaSets
+      .values()
+      .find(({ nodes }) => nodes.some(({ uuid }) => uuid === node));
+    return { database: set?.name ?? set?.uuid ?? "", replicaset: set?.uuid ?? "", node };
+  };
+  // All metrics of a scrape are collected together and share one database query.
+  let pendingQuery: Promise<readonly (readonly [ReturnType<typeof labelsOf>, EngineStatus])[]> | null = null;
+  const query = () =>
+    (pendingQuery ??= databases().then((all) => {
+      pendingQuery = null;
+      return all.map((status) => [labelsOf(status.uuid), status] as const);
+    }));
+  return DATABASE_METRICS.map(([name, help, read]) => {
+    const labelNames = ["database", "replicaset", "node"];
+    const own = { name: `muster_database_${name}`, help, labelNames, registers: [], collect };
+    const metric = name.endsWith("_total") ? new Counter(own) : new Gauge(own);
+    async function collect(): Promise<void> {
+      const all = await query();
+      metric.reset();
+      for (const [labels, status] of all) {
+        const value = read(status);
+        if (value !== undefined) metric.inc(labels, Number(value));
+      }
+    }
+    return metric;
+  });
+}

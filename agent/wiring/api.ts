@@ -1,0 +1,279 @@
+import { ClusterCa } from "#agent/api/tls/cluster-ca.ts";
+import { configuredApiNames, CertificateRenewer } from "#agent/api/tls/certificate-renewer.ts";
+import type { TlsIdentity } from "#agent/api/tls/certificate.ts";
+import { EngineStatusCollector } from "#agent/api/engine-status-collector.ts";
+import { Listeners } from "#agent/api/listeners.ts";
+import type { AgentInfo, Queries } from "#agent/api/ports.ts";
+import { RestApi } from "#agent/api/rest-api.ts";
+import { apiCommands } from "#agent/wiring/api-commands.ts";
+import { RefusedLogins } from "#agent/telemetry/audit/refused-logins.ts";
+import { BackupDirectory } from "#agent/cluster/backup/backup-directory.ts";
+import type { BootstrapDriver } from "#agent/cluster/bootstrap/bootstrap-driver.ts";
+import type { Departure } from "#agent/cluster/bootstrap/leaving/member-departure.ts";
+import type { Config } from "#agent/config/resolve-config.ts";
+import { socketDirectory } from "#agent/config/socket-directory.ts";
+import { createCredentials, type Credentials } from "#agent/credentials/wiring.ts";
+import type { ClusterComponents } from "#agent/wiring/cluster.ts";
+import type { WiringContext, Host } from "#agent/wiring/host.ts";
+import { buildBootstrap, buildDeparture } from "#agent/wiring/member.ts";
+import { AgentMetrics } from "#agent/telemetry/metrics/agent-metrics.ts";
+import { workloadMetrics } from "#agent/telemetry/metrics/workload-metrics.ts";
+import { openIssues, type LocalWorkloads } from "#agent/wiring/telemetry.ts";
+import type { Consoles, Usages } from "#agent/ports/instances.ts";
+import type { AgentLogs, Diagnostics, Issues, RecentHistory, LocalHostIssues } from "#agent/ports/issues.ts";
+import type { Services } from "#agent/services/service-manager.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
+
+/** The REST API's listeners and the components behind them. */
+export interface ApiComponents {
+  readonly self: AgentInfo;
+  readonly bootstrap: BootstrapDriver;
+  readonly departure: Departure;
+  readonly backups: BackupDirectory;
+  readonly listeners: Listeners;
+  readonly hostIssues: LocalHostIssues;
+  /** Calls back with the current API certificate and each replacement. Never fires without TLS. */
+  readonly onCertificate: (listener: (tls: TlsIdentity) => void) => void;
+  /** Reloads the API certificate. */
+  readonly reload: () => Promise<void>;
+}
+
+/** The certificate of the API. */
+export interface OwnCertificate {
+  readonly renewer: CertificateRenewer;
+  /** The initial certificate, or null if the API does not use TLS. */
+  readonly first: Promise<TlsIdentity> | null;
+  /** Called with each replacement certificate. */
+  readonly listeners: ((tls: TlsIdentity) => void)[];
+}
+
+/** Starts loading the API certificate early, since generating one on a new host takes a while. */
+export function beginCertificate(
+  { config, clock, stack, part }: WiringContext,
+  { inventory }: Pick<Host, "inventory">,
+): OwnCertificate {
+  const listeners: OwnCertificate["listeners"] = [];
+  const serve = (tls: TlsIdentity): void => {
+    for (const listener of listeners) listener(tls);
+  };
+  const { dataDir: directory, name: hostname, api } = config;
+  const addresses = () => addressesOf(inventory);
+  const renewer = stack.use(
+    new CertificateRenewer(
+      { log: part("api"), clock, serve },
+      { directory, hostname, calledBy: configuredApiNames(api), addresses },
+    ),
+  );
+  const needsTls = api.listen.some((listen) => listen.type === "tcp" && listen.scheme === "https");
+  const first = needsTls ? renewer.start() : null;
+  // Avoid an unhandled rejection. The error surfaces where the certificate is awaited.
+  first?.catch(() => undefined);
+  return { renewer, first, listeners };
+}
+
+function addressesOf(inventory: Host["inventory"]): string[] {
+  return inventory.current().static.addresses.map(({ address }) => address);
+}
+
+/** Builds bootstrap, the join handler and the REST API, without listening yet. */
+export async function buildApi(
+  base: WiringContext,
+  host: Host,
+  group: ClusterComponents,
+  {
+    certificate,
+    ...parts
+  }: Pick<ServerDeps, "services" | "instances"> & LocalWorkloads & { readonly certificate: OwnCertificate },
+): Promise<ApiComponents> {
+  const { config, clock, part } = base;
+  const { mesh } = group;
+  const { inventory, uuid } = host;
+  const self: AgentInfo = {
+    peer: mesh.self,
+    uuid,
+    name: config.name,
+    softwareVersion: SOFTWARE_VERSION,
+    get apiUrls() {
+      return config.api.advertise.length > 0 ? config.api.advertise : listeners.urls;
+    },
+    get meshAddrs() {
+      return mesh.listenAddrs();
+    },
+  };
+  const entry = buildBootstrapComponents(base, host, group, self);
+  const { renewer } = certificate;
+  const authority = base.stack.use(
+    new ClusterCa({
+      registry: group.replica,
+      secrets: group.logins.secrets,
+      renewer,
+      clock,
+      log: part("api"),
+    }),
+  );
+  const telemetry = openIssues(base, host, group, {
+    ...parts,
+    backups: entry.backups,
+    certificate: renewer,
+    authority,
+  });
+  const app = buildServer(base, group, {
+    ...entry,
+    ...parts,
+    ...telemetry,
+    self,
+    inventory,
+    certificate: renewer,
+    authority,
+  });
+  let tls = await certificate.first;
+  const listeners = new Listeners(
+    { app, clock, log: part("api") },
+    { listen: config.api.listen, tls, hostAddresses: () => addressesOf(inventory) },
+  );
+  certificate.listeners.push((next) => {
+    tls = next;
+    listeners.setCertificate(next);
+  });
+  if (tls !== null) authority.start();
+  const reload = (): Promise<void> => (tls === null ? Promise.resolve() : renewer.reload());
+  const onCertificate = (listener: (tls: TlsIdentity) => void): void => {
+    certificate.listeners.push(listener);
+    if (tls !== null) listener(tls);
+  };
+  return { ...entry, self, listeners, hostIssues: telemetry.troubles, onCertificate, reload };
+}
+
+interface BootstrapComponents {
+  readonly credentials: Credentials;
+  readonly bootstrap: BootstrapDriver;
+  readonly departure: Departure;
+  readonly backups: BackupDirectory;
+}
+
+/** Builds the components for joining and leaving a cluster, and for admitting other hosts. */
+function buildBootstrapComponents(
+  { config, clock, stack, part }: WiringContext,
+  host: Host,
+  group: ClusterComponents,
+  self: AgentInfo,
+): BootstrapComponents {
+  const { inventory } = host;
+  const { scryptN } = config.password;
+  const credentials = createCredentials(
+    { clock, log: part("credentials") },
+    { scryptN, ganetiUsers: config.ganeti.users },
+  );
+  const backups = new BackupDirectory(
+    { inventory, clock, log: part("backup") },
+    { host: config.name, softwareVersion: SOFTWARE_VERSION },
+  );
+  const { dataDir } = config;
+  const deps = { ...group.deps, ...socketsOf(config), ...credentials, dataDir, inventory, backups, self };
+  const refusedJoins = stack.use(
+    new RefusedLogins({ registry: group.replica, clock, log: part("audit") }, { api: "mesh" }),
+  );
+  const onDenied = (source: string): void => refusedJoins.add(source);
+  const bootstrap = stack.use(
+    buildBootstrap({ ...deps, onDenied, guesses: credentials.proofThrottle }, group, {
+      clockLimitMs: config.bootstrap.clockLimitMs,
+    }),
+  );
+  const departure = buildDeparture({ ...group.deps, backups }, group, bootstrap);
+  return { credentials, bootstrap, departure, backups };
+}
+
+interface ServerDeps extends BootstrapComponents {
+  readonly self: AgentInfo;
+  readonly services: Services;
+  readonly issues: Issues;
+  readonly inquiries: Diagnostics;
+  readonly agentLogs: AgentLogs;
+  readonly lastDay: RecentHistory;
+  readonly instances: { readonly consoles: Consoles; readonly usages: Usages };
+  readonly inventory: Host["inventory"];
+  readonly certificate: CertificateRenewer;
+  readonly authority: ClusterCa;
+}
+
+function buildServer(
+  { config, clock, part, work }: WiringContext,
+  group: ClusterComponents,
+  served: ServerDeps,
+): RestApi {
+  const { mesh, replica, cluster, logins } = group;
+  const { credentials, bootstrap, departure, backups, services, instances } = served;
+  const own = new EngineStatusCollector({ reports: group.engines, clock });
+  const databases = async () => (await own.of([mesh.self])).get(mesh.self) ?? [];
+  work.add(workloadMetrics({ ...group, registry: replica, clock, services, databases }));
+  const { passwords, proofs, loginThrottle: guesses, ganetiUsers } = credentials;
+  const { tokens } = proofs;
+  const acting = { registry: replica, logins, voting: replica, bootstrap, departure, passwords, tokens };
+  return new RestApi(
+    {
+      commands: apiCommands({ ...acting, self: mesh.self }),
+      queries: queriesOf(group, served, clock),
+      registry: replica,
+      bootstrap,
+      passwords,
+      tokens,
+      guesses,
+      ...(ganetiUsers === undefined ? {} : { ganetiUsers }),
+      clock,
+      log: part("api"),
+      services,
+      issues: served.issues,
+      inquiries: served.inquiries,
+      agentLogs: served.agentLogs,
+      lastDay: served.lastDay,
+      consoles: instances.consoles,
+      usages: instances.usages,
+      authorities: served.authority,
+      incarnation: () => cluster.identity?.incarnation ?? null,
+      packBackup: async () => {
+        if (cluster.identity === null) throw new AppError("not_in_cluster", {});
+        return backups.pack(replica.state, cluster.identity);
+      },
+      metrics: new AgentMetrics(
+        { ...group, ...served, registry: replica, transport: mesh, others: work.all },
+        { version: SOFTWARE_VERSION },
+      ),
+    },
+    {
+      bootstrapAllowFrom: config.bootstrap.allowFrom,
+      bootstrapSocketOnly: config.bootstrap.socketOnly,
+      bootstrapOpenStatus: config.bootstrap.openStatus,
+      deletesInUse: config.senlin.deletesInUse,
+      identity: config.openstack.identity,
+    },
+  );
+}
+
+function queriesOf(
+  { membership, replica, split, logins, engines, databaseBackups }: ClusterComponents,
+  { bootstrap, inventory, self, backups }: ServerDeps,
+  clock: WiringContext["clock"],
+): Queries {
+  return {
+    get registry() {
+      return replica.state;
+    },
+    bootstrap,
+    inventory,
+    membership,
+    agent: self,
+    logins,
+    status: () => replica.status(),
+    split: () => split.current,
+    backups,
+    engines: new EngineStatusCollector({ reports: engines, clock }),
+    databaseBackups,
+  };
+}
+
+/** Returns the directory of this agent's Unix socket, as announced to the cluster. */
+export function socketsOf(config: Config): { readonly socketDirectory?: string } {
+  const directory = socketDirectory(config);
+  return directory === undefined ? {} : { socketDirectory: directory };
+}

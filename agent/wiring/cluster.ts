@@ -1,0 +1,66 @@
+import { loginKeysIn, type WiringContext, type Host } from "#agent/wiring/host.ts";
+import { openLoginKeys } from "#agent/credentials/wiring.ts";
+import { buildMemberComponents, type MemberDeps } from "#agent/wiring/member.ts";
+import { Mesh } from "#agent/cluster/mesh/mesh-transport.ts";
+import { MeshDatabaseBackups } from "#agent/databases/backups/peer-transfer.ts";
+import { FailsafeLeaseRpc } from "#agent/databases/ha/failsafe-lease-rpc.ts";
+import { MeshEngineReports } from "#agent/databases/status-rpc.ts";
+import { LeaseManager } from "#agent/host/supervision/lease-manager.ts";
+import { uptimeMs } from "#agent/host/supervision/uptime.ts";
+import { RaftCore } from "#shared/cluster/consensus/raft-core.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
+
+/** Builds the mesh, membership and registry. Does not listen or enter a cluster yet. */
+export async function startClusterComponents(
+  { config, clock, stack, part, work }: WiringContext,
+  { key, stores, starts }: Host,
+) {
+  const mesh = new Mesh(
+    { log: part("mesh"), clock, identity: key },
+    {
+      listen: config.mesh.listen,
+      advertise: config.mesh.advertise,
+      seeds: config.mesh.seeds,
+      beacon: config.mesh.beacon,
+      software: SOFTWARE_VERSION,
+    },
+  );
+  const engines = new MeshEngineReports({ transport: mesh });
+  const failsafeLeases = new FailsafeLeaseRpc({ transport: mesh });
+  const databaseBackups = new MeshDatabaseBackups({ transport: mesh });
+  const keys = await openLoginKeys({ transport: mesh, clock, log: part("credentials") }, loginKeysIn(config));
+  const deps: MemberDeps = {
+    transport: mesh,
+    engines,
+    loginKeys: keys.exchange,
+    stores: { ...stores, log: work.timedLog(stores.log, clock) },
+    clock,
+    random: () => Math.random(),
+    createCore: (options, start) => new RaftCore(options, start),
+    part,
+    timings: work,
+  };
+  const group = buildMemberComponents(deps, { starts, raft: config.raft });
+  stack.use(group.cluster);
+  stack.defer(() => mesh.close());
+  group.membership.start();
+  stack.defer(() => group.membership.stop());
+  stack.defer(() => group.replica.stop());
+  stack.use(work.watchJobs(group.replica));
+  stack.use(group.replica.watchDisk(stores.disk, config.disk));
+  stack.use(keys.exchange).start(group.replica);
+  const leaseManager = new LeaseManager({ registry: group.replica, uptimeMs });
+  const logins = keys.loginsIn(group.replica);
+  return {
+    ...group,
+    mesh,
+    office: leaseManager,
+    consents: failsafeLeases,
+    databaseBackups,
+    engines,
+    logins,
+    deps,
+  };
+}
+
+export type ClusterComponents = Awaited<ReturnType<typeof startClusterComponents>>;

@@ -1,0 +1,366 @@
+import { MemberRecordUpdater } from "#agent/cluster/bootstrap/joining/member-record-updater.ts";
+import type { ResolvePeer } from "#agent/cluster/bootstrap/discovery/resolve-peer.ts";
+import { SplitBrainTracker } from "#agent/cluster/bootstrap/leaving/split-brain-tracker.ts";
+import { RegistryCopyServer } from "#agent/cluster/bootstrap/recovery/registry-copy-server.ts";
+import { Departure } from "#agent/cluster/bootstrap/leaving/member-departure.ts";
+import type { BootstrapDeps } from "#agent/cluster/bootstrap/attempt/deps.ts";
+import { BootstrapDriver } from "#agent/cluster/bootstrap/bootstrap-driver.ts";
+import { NonMemberServer } from "#agent/cluster/bootstrap/non-member-server.ts";
+import { Cluster } from "#agent/wiring/participation.ts";
+import { StalledJoinController } from "#agent/controllers/stalled-joins.ts";
+import { ReplicaReplacementController } from "#agent/controllers/replica-replacement.ts";
+import { ElasticClusterController } from "#agent/controllers/elastic-clusters.ts";
+import { FailedMemberController } from "#agent/controllers/failed-members.ts";
+import { InstanceFailoverController } from "#agent/controllers/instance-failover.ts";
+import { JobController } from "#agent/controllers/jobs.ts";
+import { LoginEncryption } from "#agent/controllers/login-encryption.ts";
+import { PrimaryController } from "#agent/controllers/primary-election.ts";
+import { PlacementLock } from "#agent/controllers/placement-lock.ts";
+import { Planner } from "#agent/controllers/job-planner.ts";
+import { RulesLevelController } from "#agent/controllers/rules-level-upgrade.ts";
+import { TaskReassignmentController } from "#agent/controllers/task-reassignment.ts";
+import { ServiceClusterController } from "#agent/controllers/service-clusters.ts";
+import { MembershipDriver } from "#agent/cluster/membership/swim-driver.ts";
+import type { Clock } from "#agent/ports/clock.ts";
+import type { LoginThrottle, JoinProofs, Passwords, Scram } from "#agent/ports/credentials.ts";
+import type { Controller } from "#agent/ports/controllers.ts";
+import type { EngineReports } from "#agent/ports/database-engines.ts";
+import type { Inventory } from "#agent/ports/inventory.ts";
+import type { LocalInstances } from "#agent/ports/instances.ts";
+import type { LocalPorts } from "#agent/ports/database-proxy.ts";
+import type { LocalSentinel } from "#agent/ports/sentinel.ts";
+import type { Timings } from "#agent/ports/metrics.ts";
+import type { LocalHostIssues } from "#agent/ports/issues.ts";
+import type { Log } from "#agent/ports/log.ts";
+import type { LoginKeys } from "#agent/ports/database-logins.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import type { LocalServices } from "#agent/ports/services.ts";
+import type { Stores } from "#agent/ports/store.ts";
+import type { JoinTransport, Transport } from "#agent/ports/mesh-transport.ts";
+import type { RegistryNodeDeps } from "#agent/cluster/registry/deps.ts";
+import type { RegistryNodeOptions } from "#agent/cluster/registry/options.ts";
+import { RegistryNode } from "#agent/cluster/registry/registry-node.ts";
+import { timedCalls } from "#agent/host/supervision/timed-calls.ts";
+import { sizesOf, type OwnMemberFacts } from "#shared/cluster/bootstrap/member-record-updates.ts";
+import { isMember, isAttemptInProgress } from "#shared/cluster/bootstrap/state-machine.ts";
+import type { DeclaredEngine } from "#shared/registry/records/member.ts";
+
+/** Dependencies of a cluster member. Interfaces only, so simulations build the same member as the agent. */
+export interface MemberDeps extends Pick<RegistryNodeDeps, "createCore" | "packing"> {
+  readonly transport: Transport & JoinTransport;
+  readonly stores: Stores;
+  readonly clock: Clock;
+  /** If omitted, no replica set is assigned a primary. */
+  readonly engines?: EngineReports;
+  /** If omitted, node logins are not encrypted. */
+  readonly loginKeys?: LoginKeys;
+  /** A number in [0, 1). */
+  readonly random: () => number;
+  /** If omitted, controller durations are not measured. */
+  readonly timings?: Timings;
+  /** Returns the logger for a named component. */
+  readonly part: (name: string) => Log;
+}
+
+/** Membership, the registry, and the components that keep both consistent with the mesh. */
+export interface MemberComponents {
+  readonly membership: MembershipDriver;
+  readonly replica: RegistryNode;
+  readonly cluster: Cluster;
+  readonly split: SplitBrainTracker;
+}
+
+/** This host's current identity, as announced to the cluster. */
+export interface MemberSelf extends OwnMemberFacts {
+  readonly uuid: string;
+  readonly name: string;
+}
+
+/** Builds membership, the registry and the controllers, without starting them or entering a cluster. */
+export function buildMemberComponents(
+  deps: MemberDeps,
+  options: {
+    readonly starts: number;
+    readonly raft: Partial<RegistryNodeOptions>;
+    /** Overrides how long a member may stay `joining`. */
+    readonly joiningMs?: number;
+  },
+): MemberComponents {
+  const { part, ...shared } = deps;
+  const { transport, clock, engines, loginKeys: keys } = deps;
+  const { starts, joiningMs } = options;
+  const membership = new MembershipDriver({ ...shared, log: part("membership") }, { starts });
+  const log = part("registry");
+  const placementLock = new PlacementLock();
+  const controllers = (whole: Registry): readonly Controller[] => {
+    const controller = (name: string, make: (registry: Registry) => Controller): Controller =>
+      timedController({ ...deps, registry: whole, log }, name, make);
+    return [
+      controller(
+        "broken_joins",
+        (registry) => new StalledJoinController({ registry, log }, { self: transport.self, joiningMs }),
+      ),
+      controller("failed_members", (registry) => new FailedMemberController({ registry, membership, log })),
+      controller("registry_level", (registry) => new RulesLevelController({ registry, clock, log })),
+      controller("jobs", (registry) => new JobController({ registry, log })),
+      controller("substitutes", (registry) => new TaskReassignmentController({ registry, membership, log })),
+      controller(
+        "service_clusters",
+        (registry) => new ServiceClusterController({ registry, membership, log }),
+      ),
+      controller(
+        "elastic_clusters",
+        (registry) => new ElasticClusterController({ registry, membership, clock, log }),
+      ),
+      // Runs before the planner, so that instances from lost hosts are placed first.
+      controller(
+        "instance_hosts",
+        (registry) => new InstanceFailoverController({ registry, membership, log, placing: placementLock }),
+      ),
+      controller(
+        "copies",
+        (registry) => new ReplicaReplacementController({ registry, membership, clock, log }),
+      ),
+      controller(
+        "planner",
+        (registry) => new Planner({ registry, membership, clock, log, placing: placementLock }),
+      ),
+      ...(engines === undefined
+        ? []
+        : [
+            controller(
+              "masters",
+              (registry) => new PrimaryController({ registry, membership, reports: engines, log }),
+            ),
+          ]),
+      ...(keys === undefined
+        ? []
+        : [controller("login_encryption", (registry) => new LoginEncryption({ registry, keys, log }))]),
+    ];
+  };
+  const replica = new RegistryNode(
+    { ...shared, log, membership, session: starts, controllers },
+    options.raft,
+  );
+  const cluster = new Cluster({ registry: replica, transport, membership, clock });
+  const split = new SplitBrainTracker({
+    transport,
+    registry: replica,
+    identity: () => cluster.identity,
+    clock,
+    log: part("bootstrap"),
+  });
+  return { membership, replica, cluster, split };
+}
+
+/** Wraps a controller to measure its runs and log its registry changes. */
+function timedController(
+  { registry, clock, log, timings }: Pick<MemberDeps, "clock" | "timings"> & { registry: Registry; log: Log },
+  controller: string,
+  make: (registry: Registry) => Controller,
+): Controller {
+  if (timings === undefined) return make(registry);
+  const timedRegistry = timedCalls(registry, clock, ({ call, args, seconds, ok }) => {
+    if (call !== "submit") return;
+    timings.recordControllerChange(controller, seconds);
+    const [{ type }] = args as Parameters<Registry["submit"]>;
+    // Job commands are not logged, because jobs record their own history.
+    if (ok && !type.startsWith("job."))
+      log.info(
+        { duty: controller, change: type, ms: Math.round(seconds * 1000) },
+        "controller changed the registry",
+      );
+  });
+  return timedCalls(make(timedRegistry), clock, ({ call, seconds }) => {
+    if (call === "run") timings.recordControllerRun(controller, seconds);
+  });
+}
+
+/** Builds this host's bootstrap driver and starts serving join requests from other hosts. */
+export function buildBootstrap(
+  deps: MemberDeps & {
+    readonly inventory: Inventory;
+    readonly passwords: Passwords;
+    readonly scram: Scram;
+    readonly proofs: JoinProofs;
+    /** Throttles failed authentication attempts by joining hosts. */
+    readonly guesses: LoginThrottle;
+    readonly onDenied?: (source: string) => void;
+    readonly self: MemberSelf;
+  } & Pick<BootstrapDeps, "backups" | "checkDirectory" | "dataDir" | "newClusterId" | "socketDirectory">,
+  { replica, cluster, membership, split }: MemberComponents,
+  options: { readonly resolvePeer?: ResolvePeer; readonly clockLimitMs?: number } = {},
+): BootstrapDriver {
+  const { stores, transport, scram, proofs, guesses, clock, packing, part, self } = deps;
+  const bootstrap = new BootstrapDriver(
+    {
+      ...deps,
+      store: stores.bootstrap,
+      identity: stores.identity,
+      runtime: cluster,
+      log: part("bootstrap"),
+      host: self,
+      apiUrls: () => self.apiUrls,
+    },
+    options,
+  );
+  const copies = new RegistryCopyServer({
+    self: transport.self,
+    runtime: cluster,
+    identity: stores.identity,
+    scram,
+    guesses,
+    clock,
+    log: part("sponsor"),
+    isMember: () => isMember(bootstrap.state),
+    isRecovering: () => isAttemptInProgress(bootstrap.state),
+    ...(packing === undefined ? {} : { packing }),
+  });
+  const nonMemberServer = new NonMemberServer(
+    {
+      self: transport.self,
+      transport,
+      registry: replica,
+      identity: stores.identity,
+      scram,
+      proofs,
+      guesses,
+      clock,
+      log: part("sponsor"),
+      isMember: () => bootstrap.state.name === "completed",
+      isAlive: (peer) => membership.isAlive(peer),
+      onDenied: deps.onDenied,
+      copies,
+      split,
+    },
+    options,
+  );
+  split.start();
+  nonMemberServer.start();
+  return bootstrap;
+}
+
+/** Resumes the bootstrap and cluster membership of the previous run. Rejects with `StoreDamaged`. */
+export async function resumeAfterRestart(
+  { stores }: Pick<MemberDeps, "stores">,
+  { cluster }: MemberComponents,
+  bootstrap: BootstrapDriver,
+): Promise<void> {
+  const state = await bootstrap.resume();
+  const joined = await stores.identity.cluster();
+  if (state.name === "completed" && joined !== null) await cluster.resume(joined);
+}
+
+/** Builds the component that handles leaving the cluster. `publishHostState` starts it. */
+export function buildDeparture(
+  { transport, stores, clock, part, backups }: MemberDeps & Pick<BootstrapDeps, "backups">,
+  { membership, replica, cluster, split }: MemberComponents,
+  bootstrap: BootstrapDriver,
+): Departure {
+  return new Departure({
+    self: transport.self,
+    transport,
+    registry: replica,
+    participation: cluster,
+    split,
+    backups,
+    voting: replica,
+    identity: stores.identity,
+    membership,
+    bootstrap,
+    clock,
+    log: part("bootstrap"),
+  });
+}
+
+/** Gossips this host's facts, keeps its registry record current, and watches for its own removal. */
+export function publishHostState(
+  deps: MemberDeps & {
+    readonly inventory: Inventory;
+    readonly self: MemberSelf;
+    readonly departure: Departure;
+    /** The databases on this host. */
+    readonly declared?: () => readonly DeclaredEngine[];
+    readonly services?: Pick<LocalServices, "reports" | "onChange">;
+    readonly instances?: LocalInstances;
+    readonly sentinel?: LocalSentinel;
+    readonly forwarder?: LocalPorts;
+    readonly hostIssues?: LocalHostIssues;
+    /** Database engines installed on this host. `onChange` also fires when its databases change. */
+    readonly installed?: {
+      readonly found: readonly string[];
+      readonly takenPorts: readonly number[];
+      onChange(listener: () => void): Disposable;
+    };
+  } & Pick<BootstrapDeps, "socketDirectory">,
+  group: MemberComponents,
+  bootstrap: BootstrapDriver,
+): AsyncDisposable {
+  const {
+    clock,
+    part,
+    inventory,
+    self,
+    departure,
+    declared = () => [],
+    services,
+    instances,
+    sentinel,
+    forwarder,
+    installed,
+    hostIssues,
+  } = deps;
+  const { membership, replica } = group;
+  const log = part("bootstrap");
+  const sockets = deps.socketDirectory === undefined ? {} : { socketDirectory: deps.socketDirectory };
+  const stack = new AsyncDisposableStack();
+  const announcer = stack.use(
+    new MemberRecordUpdater({
+      registry: replica,
+      clock,
+      log,
+      own: () =>
+        bootstrap.state.name === "completed"
+          ? { ...self, ...sizesOf(inventory.current()), ...sockets, engines: declared() }
+          : null,
+    }),
+  );
+  announcer.start();
+  const publish = (): void => {
+    const { peer, name, apiUrls, meshAddrs } = self;
+    const optionalFields = {
+      ...(services === undefined ? {} : { services: services.reports() }),
+      ...(instances === undefined ? {} : { instances: instances.reports() }),
+      ...(typeof sentinel?.address === "string" ? { sentinel: sentinel.address } : {}),
+      ...(installed === undefined ? {} : { engines: installed.found }),
+      ...(installed === undefined || installed.takenPorts.length === 0
+        ? {}
+        : { takenPorts: installed.takenPorts }),
+      ...(forwarder === undefined || forwarder.closed.length === 0 ? {} : { closedPorts: forwarder.closed }),
+      ...(hostIssues === undefined ? {} : { troubles: hostIssues.current }),
+    };
+    membership.publish({ peer, name, facts: inventory.current(), apiUrls, meshAddrs, ...optionalFields });
+  };
+  publish();
+  if (services !== undefined) stack.use(services.onChange(publish));
+  if (instances !== undefined) stack.use(instances.onChange(publish));
+  if (sentinel !== undefined) stack.use(sentinel.onChange(publish));
+  if (forwarder !== undefined) stack.use(forwarder.onChange(publish));
+  if (hostIssues !== undefined) stack.use(hostIssues.onChange(publish));
+  if (installed !== undefined)
+    stack.use(
+      installed.onChange(() => {
+        publish();
+        announcer.check();
+      }),
+    );
+  stack.use(
+    inventory.onChange(() => {
+      publish();
+      announcer.check();
+    }),
+  );
+  stack.use(bootstrap.onChange(() => announcer.check()));
+  stack.use(departure).start();
+  return stack;
+}

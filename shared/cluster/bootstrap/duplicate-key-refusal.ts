@@ -1,0 +1,41 @@
+import { AppError } from "#shared/errors/app-error.ts";
+import type { Member } from "#shared/registry/records/member.ts";
+
+import { NEW_KEY_ADVICE } from "./operator-advice.ts";
+
+/** How a joining host's key is already used in the cluster. */
+export interface KnownKey {
+  /** The member that has this key; null when the registry has none. */
+  readonly owner: Pick<Member, "uid" | "name" | "addr" | "status" | "failedAt"> | null;
+  /** Whether the key's owner is responding as a member, which means that the joiner is a second host. */
+  readonly isResponsive: boolean;
+  /** Whether the key's owner votes, or is about to. */
+  readonly votes: boolean;
+}
+
+/**
+ * Returns why a host may not join with its key, or null if it may, including when retrying an interrupted join.
+ *
+ * A former participant that lost its store could contradict its earlier votes and acknowledgements, and could mistake
+ * an early configuration, in which it may be the only voter, for the current one.
+ */
+export function knownKeyRefusal({ owner, isResponsive, votes }: KnownKey): AppError<"config_error"> | null {
+  const refuse = (rule: string): AppError<"config_error"> =>
+    new AppError("config_error", { field: "node.identity.uid", rule });
+  if (owner === null) {
+    return votes
+      ? refuse(`this host has the key of a voter, but not its log; ${NEW_KEY_ADVICE}, then join`)
+      : null;
+  }
+  const { uid, name, addr, status, failedAt } = owner;
+  if (isResponsive) {
+    return refuse(
+      `another host, ${name} (node ${uid}) at ${addr}, is alive and has the same key: the data folder of this host is a copy of that one's; ${NEW_KEY_ADVICE}, then join under a name of its own`,
+    );
+  }
+  if (status !== "active" && !votes) return null;
+  const when = failedAt === null ? `, once \`muster members\` calls ${name} failed` : "";
+  return refuse(
+    `this host has the key of ${name} (node ${uid}), but not what ${name} had stored; ${NEW_KEY_ADVICE}, then take the place of ${name}: \`muster join HOST --uid ${uid}\` (node.identity.uid)${when}`,
+  );
+}

@@ -1,0 +1,21 @@
+import { formatNameList } from "#shared/lib/format.ts";
+import { requestedLoss, type Loss } from "#shared/model/loss-warning.ts";
+import { changesSince } from "#shared/registry/queries/changes.ts";
+import { membersByUid } from "#shared/registry/queries/members.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import type { Split } from "./split-brain.ts";
+
+/** Lists what is lost by discarding this side of a split brain. Empty without a split, when the request is refused. */
+export function yieldLosses(state: Readonly<RegistryState>, split: Split | null): Loss[] {
+  if (split === null) return [];
+  const hosts = membersByUid(state).filter(({ peer, failedAt }) => peer !== split.peer && failedAt === null);
+  const leaving = `These hosts leave the cluster, each with a backup: ${formatNameList(hosts.map(({ name }) => name))}.`;
+  return [requestedLoss("uptime", leaving), requestedLoss("data", lostChanges(state, split))];
+}
+
+function lostChanges(state: Readonly<RegistryState>, { partedAt }: Split): string {
+  if (partedAt === null) return "Registry changes since the split are lost. When the split began is unknown.";
+  const { entries, records, more } = changesSince(state, partedAt);
+  const changed = [...records, ...(more > 0 ? [`${more} more`] : [])].join(", ");
+  return `Log entries since the split are lost: ${entries}. They changed ${changed || "no existing record"}.`;
+}

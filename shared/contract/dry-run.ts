@@ -1,0 +1,20 @@
+import { Type, type Static } from "typebox";
+
+import { Loss } from "#shared/model/loss-warning.ts";
+
+/**
+ * Path prefix that turns any write, in any dialect, into a dry run. Safer than a header, which older agents would
+ * ignore.
+ */
+export const DRY_RUN_PATH = "/muster/v1/dry-run";
+
+/** The response to a dry run. */
+export const Losses = Type.Object({ losses: Type.Array(Loss) });
+export type Losses = Static<typeof Losses>;
+
+/** The query of calls that can lose data as a side effect. */
+export const ForceQuery = Type.Object({
+  force: Type.Optional(
+    Type.Boolean({ description: "Accept a loss of data that is a side effect of this call." }),
+  ),
+});

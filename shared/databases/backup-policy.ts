@@ -1,0 +1,145 @@
+import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
+import { isOlder } from "#shared/lib/compare-versions.ts";
+import type { DatabaseBackup } from "#shared/model/database-backups.ts";
+import type { EngineStatus } from "#shared/model/engine-status.ts";
+
+/** How long a node has to make a due backup before the next node takes over. */
+const TAKEOVER_DELAY_MS = 15 * 60_000;
+/** A replica set's backup is overdue after this many intervals. */
+const OVERDUE_INTERVALS = 2;
+/** Deadline for a replica set's first backup, which starts immediately. */
+const FIRST_BACKUP_MS_MAX = 3 * 3_600_000;
+
+/** A replicating set member, as reported by its host. */
+export interface BackupCandidate {
+  readonly node: string;
+  readonly isMaster: boolean;
+  /** Whether the node responds and has data. */
+  readonly isHealthy: boolean;
+  /** Whether the node is never promoted automatically, such as a reporting or backup replica. */
+  readonly isSpare: boolean;
+}
+
+/**
+ * Returns how long a node waits for others to make a due backup. Spare replicas go first, then other replicas, then the
+ * primary.
+ */
+export function backupDelayMs(setMembers: readonly BackupCandidate[], node: string): number {
+  const rankOf = (setMember: BackupCandidate): string =>
+    [!setMember.isHealthy, setMember.isMaster, !setMember.isSpare].map(Number).join("") + setMember.node;
+  const ranked = setMembers.toSorted((a, b) => (rankOf(a) < rankOf(b) ? -1 : 1));
+  const place = ranked.findIndex((setMember) => setMember.node === node);
+  if (place === -1) return Infinity;
+  // The primary always waits, since an unresponsive replica may return soon.
+  const isLastResort = setMembers.length > 1 && ranked[place]?.isMaster === true;
+  return Math.max(place, Number(isLastResort)) * TAKEOVER_DELAY_MS;
+}
+
+/** @param sinceMs when the set was first seen with data */
+export function isBackupLate(
+  nowMs: number,
+  {
+    newestMs,
+    sinceMs,
+    intervalMs,
+  }: { readonly newestMs: number | null; readonly sinceMs: number; readonly intervalMs: number },
+): boolean {
+  const lateMs = OVERDUE_INTERVALS * intervalMs;
+  const isLate =
+    newestMs === null ? nowMs - sinceMs > Math.min(lateMs, FIRST_BACKUP_MS_MAX) : nowMs - newestMs > lateMs;
+  return intervalMs > 0 && isLate;
+}
+
+/** Combined backup status of one replica set. */
+export interface SetBackups {
+  /** Time of the newest backup, or null if there is none. */
+  readonly newestMs: number | null;
+  /** Time and cause of the last backup failure. Null if none occurred since the newest backup. */
+  readonly failedMs: number | null;
+  readonly error: string | null;
+  /** Whether the backups need an operator's attention. */
+  readonly isAlarm: boolean;
+}
+
+/**
+ * Merges the statuses from a set's hosts, since each may see backups that the others do not. Returns null if no
+ * responding host has backups enabled.
+ */
+export function mergeBackupStatuses(
+  statuses: readonly NonNullable<EngineStatus["backup"]>[],
+): SetBackups | null {
+  if (statuses.length === 0) return null;
+  const newestMs = latest(statuses.map((one) => one.newestMs));
+  const failures = statuses.filter(
+    ({ error, failedMs = null }) => error !== null && (failedMs ?? 0) >= (newestMs ?? 0),
+  );
+  const failedMs = latest(failures.map((one) => one.failedMs ?? null));
+  const error = failures.find((one) => (one.failedMs ?? null) === failedMs)?.error ?? null;
+  return { newestMs, failedMs, error, isAlarm: error !== null || statuses.every(({ isLate }) => isLate) };
+}
+
+function latest(times: readonly (number | null)[]): number | null {
+  return times.reduce((one, other) => (one === null || (other ?? 0) > one ? other : one), null);
+}
+
+const UNITS: Readonly<Record<string, number>> = {
+  "": 1,
+  b: 1,
+  k: 1000,
+  kb: 1024,
+  m: 1000 ** 2,
+  mb: 1024 ** 2,
+  g: 1000 ** 3,
+  gb: 1024 ** 3,
+};
+
+interface RestoreTarget {
+  readonly engine: EngineKind;
+  /** Null if the database is not running. */
+  readonly version: string | null;
+  readonly cfg: Readonly<Record<string, unknown>>;
+}
+
+/** Returns why a backup cannot be restored into a database, or null if no obstacle is known. */
+export function whyNotRestorable(
+  { engine, engineVersion, memoryBytes }: Pick<DatabaseBackup, "engine" | "engineVersion" | "memoryBytes">,
+  target: RestoreTarget,
+): string | null {
+  if (engine !== target.engine) return `it is a backup of ${engine}, and this database is a ${target.engine}`;
+  const series = (version: string): string => /\d+\.\d+/.exec(version)?.[0] ?? "0.0";
+  if (target.version !== null && isOlder(`${series(target.version)}.0`, `${series(engineVersion)}.0`))
+    return `${engine} ${series(engineVersion)} has written it, and this database runs ${series(target.version)}: upgrade that first`;
+  const { option, defaultBytes } = ENGINES[engine].memory;
+  const given = parseMemorySize(target.cfg[option]) ?? defaultBytes;
+  if (given === null || given === 0 || given >= memoryBytes) return null;
+  const needed = `${Math.ceil(memoryBytes / 2 ** 20)} MiB`;
+  return `its data takes ${needed} of memory, more than ${option} lets this database have: raise that first`;
+}
+
+/** Parses a byte count, with optional Redis-style units. Returns null if it is unset or invalid. */
+export function parseMemorySize(value: unknown): number | null {
+  if (typeof value === "number") return value;
+  const [, number, unit = ""] = (typeof value === "string" && /^(\d+)([a-z]*)$/i.exec(value)) || [];
+  const factor = UNITS[unit.toLowerCase()];
+  return number === undefined || factor === undefined ? null : Number(number) * factor;
+}
+
+/**
+ * Selects a set's backups to delete: those before `beforeMs`, plus the oldest while disk space is short. The newest is
+ * always retained.
+ */
+export function backupsToRemove(
+  backups: readonly Pick<DatabaseBackup, "id" | "at" | "bytes">[],
+  { beforeMs, lacksBytes }: { readonly beforeMs: number; readonly lacksBytes: number },
+): readonly string[] {
+  let lacks = lacksBytes;
+  return backups
+    .toSorted((a, b) => a.at - b.at)
+    .slice(0, -1)
+    .filter(({ at, bytes }) => {
+      const isRemoved = at < beforeMs || lacks > 0;
+      if (isRemoved) lacks -= bytes;
+      return isRemoved;
+    })
+    .map(({ id }) => id);
+}

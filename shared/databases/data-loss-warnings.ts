@@ -1,0 +1,246 @@
+import type { StepSpec } from "#shared/jobs/job-spec.ts";
+import { formatBytes, formatNameList } from "#shared/lib/format.ts";
+import type { EngineKind } from "#shared/model/engine-kinds.ts";
+import type { EngineReport, EngineStatus } from "#shared/model/engine-status.ts";
+import { requestedLoss, sideEffectLoss, type Loss } from "#shared/model/loss-warning.ts";
+import {
+  appliedConfiguration,
+  appliedSetOf,
+  stagedConfiguration,
+} from "#shared/registry/queries/configuration.ts";
+import { isManaged } from "#shared/registry/queries/managed-sets.ts";
+import type { ConfigVersion, Configuration } from "#shared/registry/records/config-version.ts";
+import type { RegisteredNode } from "#shared/registry/records/node.ts";
+import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { cfgAfter, CHANGE_TASK, type SetChange } from "#shared/databases/plans/change.ts";
+import { JOIN_TASK, memoryOf, type JoinTaskParams } from "#shared/databases/plans/create.ts";
+import { BACKUP_TASK, REINITIALIZE_TASK, RESTORE_TASK } from "#shared/databases/plans/data-copy-jobs.ts";
+import type { NodeLocation } from "#shared/databases/ha/set-members.ts";
+import { UPGRADE_TASK, type ReplicaUpgradeParams } from "#shared/databases/plans/upgrade.ts";
+
+/** The state of the databases before a proposed change. */
+export interface DatabaseFacts {
+  readonly registry: Readonly<RegistryState>;
+  readonly places: ReadonlyMap<string, NodeLocation>;
+  /** Returns a node's reported status, or undefined if its host is unresponsive. */
+  readonly statusOf: (node: string) => EngineStatus | undefined;
+}
+
+type Params = Readonly<Record<string, unknown>>;
+
+/** Returns the data or availability losses that a planned job's tasks would cause. */
+export function taskLosses(
+  facts: DatabaseFacts,
+  steps: readonly Extract<StepSpec, { do: "hosts" }>[],
+): Loss[] {
+  const hasBackup = steps.some(({ work }) => work === BACKUP_TASK);
+  const byWork: Readonly<Record<string, (params: Params) => Loss[]>> = {
+    [JOIN_TASK]: (params) => membershipLosses(facts, params as JoinTaskParams, hasBackup),
+    [CHANGE_TASK]: (params) => changeLosses(facts, params as SetChange),
+    [UPGRADE_TASK]: (params) => upgradeLosses(facts, params as ReplicaUpgradeParams),
+    [RESTORE_TASK]: (params) => restoreLosses(facts, params),
+    [REINITIALIZE_TASK]: (params) => rebuildLosses(facts, params),
+  };
+  return steps.flatMap(({ work, tasks }) => tasks.flatMap(({ params }) => byWork[work]?.(params) ?? []));
+}
+
+/** Returns the losses that applying a configuration version would cause. */
+export function versionLosses(facts: DatabaseFacts, next: ConfigVersion): Loss[] {
+  const { replicaSets = [], buckets = next.buckets } = appliedConfiguration(facts.registry) ?? {};
+  const resharding = `The bucket count changes from ${buckets} to ${next.buckets}: the sharded data is given up on all storages.`;
+  return [
+    ...replicaSets.flatMap((set) => removalLosses(facts, set, next)),
+    ...next.replicaSets.flatMap((set) => memoryLosses(facts, set, next.nodes)),
+    ...next.replicaSets.flatMap((set) => bypassLosses(facts, set, set.promise)),
+    ...(buckets === next.buckets ? [] : [requestedLoss("data", resharding)]),
+  ];
+}
+
+/** What a set without a primary loses when the operator names one. */
+export function promotionLosses(facts: DatabaseFacts, set: ReplicaSet): Loss[] {
+  const text = `Database ${nameOf(set)} continues with the data on ${hostsOf(facts, [{ uuid: set.master }])}. Writes that this replica lacks are lost.`;
+  return [requestedLoss("data", text)];
+}
+
+/** What the databases on a host lose when the host leaves the cluster. */
+export function departureLosses(facts: DatabaseFacts, peer: string): Loss[] {
+  return (appliedConfiguration(facts.registry)?.replicaSets ?? []).flatMap((set) => {
+    const here = set.nodes.filter(({ uuid }) => facts.places.get(uuid)?.peer === peer);
+    if (here.length === 0) return [];
+    const which =
+      here.length === set.nodes.length
+        ? "its only replica"
+        : `${here.length} of its ${set.nodes.length} replicas`;
+    return requestedLoss(
+      "data",
+      `Database ${nameOf(set)} loses ${which}. The files stay on ${hostsOf(facts, here)}.`,
+    );
+  });
+}
+
+/** The bytes that count against an engine's memory limit. */
+export function memoryInUse({ counts, dataBytes = 0 }: EngineReport): number {
+  return counts?.memory ?? dataBytes;
+}
+
+function removalLosses(facts: DatabaseFacts, set: ReplicaSet, next: Configuration): Loss[] {
+  const after = next.replicaSets.find(({ uuid }) => uuid === set.uuid);
+  const gone = without(set.nodes, after?.nodes ?? []);
+  const hosts = hostsOf(facts, gone);
+  if (gone.length === 0) return [];
+  if (gone.length < set.nodes.length)
+    return [
+      requestedLoss("data", `Database ${nameOf(set)} loses its replica on ${hosts}. The files stay there.`),
+    ];
+  return isManaged(set)
+    ? [sideEffectLoss(`Database ${nameOf(set)} is removed without a backup. Its files stay on ${hosts}.`)]
+    : [
+        requestedLoss(
+          "writes",
+          `Replica set ${nameOf(set)} is dissolved. Its databases keep their data on ${hosts}.`,
+        ),
+      ];
+}
+
+/** A limit below the memory in use makes Redis evict keys or refuse writes, and keeps Tarantool from loading its data. */
+function memoryLosses(facts: DatabaseFacts, set: ReplicaSet, nodes: readonly RegisteredNode[]): Loss[] {
+  const applied = appliedConfiguration(facts.registry)?.nodes ?? [];
+  const lowered = set.nodes.flatMap(({ uuid }) => {
+    const engine = facts.places.get(uuid)?.engine;
+    if (engine === undefined) return [];
+    const limit = limitOf(nodes, uuid, engine);
+    return limit < limitOf(applied, uuid, engine) ? [limit] : [];
+  });
+  if (lowered.length === 0) return [];
+  const limit = Math.min(...lowered);
+  const reports = set.nodes.flatMap(({ uuid }) => facts.statusOf(uuid)?.report ?? []).filter(isLoaded);
+  if (reports.length === 0 && isManaged(set))
+    return [
+      sideEffectLoss(
+        `Database ${nameOf(set)} does not answer, so its data may not fit in ${formatBytes(limit)}.`,
+      ),
+    ];
+  const used = Math.max(0, ...reports.filter(({ counts }) => counts?.keys !== 0).map(memoryInUse));
+  const text = `Database ${nameOf(set)} uses ${formatBytes(used)} of memory. With a limit of ${formatBytes(limit)} it evicts data or refuses writes.`;
+  return used > limit ? [sideEffectLoss(text)] : [];
+}
+
+/** A running database that becomes `safe` would still acknowledge unconfirmed writes of users that muster does not manage. */
+function bypassLosses(
+  { registry, statusOf }: DatabaseFacts,
+  set: ReplicaSet,
+  promise: SetChange["promise"],
+): Loss[] {
+  const before = appliedConfiguration(registry)?.replicaSets.find(({ uuid }) => uuid === set.uuid);
+  if (promise !== "safe" || before === undefined || before.promise === "safe") return [];
+  // A Redis with TLS does not become safe at all.
+  const reports = set.nodes.flatMap(({ uuid }) => statusOf(uuid)?.report ?? []).filter(({ tls }) => !tls);
+  const users = new Set(reports.flatMap(({ otherWriters = [] }) => otherWriters));
+  const text = `Writes as ${formatNameList([...users])} can bypass the port of database ${nameOf(set)}, and a failover can lose them. Let applications use the database's login, and make other users read-only.`;
+  return users.size > 0 ? [sideEffectLoss(text)] : [];
+}
+
+function isLoaded({ history }: EngineReport): boolean {
+  return history?.length !== 0;
+}
+
+function limitOf(nodes: readonly RegisteredNode[], node: string, engine: EngineKind): number {
+  const options = Object.entries(nodes.find(({ uuid }) => uuid === node)?.cfg ?? {});
+  // Redis accepts option names in any letter case.
+  return (
+    memoryOf(Object.fromEntries(options.map(([name, value]) => [name.toLowerCase(), value])), engine) ??
+    Infinity
+  );
+}
+
+/** A change also applies whatever is staged for its set. */
+function changeLosses(facts: DatabaseFacts, change: SetChange): Loss[] {
+  const { registry, places } = facts;
+  const set = registry.replicaSets.get(change.replicaset);
+  if (set === undefined) return [];
+  const nodes = set.nodes.flatMap(({ uuid }) => {
+    const [node, place] = [registry.nodes.get(uuid), places.get(uuid)];
+    return node && place ? { ...node, cfg: cfgAfter(node.cfg, change, place.engine) } : [];
+  });
+  const outdated = [
+    ...(["name", "port"] as const).filter(
+      (key) => set[key] !== undefined && (change[key] ?? set[key]) !== set[key],
+    ),
+    ...((change.new_password ?? change.user) ? ["password"] : []),
+  ];
+  const text = `Applications that use the former ${outdated.join(" or ")} of database ${nameOf(set)} can no longer connect.`;
+  return [
+    ...memoryLosses(facts, set, nodes),
+    ...bypassLosses(facts, set, change.promise ?? set.promise),
+    ...(outdated.length > 0 ? [requestedLoss("writes", text)] : []),
+  ];
+}
+
+function membershipLosses(
+  facts: DatabaseFacts,
+  { replicaset, nodes }: JoinTaskParams,
+  hasBackup: boolean,
+): Loss[] {
+  const set = facts.registry.replicaSets.get(replicaset);
+  if (set === undefined) return [];
+  const gone = without(set.nodes, nodes);
+  const files = isManaged(set) ? "with its files" : "but files that the hosts' settings declare stay";
+  if (nodes.length === 0) {
+    const backup = hasBackup ? "A final backup is kept." : "No final backup is taken.";
+    const text = `Database ${nameOf(set)}${sizeOf(facts, set)} is deleted on ${hostsOf(facts, gone)}, ${files}. ${backup}`;
+    return [requestedLoss("data", text)];
+  }
+  const text = `The replica of database ${nameOf(set)} on ${hostsOf(facts, gone)} is deleted, ${files}.`;
+  // Scaling also applies whatever is staged for the set.
+  const staged = memoryLosses(facts, set, stagedConfiguration(facts.registry).nodes);
+  return gone.length > 0 ? [requestedLoss("data", text), ...staged] : staged;
+}
+
+function upgradeLosses(
+  { registry, statusOf }: DatabaseFacts,
+  { replicaset, restart, warning }: ReplicaUpgradeParams,
+): Loss[] {
+  if (warning === undefined) return [];
+  const { nodes = [] } = registry.replicaSets.get(replicaset) ?? {};
+  const restarts = restart || nodes.some(({ uuid }) => statusOf(uuid)?.installed !== undefined);
+  return restarts ? [requestedLoss("writes", warning)] : [];
+}
+
+function restoreLosses(facts: DatabaseFacts, { node, backup }: Params): Loss[] {
+  const set = appliedSetOf(facts.registry, String(node));
+  if (set === undefined) return [];
+  const text = `The data of database ${nameOf(set)}${sizeOf(facts, set)} is replaced by backup ${String(backup)}, and writes stop meanwhile. Each replica keeps its former files.`;
+  return [requestedLoss("data", text)];
+}
+
+function rebuildLosses({ registry }: DatabaseFacts, { node, keeps }: Params): Loss[] {
+  const { name = String(node), hostname = "its host" } = registry.nodes.get(String(node)) ?? {};
+  const text = `Replica ${name} on ${hostname} is overwritten with the primary's data. Its former files are ${keeps === true ? "kept" : "deleted"}.`;
+  return [requestedLoss("data", text)];
+}
+
+type Nodes = readonly { readonly uuid: string }[];
+
+function without(nodes: Nodes, others: Nodes): Nodes {
+  return nodes.filter(({ uuid }) => !others.some((other) => other.uuid === uuid));
+}
+
+function hostsOf({ registry }: DatabaseFacts, nodes: Nodes): string {
+  const known = appliedConfiguration(registry)?.nodes ?? [];
+  return formatNameList(
+    nodes.map(({ uuid }) => known.find((node) => node.uuid === uuid)?.hostname ?? uuid).toSorted(),
+  );
+}
+
+function nameOf({ uuid, name = uuid }: ReplicaSet): string {
+  return name;
+}
+
+/** Formats a database's size as ` (1200 keys, 3.0 MiB)`. Empty if no replica responds. */
+function sizeOf({ statusOf }: DatabaseFacts, { master, nodes }: ReplicaSet): string {
+  const [report] = [master, ...nodes.map(({ uuid }) => uuid)].flatMap((node) => statusOf(node)?.report ?? []);
+  if (report === undefined) return "";
+  const keys = report.counts?.keys;
+  return ` (${keys === undefined ? "" : `${keys} ${keys === 1 ? "key" : "keys"}, `}${formatBytes(memoryInUse(report))})`;
+}

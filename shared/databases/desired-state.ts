@@ -1,0 +1,46 @@
+import type { Position } from "#shared/model/engine-status.ts";
+
+/** A parsed `login:password` pair. */
+export interface Login {
+  readonly name: string;
+  readonly password: string;
+}
+
+/** Another database of the same replica set. */
+export interface Peer {
+  readonly uuid: string;
+  /** The peer's address as `HOST:PORT`. */
+  readonly address: string;
+}
+
+/** The complete desired state of a database. Anything absent from it is removed from the database. */
+export interface DesiredEngineState {
+  /** What the application logs in as; null for none. */
+  readonly user: Login | null;
+  /** The replication login, or null for none. */
+  readonly replUser: Login | null;
+  /** The engine's own options, as the operator wrote them. */
+  readonly cfg: Readonly<Record<string, unknown>>;
+  /** Null if the database does not replicate in any set. It then keeps its data and accepts writes. */
+  readonly replicaSet: {
+    readonly uuid: string;
+    /** The primary, which may be this database itself. */
+    readonly master: Peer;
+    /** All other replicating members, including the primary. */
+    readonly peers: readonly Peer[];
+    /** Whether the set has had data. If so, an empty primary must fetch it instead of bootstrapping a new set. */
+    readonly exists?: boolean;
+    /**
+     * Position that the primary must reach before accepting writes. A node beyond it has writes that the set lacks.
+     * Absent if unknown.
+     */
+    readonly from?: Position;
+    /** If set, writes are acknowledged only once enough replicas have them. */
+    readonly promise?: "safe";
+    /** Redis: the application may write only through the port of the set. See port-users.ts. */
+    readonly writesViaPort?: true;
+    readonly hasReadPort?: true;
+    /** The node belongs to the set but neither replicates nor accepts writes. */
+    readonly isOff?: boolean;
+  } | null;
+}

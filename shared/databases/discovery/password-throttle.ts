@@ -1,0 +1,52 @@
+import {
+  failureCountAt,
+  NO_FAILED_LOGINS,
+  addFailure,
+  type FailedLogins,
+} from "#shared/lib/failed-logins.ts";
+import { FAILED_LOGIN_SOURCES_MAX } from "#shared/lib/limits.ts";
+
+/** Different wrong passwords that an address may send without delay. */
+export const FREE_ATTEMPTS = 10;
+/** After the free attempts, each wrong password blocks the address's logins for this long. */
+export const BLOCKED_MS = 2000;
+/** Wrong passwords that are remembered per address. */
+const DIGESTS_MAX = 32;
+
+export type Verdict = "right" | "wrong" | "throttled";
+
+interface Attempt {
+  readonly source: string;
+  /** Identifies the password that was sent. */
+  readonly digest: string;
+  readonly isRight: boolean;
+}
+
+/**
+ * Limits password guesses per address. A repeated wrong password counts once, so that a client with an outdated password does not lock out the
+ * other clients of its host.
+ */
+export class PasswordThrottle {
+  /** Failed attempts by address, least recent first. */
+  readonly #wrong = new Map<
+    string,
+    { readonly guesses: FailedLogins; readonly digests: readonly string[] }
+  >();
+
+  check({ source, digest, isRight }: Attempt, nowMs: number): Verdict {
+    const { guesses = NO_FAILED_LOGINS, digests = [] } = this.#wrong.get(source) ?? {};
+    if (digests.includes(digest)) return "wrong";
+    // The right password is refused too: otherwise the reply would still confirm a guess.
+    if (failureCountAt(guesses, nowMs) >= FREE_ATTEMPTS && nowMs - guesses.lastMs < BLOCKED_MS)
+      return "throttled";
+    if (isRight) return "right";
+    this.#wrong.delete(source);
+    this.#wrong.set(source, {
+      guesses: addFailure(guesses, nowMs),
+      digests: [...digests, digest].slice(-DIGESTS_MAX),
+    });
+    const [oldest] = this.#wrong.keys();
+    if (this.#wrong.size > FAILED_LOGIN_SOURCES_MAX && oldest !== undefined) this.#wrong.delete(oldest);
+    return "wrong";
+  }
+}

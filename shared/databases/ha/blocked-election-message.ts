@@ -1,0 +1,60 @@
+import { ENGINES } from "#shared/model/engine-kinds.ts";
+import type { Generation } from "#shared/model/engine-status.ts";
+import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { predatesRestore } from "./restore-generations.ts";
+import { nodeDisplayName } from "#shared/databases/node-display-name.ts";
+import { supportsWriteQuorum, quorumOf } from "./write-quorum.ts";
+import { nodeLocationsOf } from "./set-members.ts";
+
+/**
+ * Explains which nodes with newer data an election is waiting for, what data this node has, and how to force its
+ * promotion. Returns null if the set is not waiting or this node could be promoted now.
+ *
+ * @param until Formatted time at which the node's data was last complete.
+ */
+export function describeBlockedElection(
+  state: Readonly<RegistryState>,
+  uuid: string,
+  {
+    dataBytes,
+    until,
+    generation,
+  }: {
+    readonly dataBytes?: number | undefined;
+    readonly until?: string | undefined;
+    readonly generation?: Generation | undefined;
+  },
+): string | null {
+  const applied = appliedConfiguration(state);
+  if (applied === null) return null;
+  const set = applied.replicaSets.find(({ nodes }) => nodes.some((node) => node.uuid === uuid && !node.off));
+  const primary = set && state.masters.get(set.uuid);
+  if (set === undefined || primary === undefined || primary.node !== null) return null;
+  if (primary.restore?.awaited === true || predatesRestore(primary, generation)) return null;
+  const nameOf = (node: string): string => nodeDisplayName(applied, set, node);
+  const command = `muster databases switch ${set.name ?? set.uuid} --to ${nameOf(uuid)} --force`;
+  const engine = nodeLocationsOf(state).get(uuid)?.engine;
+  const quorum = supportsWriteQuorum(engine, set) ? quorumOf(applied, set) : null;
+  if (quorum !== null && primary.begun === true && primary.position === null) {
+    const present = set.nodes.filter(({ off }) => !off).length;
+    const enough = `${present - quorum + 1} of its ${present} nodes`;
+    const last = primary.writer?.node ?? primary.former;
+    const losesPositionOnCrash =
+      engine !== undefined && !ENGINES[engine].measure.survivesCrash && last !== null;
+    const awaited = losesPositionOnCrash
+      ? `for ${nameOf(last)}, or until ${enough} that have not restarted`
+      : `until ${enough}`;
+    return `its set waits ${awaited} tell what they have, as each write is on ${quorum} of them; to go on with what this one has instead: ${command}`;
+  }
+  if (primary.synced === undefined) return null;
+  const newer = [...new Set([...(primary.former === null ? [] : [primary.former]), ...primary.synced])];
+  if (newer.length === 0 || newer.includes(uuid)) return null;
+  const facts = [
+    ...(dataBytes === undefined ? [] : [`${Math.ceil(dataBytes / 2 ** 20)} MiB`]),
+    ...(until === undefined ? [] : [`complete until ${until}`]),
+  ];
+  const own = facts.length === 0 ? "" : ` (${facts.join(", ")})`;
+  const last = newer.map(nameOf).join(" and ");
+  return `its set waits for ${last}, with newer data; to go on with what this one has${own} instead: ${command}`;
+}

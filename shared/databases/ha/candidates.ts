@@ -1,0 +1,117 @@
+import { ENGINES } from "#shared/model/engine-kinds.ts";
+import { isStreaming, type EngineReport } from "#shared/model/engine-status.ts";
+import { hasCaughtUp } from "./in-sync-replicas.ts";
+import { compareRanks, holdsData, type SetMember, type SetView } from "./replica-set-view.ts";
+
+// Which replica may become the primary, and which is preferred: for a failover, a switchover, a drain and an agent that stops.
+
+/** How far a replica may lag and still take over from a drained host. */
+const DRAIN_LAG_S_MAX = 2;
+
+/** A member of a replica set. Its report is null while it does not respond. */
+interface Candidate extends SetMember {
+  readonly report: EngineReport | null;
+}
+
+/** A change of the primary that can wait for a good replica. */
+interface Planned {
+  /**
+   * `handover`: the primary's agent decides, from reports taken after the primary's. `drain`: the leader decides, from reports that may be
+   * seconds old. `version`: the same, and a configuration version names the candidate.
+   */
+  readonly type: "handover" | "drain" | "version";
+  readonly primary: Pick<Candidate, "node" | "report">;
+}
+
+/** With `isForced`, an operator has named the candidate since the primary was lost. */
+type Occasion = Planned | { readonly type: "failover"; readonly isForced: boolean };
+
+interface Ineligible {
+  /** Follows the replica's name in a sentence. */
+  readonly reason: string;
+  /** The replica only lacks data, so waiting may help. */
+  readonly isBehind?: true;
+}
+
+/**
+ * Null: the candidate may take over. In a failover, null means that its data counts: even a member that is full, drained or of priority 0 may hold
+ * the only copy of a write. The election then chooses by data, among the members that `isFailoverCandidate` allows.
+ */
+export function whyIneligible(candidate: Candidate, occasion: Occasion): Ineligible | null {
+  const { report } = candidate;
+  if (report === null) return { reason: "does not answer" };
+  if (report.stuck === true) return { reason: "cannot take writes before another copy has" };
+  const isForced = occasion.type === "failover" && occasion.isForced;
+  if (report.diverged === true && !isForced) return { reason: "has diverged from its master" };
+  if (occasion.type === "failover") return null;
+  const excluded = occasion.type === "version" ? null : whyExcluded(candidate);
+  if (excluded !== null) return { reason: excluded };
+  // Without a working primary, a replica that is full is better than none.
+  if (report.refuses !== undefined && occasion.primary.report !== null)
+    return { reason: `would refuse writes: ${report.refuses}` };
+  if (isCaughtUp(candidate, report, occasion)) return null;
+  const { measure, unit } = ENGINES[candidate.engine];
+  const behind =
+    measure.progress((occasion.primary.report ?? report).position) - measure.progress(report.position);
+  return {
+    reason: behind > 0 ? `lags ${behind} ${unit} behind` : "does not have its master's data",
+    isBehind: true,
+  };
+}
+
+/** The part of `whyIneligible` that needs no report: what the operator has ruled out. */
+export function whyExcluded({
+  priority,
+  inService,
+}: Pick<SetMember, "priority" | "inService">): string | null {
+  if (priority === 0) return "may not lead: its replica-priority is 0";
+  return inService ? null : "is on a host that is out of service";
+}
+
+/** Whether the replica will get all of the primary's writes. If not, the set takes no writes while the replica waits for them. */
+function isCaughtUp({ engine }: SetMember, report: EngineReport, { type, primary }: Planned): boolean {
+  const isComplete = primary.report !== null && hasCaughtUp(engine, report, primary.report);
+  if (type === "handover") return isComplete;
+  const link = report.replication.find(({ uuid }) => uuid === primary.node);
+  // The lag of an idle Redis is the time since its last ping.
+  if (type === "drain") return isStreaming(link) && (isComplete || link.lagS <= DRAIN_LAG_S_MAX);
+  if (primary.report === null) return holdsData(report, engine);
+  return holdsData(report, engine) ? isComplete || isStreaming(link) : !holdsData(primary.report, engine);
+}
+
+/** What the ranking needs of a replica set. */
+type RankedSet = Pick<SetView, "setMembers" | "configuredPrimary">;
+
+/**
+ * Orders candidates with equal data, the best first: one that would accept writes, on a host in service, not the outgoing primary, of the lowest
+ * `replica-priority`, in the outgoing primary's zone, named by the configuration.
+ */
+export function rank<C extends Candidate>(
+  candidates: readonly C[],
+  set: RankedSet,
+  outgoing: string | null,
+): C[] {
+  const zone = set.setMembers.find(({ node }) => node === outgoing)?.zone;
+  const rankOf = (one: C): readonly number[] =>
+    [
+      one.report?.refuses === undefined,
+      one.inService,
+      one.node !== outgoing,
+      -one.priority,
+      one.zone === zone,
+      one.node === set.configuredPrimary,
+    ].map(Number);
+  return candidates.toSorted((a, b) => compareRanks(rankOf(b), rankOf(a)));
+}
+
+/** The replicas to which a primary's agent could hand over, the best first, each with why it cannot. */
+export function handoverChoices(
+  candidates: readonly Candidate[],
+  set: RankedSet,
+  primary: Planned["primary"],
+): readonly { readonly node: string; readonly obstacle: Ineligible | null }[] {
+  return rank(candidates, set, primary.node).map((one) => ({
+    node: one.node,
+    obstacle: whyIneligible(one, { type: "handover", primary }),
+  }));
+}

@@ -1,0 +1,72 @@
+import type { MemberId } from "#shared/lib/ids.ts";
+import { ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
+import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
+import type { Primary } from "#shared/registry/records/primary.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { nodeLocationsOf } from "./set-members.ts";
+
+// Failsafe lease: a primary that cannot reach a quorum keeps running while every other set member grants it a lease. A
+// grantor blocks writes on its own database for the lease's duration, and refuses if it has seen a later primary term.
+// Only grantors can replace a primary that has not confirmed its release (`Primary.among`), so there are never two
+// primaries, whatever the quorum decides.
+
+/** How long a grantor blocks writes on its own database: the lease duration plus clock drift. */
+export const FAILSAFE_LEASE_MS = ENGINE_LEASE_MS + 100;
+
+/** A set member whose host must grant the failsafe lease. */
+export interface FailsafeGrantor {
+  readonly node: string;
+  readonly peer: MemberId;
+}
+
+/**
+ * Returns the members that must grant a failsafe lease, or null if they or their hosts are unknown.
+ *
+ * @param announced Nodes that may already be set members although the local registry does not show it yet.
+ */
+export function failsafeGrantorsOf(
+  state: Readonly<RegistryState>,
+  {
+    replicaset,
+    node,
+    announced,
+  }: { readonly replicaset: string; readonly node: string; readonly announced: Iterable<string> },
+): readonly FailsafeGrantor[] | null {
+  const among = state.masters.get(replicaset)?.among;
+  const set = appliedConfiguration(state)?.replicaSets.find(({ uuid }) => uuid === replicaset);
+  if (among === undefined || set === undefined) return null;
+  const present = set.nodes.filter(({ off }) => !off).map(({ uuid }) => uuid);
+  const places = nodeLocationsOf(state);
+  const grantors: FailsafeGrantor[] = [];
+  for (const other of new Set([...among, ...present, ...announced])) {
+    if (other === node) continue;
+    const peer = places.get(other)?.peer;
+    if (peer === undefined) return null;
+    grantors.push({ node: other, peer });
+  }
+  return grantors;
+}
+
+/**
+ * A failsafe lease granted by one database. Until it expires, that database accepts no writes, regardless of the
+ * registry.
+ */
+export class FailsafeGrant {
+  #untilMs: number;
+
+  /** @param untilMs Latest possible expiry of a lease granted by the agent's previous run. */
+  constructor(untilMs = -Infinity) {
+    this.#untilMs = untilMs;
+  }
+
+  /** Grants the lease to the primary of `term`. Returns false if this host has seen a later term. */
+  grant(known: Primary | undefined, term: number, nowMs: number): boolean {
+    if ((known?.term ?? 0) > term) return false;
+    this.#untilMs = Math.max(this.#untilMs, nowMs + FAILSAFE_LEASE_MS);
+    return true;
+  }
+
+  isActive(nowMs: number): boolean {
+    return nowMs < this.#untilMs;
+  }
+}

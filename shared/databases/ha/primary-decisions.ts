@@ -1,0 +1,132 @@
+import { ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
+import type { Primary } from "#shared/registry/records/primary.ts";
+import { rank, whyExcluded, whyIneligible } from "./candidates.ts";
+import {
+  holdsData,
+  isFailoverCandidate,
+  isUp,
+  canBecomePrimary,
+  setMemberOf,
+  type PrimaryStep,
+  type SetView,
+} from "./replica-set-view.ts";
+import { grantAfterRestore, electPrimary } from "./election.ts";
+
+/** How long an unresponsive primary may still accept writes after its release: its lease plus clock drift. */
+export const RELEASE_MS_MAX = ENGINE_LEASE_MS + 100;
+
+/** Returns `RELEASE_MS_MAX` plus any lease extension that the primary has while its agent is away. */
+export function releaseMsOf(primary: Primary | null): number {
+  return RELEASE_MS_MAX + Math.max(0, (primary?.leaseMs ?? 0) - ENGINE_LEASE_MS);
+}
+
+/** A primary that neither accepts writes nor steps down by itself is replaced after this time. */
+export const IDLE_MS_MAX = 20_000;
+
+/** Minimum time as primary before a drain moves the role, in case primaries fail one after another. */
+export const DRAIN_AFTER_MS = 60_000;
+
+export function nextStep(view: SetView): PrimaryStep {
+  const { master } = view;
+  if (master?.restore?.awaited === true)
+    return view.vacantMs < 0 ? null : grantAfterRestore(view, master.restore.node);
+  if (master === null || master.node === null) return view.vacantMs < 0 ? null : electPrimary(view);
+  return reviewPrimary(view, master, master.node);
+}
+
+/** Releases a primary that is lost or due for a switchover. */
+function reviewPrimary(view: SetView, master: Primary, node: string): PrimaryStep {
+  const { configuredPrimary } = view;
+  const { replicaset, term, version } = master;
+  const release = (next: string | null, followed: number): PrimaryStep => ({
+    type: "master.release",
+    replicaset,
+    term,
+    next,
+    version: followed,
+  });
+  const setMember = setMemberOf(view, node);
+  // The primary was removed from the set or moved to another host.
+  const isGone = setMember === undefined || (setMember.peer !== null && setMember.peer !== master.host);
+  if (isGone) return release(null, version);
+  // An agent that stopped deliberately does not count as dead. Its extended lease sets the grace period.
+  const isLost = setMember.peer === null || (master.leaseMs === undefined && view.isDown(setMember.peer));
+  // A version that names this primary counts as fulfilled. One that names another node stays pending.
+  const isLapsed = view.isLeaseExpired && hasLiveCandidate(view, master);
+  const isReplaced = view.failover && (isLost || isLapsed || isStuck(view, master, node));
+  if (isReplaced) return release(null, configuredPrimary === node ? view.version : version);
+  const named = setMemberOf(view, configuredPrimary);
+  if (
+    configuredPrimary !== node &&
+    view.version > version &&
+    named !== undefined &&
+    canBecomePrimary(view, named)
+  ) {
+    const primary = { node, report: view.reportOf(node) };
+    const candidate = { ...named, report: view.reportOf(configuredPrimary) };
+    // A lost primary cannot report, so do not wait for it.
+    const isReady =
+      (isLost || hasBegun(view, master, node)) &&
+      whyIneligible(candidate, { type: "version", primary }) === null;
+    return isReady
+      ? release(configuredPrimary, view.version)
+      : { type: "ask", nodes: [configuredPrimary, node] };
+  }
+  const isOutOfService = isUp(view, setMember) && !canBecomePrimary(view, setMember);
+  return isOutOfService && view.recordAgeMs >= DRAIN_AFTER_MS ? drain(view, master, node) : null;
+}
+
+/** Moves the primary off a host that is out of service. */
+function drain(view: SetView, master: Primary, node: string): PrimaryStep {
+  const others = view.setMembers.filter(
+    (setMember) => isUp(view, setMember) && whyExcluded(setMember) === null,
+  );
+  if (others.length === 0) return null;
+  const ranked = rank(
+    others.map((setMember) => ({ ...setMember, report: view.reportOf(setMember.node) })),
+    view,
+    node,
+  );
+  const primary = { node, report: view.reportOf(node) };
+  const best = ranked.find(
+    (one) => view.isPending(one.node) || whyIneligible(one, { type: "drain", primary }) === null,
+  );
+  if (best === undefined || best.report === null || !hasBegun(view, master, node))
+    return { type: "ask", nodes: [...ranked.map((one) => one.node), node] };
+  const { replicaset, term, version } = master;
+  return { type: "master.release", replicaset, term, next: best.node, version };
+}
+
+/** Returns whether the primary's host is alive but partitioned or unhealthy, and a replica could take over. */
+function isStuck(view: SetView, primary: Primary, node: string): boolean {
+  if (view.idleMs < IDLE_MS_MAX) return false;
+  // A set that was never written to needs no failover.
+  const hasWritten = primary.begun === true || hasData(view, node) === true;
+  return hasWritten && hasLiveCandidate(view, primary);
+}
+
+/** Returns whether another failover candidate's host is up. */
+function hasLiveCandidate(view: SetView, primary: Primary): boolean {
+  return view.setMembers.some(
+    (setMember) =>
+      setMember.node !== primary.node &&
+      isUp(view, setMember) &&
+      isFailoverCandidate(view, primary, setMember),
+  );
+}
+
+/**
+ * Returns whether the primary has all of the set's earlier data. Until then it cannot give a successor the position to
+ * wait for.
+ */
+function hasBegun(view: SetView, primary: Primary, node: string): boolean {
+  const isFirst = primary.begun !== true || primary.former === null;
+  return isFirst || view.reportOf(node)?.takesWrites === true;
+}
+
+/** Returns whether the node has data, or null if it is unresponsive. */
+function hasData(view: SetView, node: string): boolean | null {
+  const setMember = setMemberOf(view, node);
+  const report = view.reportOf(node);
+  return setMember === undefined || report === null ? null : holdsData(report, setMember.engine);
+}

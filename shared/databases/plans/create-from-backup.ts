@@ -1,0 +1,73 @@
+import { AppError } from "#shared/errors/app-error.ts";
+import type { JobSpec } from "#shared/jobs/job-spec.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import type { DatabaseBackup } from "#shared/model/database-backups.ts";
+import { ENGINES } from "#shared/model/engine-kinds.ts";
+import { optionsThatVoidSafe } from "#shared/model/durability-options.ts";
+import { ROLLBACK_SINCE } from "#shared/registry/records/job.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { isOwnBackup } from "#shared/databases/backup-ids.ts";
+import { whyNotRestorable } from "#shared/databases/backup-policy.ts";
+import { databaseJobSpec, orderStep } from "./plan-dispatch.ts";
+import { usedPorts, type SetSpec } from "./create.ts";
+
+/** A backup and a host that can read it. */
+type Backup = Omit<DatabaseBackup, "files"> & { readonly peer: MemberId };
+
+const MIB = 2 ** 20;
+/** The memory limit, as a multiple of the data's size, where the recorded or default limit is too small. */
+const HEADROOM = 1.5;
+/** Options that count replicas: a smaller set could never acknowledge a write. */
+const COUNTS_REPLICAS = /^(?:min-(?:replicas|slaves)-to-write|replication_synchro_quorum)$/i;
+
+/**
+ * Returns the job that creates a database from a backup, whose settings serve as defaults. Throws `bad_request` if the
+ * data does not fit.
+ */
+export function createFromBackup(state: Readonly<RegistryState>, request: SetSpec, backup: Backup): JobSpec {
+  const { replicaset, name } = request;
+  const set = {
+    ...request,
+    memory: memoryFor(request, backup),
+    port: request.port ?? formerPort(state, name, backup),
+  };
+  const restore = { replicaset, backup: backup.id, from: backup.peer };
+  // Older agents can neither validate saved options nor roll back.
+  if (state.level < ROLLBACK_SINCE)
+    return databaseJobSpec({ what: "create_database", set }, name, {
+      after: [orderStep({ what: "restore_database", ...restore })],
+    });
+  return databaseJobSpec(
+    { what: "create_database", set: { ...set, saved_cfg: optionsFor(request, backup) }, restore },
+    name,
+  );
+}
+
+/** Returns the memory limit in bytes, or null for the engine's default. */
+function memoryFor({ engine, memory: requested }: SetSpec, backup: Backup): number | null {
+  const memory = requested ?? backup.settings?.memory ?? null;
+  const cfg = memory === null ? {} : { [ENGINES[engine].memory.option]: memory };
+  const unfit = whyNotRestorable(backup, { engine, version: null, cfg });
+  if (unfit === null) return memory;
+  if (engine !== backup.engine || requested !== null)
+    throw new AppError("bad_request", { field: "from", rule: `names a backup that does not fit: ${unfit}` });
+  return Math.ceil((backup.memoryBytes * HEADROOM) / MIB) * MIB;
+}
+
+/** A deleted database that returns under its name gets its port back, if that is still free. */
+function formerPort(state: Readonly<RegistryState>, name: string, backup: Backup): number | null {
+  const port = backup.settings?.name === name && isOwnBackup(state, backup) ? backup.settings.port : null;
+  return port === null || usedPorts(state).has(port) ? null : port;
+}
+
+/** Returns the saved options, except those that conflict with the new set's durability mode or size. */
+function optionsFor({ engine, promise, copies }: SetSpec, { settings }: Backup): Record<string, unknown> {
+  if (settings === undefined) return {};
+  const unsafe =
+    promise === "safe"
+      ? optionsThatVoidSafe(engine, settings.options, Math.floor(copies.length / 2) + 1)
+      : [];
+  const isCompatible = (name: string): boolean =>
+    !unsafe.includes(name) && (copies.length >= settings.copies || !COUNTS_REPLICAS.test(name));
+  return Object.fromEntries(Object.entries(settings.options).filter(([name]) => isCompatible(name)));
+}

@@ -1,0 +1,115 @@
+import { Type, type Static, type TObject } from "typebox";
+
+import type { ClusterView } from "#shared/instances/cluster-view.ts";
+import { failedPlan, PLAN_MS_MAX, type InstancePlan } from "#shared/instances/job-steps.ts";
+import type { JobSpec } from "#shared/jobs/job-spec.ts";
+import { REPLICA_SET_NODES_MAX } from "#shared/registry/limits.ts";
+import { Uuid } from "#shared/registry/records/fields.ts";
+import { changeSteps, SetChange } from "./change.ts";
+import {
+  deleteDatabaseSteps,
+  createDatabaseSteps,
+  refused,
+  scaleSteps,
+  SetSpec,
+  type PlacedSet,
+} from "./create.ts";
+import { lockOf, restoreStep, RestoreSpec } from "./data-copy-jobs.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/set-members.ts";
+import { switchoverSteps, SwitchoverRequest } from "./switchover.ts";
+import { upgradeSteps, UpgradeSpec } from "./upgrade.ts";
+
+/** Schemas of the orders that act on a whole replica set, by name. */
+export const DATABASE_ORDERS = {
+  create_database: Type.Object({
+    set: SetSpec,
+    /** The backup to restore into the new database. Leaders before level 4 ignore the field. */
+    restore: Type.Optional(RestoreSpec),
+  }),
+  scale_database: Type.Object({
+    replicaset: Uuid,
+    count: Type.Integer({ minimum: 1, maximum: REPLICA_SET_NODES_MAX }),
+    /** Uuids to assign to new replicas. */
+    uuids: Type.Array(Uuid, { maxItems: REPLICA_SET_NODES_MAX }),
+    /** Replicas to replace because their hosts are permanently lost. */
+    lost: Type.Optional(Type.Array(Uuid)),
+  }),
+  change_database: SetChange,
+  switch_database: SwitchoverRequest,
+  upgrade_database: UpgradeSpec,
+  restore_database: RestoreSpec,
+  delete_database: Type.Object({ replicaset: Uuid }),
+} satisfies Record<string, TObject>;
+
+type OrderKind = keyof typeof DATABASE_ORDERS;
+export type DatabaseOrder = {
+  readonly [W in OrderKind]: { readonly what: W } & Static<(typeof DATABASE_ORDERS)[W]>;
+}[OrderKind];
+
+type Steps = JobSpec["ops"][number]["steps"];
+
+/** Returns the job for a database order, with optional steps before and after it. */
+export function databaseJobSpec(
+  order: DatabaseOrder,
+  name: string,
+  { before = [], after = [] }: { readonly before?: Steps; readonly after?: Steps } = {},
+): JobSpec {
+  const replicaset = order.what === "create_database" ? order.set.replicaset : order.replicaset;
+  const steps = [...before, orderStep(order), ...after];
+  const params =
+    order.what === "change_database"
+      ? { ...order, what: undefined, user: undefined, name }
+      : { name, replicaset };
+  return {
+    ops: [{ name: order.what.toUpperCase(), params, steps }],
+    locks: [lockOf(replicaset), lockOf(name.toLowerCase())],
+  };
+}
+
+export function orderStep(order: DatabaseOrder): Steps[number] {
+  return { do: "plan", order, timeout_ms: PLAN_MS_MAX };
+}
+
+export function databaseSteps(
+  clusterView: ClusterView,
+  order: DatabaseOrder,
+): Pick<InstancePlan, "steps" | "log"> {
+  if (order.what === "create_database")
+    return createDatabaseSteps(
+      clusterView,
+      order.set,
+      order.restore && orderStep({ what: "restore_database", ...order.restore }),
+    );
+  const { registry } = clusterView;
+  const set = registry.replicaSets.get(order.replicaset);
+  if (set === undefined)
+    return failedPlan({ kind: "replicaset_not_found", facts: { replicaset: order.replicaset } });
+  const known = { set, places: nodeLocationsOf(registry) };
+  switch (order.what) {
+    case "scale_database":
+      return scaleSteps(clusterView, known, order);
+    case "change_database": {
+      const { what: _what, ...change } = order;
+      return changeSteps(clusterView, known, change);
+    }
+    case "switch_database":
+      return switchoverSteps(clusterView, known, order);
+    case "upgrade_database":
+      return upgradeSteps(clusterView, known, order);
+    case "restore_database":
+      return restoreSteps(clusterView, known, order);
+    case "delete_database":
+      return deleteDatabaseSteps(clusterView, known);
+  }
+}
+
+function restoreSteps(
+  { registry }: ClusterView,
+  { set, places }: PlacedSet,
+  { backup, from }: Static<typeof RestoreSpec>,
+): Pick<InstancePlan, "steps" | "log"> {
+  const node = registry.masters.get(set.uuid)?.node ?? set.master;
+  const place = places.get(node);
+  const steps = place === undefined ? [] : [restoreStep(place.peer, { node, backup, from })];
+  return steps.length > 0 ? { steps, log: [] } : refused(`restore ${backup}`, "no host has the database");
+}

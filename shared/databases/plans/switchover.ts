@@ -1,0 +1,164 @@
+import { Type, type Static } from "typebox";
+
+import { liveReportOf, whyUnschedulable, type ClusterView } from "#shared/instances/cluster-view.ts";
+import { REPLICA_SET_NODES_MAX } from "#shared/registry/limits.ts";
+import { Uuid } from "#shared/registry/records/fields.ts";
+import type { RegisteredNode } from "#shared/registry/records/node.ts";
+import { rank, whyExcluded } from "#shared/databases/ha/candidates.ts";
+import { refused, type PlacedSet, type Plan } from "./create.ts";
+import { appliedSetMembers, priorityOf, type NodeLocation } from "#shared/databases/ha/set-members.ts";
+
+// Plans a switchover: a requested change of primary, as opposed to a failover.
+
+/** Host task that hands the primary role to a replica, and completes once that replica accepts writes. */
+export const SWITCHOVER_TASK = "databases.switch";
+
+export const SwitchoverParams = Type.Object({
+  replicaset: Uuid,
+  /** The current primary. */
+  node: Uuid,
+  /** Candidates for the new primary, best first. */
+  to: Type.Array(Uuid, { minItems: 1, maxItems: REPLICA_SET_NODES_MAX }),
+});
+export type SwitchoverParams = Readonly<Static<typeof SwitchoverParams>>;
+
+export const SwitchoverRequest = Type.Object({
+  replicaset: Uuid,
+  /** Switchover target: a host name, or a replica's uuid, name or `HOST:NAME`. Defaults to the best replica. */
+  to: Type.Optional(Type.String({ minLength: 1, maxLength: 512 })),
+  /** If there is no primary, promotes the target even if other replicas have newer data. */
+  force: Type.Optional(Type.Literal(true)),
+});
+
+/** Switchover timeout, which covers the target catching up. */
+const SWITCH_MS_MAX = 120_000;
+
+interface PlacedReplica {
+  readonly uuid: string;
+  readonly off: boolean;
+  readonly node: RegisteredNode;
+  readonly place: NodeLocation | undefined;
+}
+
+export function placedReplicasOf(
+  { registry }: ClusterView,
+  { set, places }: PlacedSet,
+): readonly PlacedReplica[] {
+  return set.nodes.flatMap(({ uuid, off }) => {
+    const node = registry.nodes.get(uuid);
+    return node === undefined ? [] : [{ uuid, off, node, place: places.get(uuid) }];
+  });
+}
+
+export function switchoverSteps(
+  clusterView: ClusterView,
+  known: PlacedSet,
+  { to, force }: Static<typeof SwitchoverRequest>,
+): Plan {
+  const { set } = known;
+  const name = set.name ?? set.uuid;
+  const what = `switch ${name} to another copy`;
+  const allReplicas = placedReplicasOf(clusterView, known);
+  const writer = clusterView.registry.masters.get(set.uuid)?.node ?? null;
+  const primary = allReplicas.find(({ uuid }) => uuid === writer);
+  const host = primary?.node.hostname ?? "";
+  const named = to === undefined ? null : allReplicas.filter((replica) => matchesName(replica, to));
+  if (named?.length === 0)
+    return refused(
+      what,
+      `${to} has no copy; ${allReplicas.map(({ node }) => node.hostname).join(", ")} have one`,
+    );
+  if (primary === undefined) {
+    const [chosen] = named ?? [];
+    if (chosen !== undefined && force === true) return forcedPromotionSteps(clusterView, set.uuid, chosen);
+    return refused(
+      what,
+      `nobody takes its writes now; to go on with what one copy has, and lose what it lacks: muster databases switch ${name} --to HOST --force`,
+    );
+  }
+  if (named?.includes(primary) === true)
+    return { steps: [{ do: "answer", result: { host } }], log: [`${host} takes the writes already`] };
+  const candidates = (named ?? allReplicas.filter((replica) => replica !== primary)).map((replica) => ({
+    copy: replica,
+    reason: whyNotPromotable(clusterView, replica),
+  }));
+  if (candidates.length === 0) return refused(what, "it has no other copy");
+  const eligible = candidates.flatMap(({ copy: replica, reason }) => (reason === null ? [replica] : []));
+  if (eligible.length === 0)
+    return refused(
+      what,
+      candidates
+        .map(({ copy: replica, reason }) => `the copy on ${replica.node.hostname} ${reason}`)
+        .join("; "),
+    );
+  const peer = primary.place?.peer ?? "";
+  if (liveReportOf(clusterView, peer) === null)
+    return refused(what, `${host}, which takes the writes, does not answer: ${failoverHint(clusterView)}`);
+  // The primary's agent ranks again, with reports; older agents keep this order.
+  const applied = appliedSetMembers(clusterView.registry, set.uuid);
+  const order = rank(
+    applied.setMembers.map((setMember) => ({ ...setMember, report: null })),
+    applied,
+    primary.uuid,
+  ).map(({ node }) => node);
+  const best = eligible.map(({ uuid }) => uuid).toSorted((a, b) => order.indexOf(a) - order.indexOf(b));
+  const params: SwitchoverParams = { replicaset: set.uuid, node: primary.uuid, to: best };
+  return {
+    steps: [
+      {
+        do: "hosts",
+        work: SWITCHOVER_TASK,
+        timeout_ms: SWITCH_MS_MAX,
+        tasks: [{ peer, params: { ...params } }],
+      },
+    ],
+    log: [],
+  };
+}
+
+function failoverHint({ registry }: ClusterView): string {
+  return registry.cluster?.settings.automaticFailover === false
+    ? "let the copy with most data take them: muster cluster set --automatic-failover on"
+    : "another copy takes them soon by itself";
+}
+
+export function isPromotable(clusterView: ClusterView, replica: PlacedReplica): boolean {
+  return whyNotPromotable(clusterView, replica) === null;
+}
+
+/** Plans the promotion of an operator-chosen replica. The leader grants it once no other node can write. */
+function forcedPromotionSteps(
+  clusterView: ClusterView,
+  replicaset: string,
+  { uuid, node, place }: PlacedReplica,
+): Plan {
+  const { hostname: host } = node;
+  if (liveReportOf(clusterView, place?.peer ?? "") === null)
+    return refused(`let the copy on ${host} take the writes`, "its host does not answer");
+  const commands = [
+    { type: "replicaset.set_master", uuid: replicaset, node: uuid } as const,
+    { type: "config.apply_set", uuid: replicaset } as const,
+  ];
+  const condition = { topic: "masters", id: replicaset, is: { field: "node", in: [uuid] } };
+  return {
+    steps: [
+      { do: "commands", commands },
+      { do: "until", conditions: [condition], timeout_ms: SWITCH_MS_MAX },
+      { do: "answer", result: { host } },
+    ],
+    log: [`${host} goes on with what it has`],
+  };
+}
+
+/** Returns why a replica cannot be promoted, phrased to follow its name, or null if it can. */
+function whyNotPromotable(clusterView: ClusterView, { off, node, place }: PlacedReplica): string | null {
+  if (off) return "is off";
+  const host = clusterView.registry.members.get(place?.peer ?? "");
+  if (place === undefined || host === undefined) return "is on no host";
+  return whyUnschedulable(clusterView, host) ?? whyExcluded({ ...place, priority: priorityOf(node.cfg) });
+}
+
+function matchesName({ uuid, node: { hostname, name } }: PlacedReplica, text: string): boolean {
+  const desired = text.toLowerCase();
+  return [uuid, hostname, name, `${hostname}:${name}`].some((one) => one.toLowerCase() === desired);
+}

@@ -1,0 +1,110 @@
+import { appliedConfiguration, appliedSetOf } from "#shared/registry/queries/configuration.ts";
+import { nameOf } from "#shared/registry/queries/members.ts";
+import { ROLLBACK_SINCE, type HostsStep, type TaskOutcome } from "#shared/registry/records/job.ts";
+import type { Primary } from "#shared/registry/records/primary.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { versionOf } from "#shared/registry/record-versions.ts";
+import { CHANGE_TASK, FOLLOW_TASK, VALIDATE_TASK, type SetChange } from "./change.ts";
+import { HOST_TASK, JOIN_TASK, type JoinTaskParams } from "./create.ts";
+import { RESTORE_TASK } from "./data-copy-jobs.ts";
+import { SWITCHOVER_TASK } from "./switchover.ts";
+
+// A timeout ends a task, but not what the task has already committed to the registry. A job must not report a bare timeout for a change that takes
+// effect.
+
+type State = Readonly<RegistryState>;
+
+/** Work that a busy host may be slow at. A switchover is not among them: its lock would block a forced one. */
+const SLOW_WHEN_BUSY: ReadonlySet<string> = new Set([
+  HOST_TASK,
+  JOIN_TASK,
+  VALIDATE_TASK,
+  CHANGE_TASK,
+  FOLLOW_TASK,
+]);
+const BUSY_FACTOR = 5;
+
+/** Returns a step's timeout while its hosts are alive. */
+export function busyTimeoutMs({ work, timeout_ms }: HostsStep): number {
+  return SLOW_WHEN_BUSY.has(work) ? timeout_ms * BUSY_FACTOR : timeout_ms;
+}
+
+/** The outcome of a timed-out task according to the registry; null if the registry shows no effect of the task. */
+export function overdueOutcome(
+  state: State,
+  job: number,
+  work: string,
+  { peer, params }: HostsStep["tasks"][number],
+): TaskOutcome | null {
+  const unconfirmed = (fact: string): TaskOutcome => {
+    const reason = `${nameOf(state, peer)} did not finish in time; ${fact}`;
+    return { ok: false, error: { kind: "change_refused", facts: { what: "confirm the change", reason } } };
+  };
+  const node = String(params["node"]);
+  const primary = state.masters.get(appliedSetOf(state, node)?.uuid ?? String(params["replicaset"]));
+  switch (work) {
+    case JOIN_TASK: {
+      const set = params as JoinTaskParams;
+      if (isJoined(state, set)) return { ok: true, result: null };
+      return primary?.begun === true && hasMembers(state, set)
+        ? unconfirmed("the database was created, and its primary is starting")
+        : null;
+    }
+    case CHANGE_TASK:
+      if (state.level < ROLLBACK_SINCE)
+        return unconfirmed("part of the change may be stored: repeat the command");
+      return isCommitted(state, job, params as SetChange) ? { ok: true, result: null } : null;
+    case FOLLOW_TASK:
+      return unconfirmed("the change is stored, and that replica applies it when it can");
+    case SWITCHOVER_TASK:
+      if (primary === undefined || primary.node === node) return null;
+      return unconfirmed(
+        takesWrites(primary)
+          ? `the primary is now on ${nameOf(state, primary.host ?? "")}`
+          : "a new primary is being chosen",
+      );
+    case RESTORE_TASK:
+      if (primary?.restore?.job !== job) return null;
+      return takesWrites(primary)
+        ? { ok: true, result: { backup: params["backup"], copy: null } }
+        : unconfirmed("the restore is committed, and continues on that host");
+    default:
+      return null;
+  }
+}
+
+/**
+ * Returns whether the join task is complete: the set has the requested members and, unless it is being deleted, has had
+ * a primary.
+ */
+export function isJoined(state: State, set: Pick<JoinTaskParams, "replicaset" | "nodes">): boolean {
+  return (
+    hasMembers(state, set) &&
+    (set.nodes.length === 0 || state.masters.get(set.replicaset)?.writer !== undefined)
+  );
+}
+
+/**
+ * Detects the change task's commit, which writes the set and a configuration version in one log entry. The job's lock
+ * rules out another job having done so since the step began.
+ */
+function isCommitted(state: State, job: number, { replicaset }: SetChange): boolean {
+  const index = versionOf(state, "replicaSets", replicaset);
+  const isApplied = state.configVersions
+    .keys()
+    .some((key) => versionOf(state, "configVersions", String(key)) === index);
+  return isApplied && index > versionOf(state, "jobs", String(job));
+}
+
+function hasMembers(
+  state: State,
+  { replicaset, nodes }: Pick<JoinTaskParams, "replicaset" | "nodes">,
+): boolean {
+  const applied =
+    appliedConfiguration(state)?.replicaSets.find(({ uuid }) => uuid === replicaset)?.nodes ?? [];
+  return applied.map(({ uuid }) => uuid).join() === nodes.map(({ uuid }) => uuid).join();
+}
+
+function takesWrites({ writer, term }: Primary): boolean {
+  return writer?.term === term;
+}

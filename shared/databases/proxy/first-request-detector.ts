@@ -1,0 +1,28 @@
+import { CommandReader } from "./redis-command-parser.ts";
+import { uintAt } from "./tarantool-read-only-filter.ts";
+import { concat } from "./request-filter.ts";
+
+/** Enough bytes to read the length of a TLS record or a Tarantool packet. */
+const HEAD_BYTES = 9;
+
+/** Finds the end of a connection's first request: a Redis command, a Tarantool packet or a TLS record. */
+export class FirstRequest {
+  readonly #commands = new CommandReader();
+  #head: Uint8Array = new Uint8Array();
+  #bytes = 0;
+
+  /** Whether the request has ended with these bytes. True for an unknown protocol too, which the engine refuses. */
+  isCompleteAfter(bytes: Uint8Array): boolean {
+    this.#bytes += bytes.length;
+    this.#head = concat(this.#head, bytes.subarray(0, HEAD_BYTES - this.#head.length));
+    const [type = 0, version = 3, , high = 0, low = 0] = this.#head;
+    // A TLS handshake record: RFC 8446, 5.1.
+    if (type === 0x16 && version === 3) return this.#bytes >= 5 + high * 256 + low;
+    // A Tarantool packet starts with its length as a MessagePack integer.
+    if (type >= 0xcc && type <= 0xcf) {
+      const size = uintAt(this.#head, 0);
+      return size !== null && this.#bytes >= size.end + size.value;
+    }
+    return this.#commands.push(bytes)?.length !== 0;
+  }
+}

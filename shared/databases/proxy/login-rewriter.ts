@@ -1,0 +1,112 @@
+import { DEFAULT_USER, isOpen, portUser, type PortRole } from "#shared/databases/port-users.ts";
+import type { Login } from "#shared/databases/desired-state.ts";
+import {
+  CommandReader as ArgumentReader,
+  RespProtocolError,
+} from "#shared/databases/discovery/resp-command-reader.ts";
+
+import { CommandReader } from "./redis-command-parser.ts";
+import type { Filtered, RequestFilter } from "./request-filter.ts";
+
+/** An incomplete command is buffered up to this size. A longer one cannot be a login and is streamed. */
+const LOGIN_BYTES_MAX = 16 * 1024;
+
+const UTF8 = new TextEncoder();
+
+/** The application's login, and the variant of its user that a port uses instead. */
+export interface PortLogin {
+  readonly login: Login;
+  readonly role: PortRole;
+}
+
+/** Replaces the user name in a client's `AUTH` and `HELLO` commands: see port-users.ts. Redis still checks the password. */
+export class LoginRewriter implements RequestFilter {
+  readonly #user: PortLogin;
+  readonly #commands = new CommandReader();
+  /** The part of an incomplete command that has not been passed on. */
+  #pending: Uint8Array[] = [];
+  /** Bytes received so far of the incomplete command. */
+  #size = 0;
+  #hasOtherUser = false;
+
+  constructor(user: PortLogin) {
+    this.#user = user;
+  }
+
+  /** Whether the client has ever tried to log in as a user other than the application's. */
+  get hasOtherUser(): boolean {
+    return this.#hasOtherUser;
+  }
+
+  /** Returns what to send to Redis. With `ends`, the connection's user would be unknown afterwards, so nothing more may be sent. */
+  push(bytes: Uint8Array): Filtered {
+    const commands = this.#commands.push(bytes);
+    if (commands === null) return { pieces: [], ends: true };
+    const pieces: Uint8Array[] = [];
+    let [passed, start] = [0, 0];
+    const passUpTo = (end: number): void => {
+      if (end > passed) pieces.push(...this.#pending.splice(0), bytes.subarray(passed, end));
+      passed = end;
+    };
+    for (const { name, end } of commands) {
+      if (name === "auth" || name === "hello") {
+        passUpTo(start);
+        const isWithinLimit = this.#size + end - start <= LOGIN_BYTES_MAX;
+        const words = isWithinLimit ? decode([...this.#pending, bytes.subarray(start, end)]) : null;
+        if (words === null) return { pieces, ends: true };
+        const renamed = this.#rename(name, words);
+        if (renamed !== null) {
+          pieces.push(encode(renamed));
+          this.#pending = [];
+          passed = end;
+        }
+      } else if (name === "reset" && isOpen(this.#user.login)) {
+        // RESET returns to the default user, and this client will not log in again.
+        passUpTo(end);
+        return { pieces, ends: true };
+      }
+      start = end;
+      this.#size = 0;
+    }
+    this.#size += bytes.length - start;
+    passUpTo(this.#size > LOGIN_BYTES_MAX ? bytes.length : start);
+    if (passed < bytes.length) this.#pending.push(bytes.subarray(passed));
+    return { pieces, ends: false };
+  }
+
+  /** Returns the login command with the port's user name, or null to leave it unchanged. */
+  #rename(command: "auth" | "hello", sent: readonly string[]): readonly string[] | null {
+    const { login, role } = this.#user;
+    const words = command === "auth" && sent.length === 2 ? sent.toSpliced(1, 0, DEFAULT_USER) : sent;
+    // HELLO version [SETNAME name] AUTH user password
+    let at = command === "auth" ? 0 : 2;
+    while (words[at]?.toLowerCase() === "setname") at += 2;
+    const name = words[at]?.toLowerCase() === "auth" ? words[at + 1] : undefined;
+    if (name === login.name) return words.with(at + 1, portUser(name, role));
+    // Operator-defined users have no port-specific variants.
+    this.#hasOtherUser ||= name !== undefined;
+    return null;
+  }
+}
+
+/** The command with which the proxy logs in for an application that sends no login; null: the application sends one. */
+export function implicitLogin({ login, role }: PortLogin): Uint8Array | null {
+  return isOpen(login) ? encode(["AUTH", portUser(login.name, role), ""]) : null;
+}
+
+/** Returns the command's words, or null if it is malformed. */
+function decode(pieces: readonly Uint8Array[]): readonly string[] | null {
+  const reader = new ArgumentReader();
+  for (const chunk of pieces) reader.push(String.fromCharCode(...chunk));
+  try {
+    return reader.next();
+  } catch (error) {
+    if (error instanceof RespProtocolError) return null;
+    throw error;
+  }
+}
+
+function encode(words: readonly string[]): Uint8Array {
+  const parts = words.map((word) => `$${UTF8.encode(word).length}\r\n${word}\r\n`);
+  return UTF8.encode(`*${words.length}\r\n${parts.join("")}`);
+}

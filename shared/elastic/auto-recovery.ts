@@ -1,0 +1,32 @@
+import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { effectivePolicies, type HealthPolicy } from "./effective-policies.ts";
+
+/** Minimum time between two attempts to recover a node. */
+const RECOVERY_INTERVAL_S_MIN = 5;
+
+/** A node that must be recovered under its cluster's health policy. */
+export interface RecoveryCandidate {
+  readonly node: ElasticNode;
+  readonly recovery: HealthPolicy["recovery"];
+}
+
+/** Returns the failed nodes of clusters with no action in progress, except recently created or updated ones. */
+export function nodesToRecover(state: Readonly<RegistryState>, nowMs: number): readonly RecoveryCandidate[] {
+  const healthPolicies = new Map(
+    [...state.elasticClusters.values()].flatMap((cluster) => {
+      if (cluster.policies.length === 0 || cluster.action !== null) return [];
+      const { health } = effectivePolicies(state, cluster);
+      return health === null ? [] : [[cluster.id, health] as const];
+    }),
+  );
+  if (healthPolicies.size === 0) return [];
+  return [...state.elasticNodes.values()].flatMap((node) => {
+    const health = node.cluster === null ? undefined : healthPolicies.get(node.cluster);
+    if (health === undefined || node.work !== null || node.status !== "error") return [];
+    const sinceUpdateMs = nowMs - (node.updatedAt ?? node.initAt);
+    return sinceUpdateMs < Math.max(health.gracePeriodS, RECOVERY_INTERVAL_S_MIN) * 1000
+      ? []
+      : [{ node, recovery: health.recovery }];
+  });
+}

@@ -1,0 +1,85 @@
+import { liveReportOf, type ClusterView } from "#shared/instances/cluster-view.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { groupOf } from "#shared/registry/queries/groups.ts";
+import { nodesOfCluster } from "#shared/registry/queries/elastic.ts";
+import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
+import type { Policy } from "#shared/registry/records/profile.ts";
+import { effectivePolicies } from "./effective-policies.ts";
+import { parseBalancerSettings, type BalancerSettings } from "./load-balancing.ts";
+import { policyType, propertiesOf } from "./spec-validation.ts";
+
+/** The address at which a node serves requests. */
+export interface Backend {
+  readonly address: string;
+  readonly port: number;
+}
+
+/** Returns whether the load balancer may route to a node, according to the registry. */
+export function acceptsRequests(
+  { action }: Pick<ElasticCluster, "action">,
+  { status, port, leaving }: ElasticNode,
+): boolean {
+  return status === "active" && port !== null && (leaving === null || leaving !== action);
+}
+
+/** Returns the load balancer that a host must run for an elastic cluster, or null if none. */
+export function balancerSpecFor(
+  clusterView: ClusterView,
+  self: MemberId,
+  cluster: ElasticCluster | undefined,
+): { readonly balancing: BalancerSettings; readonly backends: readonly Backend[] } | null {
+  if (cluster === undefined || cluster.policies.length === 0) return null;
+  const { balancing } = effectivePolicies(clusterView.registry, cluster);
+  return balancing === null || !isInZone(clusterView, self, balancing.zone)
+    ? null
+    : { balancing, backends: backendsOf(clusterView, cluster) };
+}
+
+function isInZone({ registry }: ClusterView, peer: MemberId, zone: string | null): boolean {
+  return zone === null || groupOf(registry, registry.members.get(peer) ?? {})?.name === zone;
+}
+
+/** Returns the addresses of the routable nodes, except those that their hosts report as not running. */
+function backendsOf(clusterView: ClusterView, cluster: ElasticCluster): readonly Backend[] {
+  const { registry } = clusterView;
+  return nodesOfCluster(registry, cluster.id).flatMap((node) => {
+    const { host = null } = registry.instances.get(node.instance) ?? {};
+    const member = host === null ? undefined : registry.members.get(host);
+    if (member === undefined || node.port === null || !acceptsRequests(cluster, node)) return [];
+    const reports = liveReportOf(clusterView, member.peer)?.instances?.instances;
+    const report = reports?.find(({ uuid }) => uuid === node.instance);
+    if (report !== undefined && report.state !== "up") return [];
+    return [{ address: member.addr, port: node.port }];
+  });
+}
+
+/**
+ * Returns the client-facing address that a load-balancing policy would give a cluster, or an error message. Returns
+ * null for other policies.
+ */
+export function resolveVipAddress(
+  clusterView: ClusterView,
+  cluster: Pick<ElasticCluster, "id">,
+  { type, spec }: Policy,
+): { readonly address: string } | string | null {
+  const known = policyType(type);
+  const balancing =
+    known?.name === "senlin.policy.loadbalance" ? parseBalancerSettings(propertiesOf(known, spec)) : null;
+  if (balancing === null) return null;
+  const { registry } = clusterView;
+  for (const other of registry.elasticClusters.values()) {
+    if (other.id === cluster.id || other.policies.length === 0) continue;
+    if (effectivePolicies(registry, other).balancing?.port === balancing.port)
+      return `The port ${balancing.port} is that of the cluster ${other.name} already; choose another 'protocol_port' for 'vip'.`;
+  }
+  const addresses = [...registry.members.values()].flatMap(({ peer, addr }) => {
+    const listenAddress = liveReportOf(clusterView, peer)?.instances?.balancer;
+    if (listenAddress === undefined || !isInZone(clusterView, peer, balancing.zone)) return [];
+    return [listenAddress === "0.0.0.0" || listenAddress === "::" ? addr : listenAddress];
+  });
+  const [address] = addresses;
+  if (address === undefined)
+    return `No host ${balancing.zone === null ? "" : `of ${balancing.zone} `}has a load balancer: install haproxy and set balancer_listen.`;
+  return { address: balancing.address ?? address };
+}

@@ -1,0 +1,134 @@
+import { hostInUrl } from "#shared/lib/host-in-url.ts";
+import { ELASTIC_CLUSTER_NODES_MAX } from "#shared/registry/limits.ts";
+import type { Backend } from "./balancer-backends.ts";
+import type { BalancerSettings } from "./load-balancing.ts";
+
+// HAProxy's configuration file defines only how requests are balanced. Backends are set at runtime (Management Guide,
+// 9.3), so connections survive when nodes come and go.
+
+/** HAProxy may run as another user. The open mode is safe because only it and the agent can enter the directory. */
+const SOCKET_MODE = "mode 666";
+
+/** Name of the admin socket in HAProxy's working directory. */
+export const ADMIN_SOCKET = "admin";
+/** Default connection limit. The service may open 65,536 files, and each connection takes two. */
+const CONNECTIONS_MAX = 8000;
+
+/** Inactivity timeout for tunneled connections such as WebSockets. */
+const TUNNEL_MS = 3_600_000;
+
+/** @param key Must be equal on all hosts, so that their persistence cookies match. */
+export function haproxyConfig(
+  { port, connectionsMax, clientMs, nodeMs, isHttp, method, cookie, monitor }: BalancerSettings,
+  { listen, key }: { readonly listen: string; readonly key: string },
+): string {
+  const maxConnections = connectionsMax > 0 ? connectionsMax : CONNECTIONS_MAX;
+  const isDualStack = listen === "::";
+  const check =
+    monitor === null
+      ? ""
+      : ` check inter ${monitor.everyS}s fastinter 1s downinter 1s fall ${monitor.fall} rise 1${monitor.isTls ? " check-ssl verify none" : ""}`;
+  return sections({
+    global: [
+      `stats socket unix@${ADMIN_SOCKET} ${SOCKET_MODE} level admin`,
+      `maxconn ${maxConnections}`,
+      "no strict-limits",
+    ],
+    defaults: [
+      `mode ${isHttp ? "http" : "tcp"}`,
+      "timeout connect 3s",
+      `timeout client ${clientMs}ms`,
+      `timeout server ${nodeMs}ms`,
+      `timeout tunnel ${Math.max(TUNNEL_MS, nodeMs)}ms`,
+      // Retry on another node if one does not respond.
+      "retries 3",
+      "option redispatch 1",
+      ...(isHttp ? ["option forwardfor", "timeout http-request 10s"] : []),
+    ],
+    "frontend clients": [
+      `bind ${hostInUrl(listen)}:${port}${isDualStack ? " v4v6" : ""}`,
+      `maxconn ${maxConnections}`,
+      "default_backend nodes",
+    ],
+    "backend nodes": [
+      `balance ${method}`,
+      ...(method === "source" ? ["hash-type consistent"] : []),
+      ...(isHttp
+        ? [
+            "retry-on conn-failure empty-response",
+            "http-request disable-l7-retry unless { method GET HEAD OPTIONS }",
+          ]
+        : []),
+      ...(cookie === null
+        ? []
+        : [
+            `dynamic-cookie-key ${key}`,
+            `cookie ${cookie.name} ${cookie.isOwn ? "insert indirect" : "prefix"} nocache dynamic`,
+          ]),
+      ...(monitor === null ? [] : [`timeout check ${monitor.timeoutS}s`]),
+      ...(monitor === null || monitor.http === null
+        ? []
+        : [
+            "option httpchk",
+            `http-check send meth ${monitor.http.method} uri '${monitor.http.path}'`,
+            `http-check expect status ${monitor.http.codes}`,
+          ]),
+      `server-template n ${ELASTIC_CLUSTER_NODES_MAX} 127.0.0.1:1 disabled${check}`,
+    ],
+  });
+}
+
+function sections(all: Readonly<Record<string, readonly string[]>>): string {
+  const lines = Object.entries(all).flatMap(([name, own]) => [name, ...own.map((line) => `  ${line}`)]);
+  return `${["# Made by muster, which makes it anew.", ...lines].join("\n")}\n`;
+}
+
+/** One of HAProxy's preallocated server slots. */
+interface Slot extends Backend {
+  readonly name: string;
+  /** Whether the slot is enabled, and so receives requests while healthy. */
+  readonly isOpen: boolean;
+}
+
+/** The `srv_admin_state` bit for maintenance. A different bit marks servers disabled in the configuration. */
+const FORCED_MAINTENANCE = 1;
+
+/** Parses the output of `show servers state nodes`. */
+export function parseServerSlots(output: string): readonly Slot[] {
+  const [, head = "", ...lines] = output.split("\n");
+  const names = head.replace(/^# /, "").split(" ");
+  const [name, address, port, state] = ["srv_name", "srv_addr", "srv_port", "srv_admin_state"].map((one) =>
+    names.indexOf(one),
+  ) as [number, number, number, number];
+  return lines.flatMap((line) => {
+    const fields = line.split(" ");
+    if (fields.length < names.length) return [];
+    return [
+      {
+        name: fields[name] ?? "",
+        address: fields[address] ?? "",
+        port: Number(fields[port]),
+        isOpen: (Number(fields[state]) & FORCED_MAINTENANCE) === 0,
+      },
+    ];
+  });
+}
+
+/** Returns the commands that make HAProxy route to exactly these backends. */
+export function slotUpdateCommands(slots: readonly Slot[], backends: readonly Backend[]): readonly string[] {
+  const keyOf = ({ address, port }: Backend): string => `${address} ${port}`;
+  const missing = new Map(backends.map((backend) => [keyOf(backend), backend]));
+  const closed = slots.flatMap((slot) => {
+    // The first enabled slot for a backend is kept. Any duplicate is disabled.
+    const isDesired = slot.isOpen && missing.delete(keyOf(slot));
+    return slot.isOpen && !isDesired ? [`set server nodes/${slot.name} state maint`] : [];
+  });
+  const free = slots.filter(({ isOpen }) => !isOpen).values();
+  const opened = [...missing.values()].flatMap(({ address, port }) => {
+    const { value: slot } = free.next();
+    if (slot === undefined) return [];
+    const server = `set server nodes/${slot.name}`;
+    return [`${server} addr ${address} port ${port}`, `${server} state ready`];
+  });
+  return [...opened, ...closed];
+}

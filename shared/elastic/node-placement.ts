@@ -1,0 +1,165 @@
+import {
+  allocate,
+  type AllocationRequest,
+  type PlacementConstraints,
+} from "#shared/instances/host-allocation.ts";
+import type { ClusterView } from "#shared/instances/cluster-view.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { canonicalJson } from "#shared/lib/canonical-order.ts";
+import { assignedHostOf } from "#shared/registry/queries/instances.ts";
+import type { ElasticNode, NodeTemplate } from "#shared/registry/records/elastic-node.ts";
+import type { NodePlacement } from "#shared/registry/reducers/elastic-helpers.ts";
+import type { EffectivePolicies } from "./effective-policies.ts";
+import { distributeFromPlacements } from "./zone-distribution.ts";
+import { isMemberLocatedIn, zonesIn, type RegionAndZone } from "./regions.ts";
+
+/** A group of nodes with the same placement. */
+export interface PlacedNodes extends RegionAndZone {
+  readonly count: number;
+  readonly place: NodePlacement;
+}
+
+interface Options {
+  /** The cluster's remaining nodes. */
+  readonly nodes: readonly ElasticNode[];
+  readonly policies: Pick<EffectivePolicies, "regions" | "zones" | "affinity">;
+  /** The region and zone to use unless a policy chooses one. */
+  readonly spot: RegionAndZone;
+  /** Nodes whose hosts the profile requires, or null for any host. */
+  readonly colocateWith: readonly ElasticNode[] | null;
+}
+
+/**
+ * Chooses hosts for `count` new nodes under the cluster's policies. Returns an error message if these cannot be
+ * satisfied.
+ */
+export function placeNodes(
+  clusterView: ClusterView,
+  template: NodeTemplate,
+  count: number,
+  { nodes, policies, spot, colocateWith }: Options,
+): readonly PlacedNodes[] | string {
+  const { affinity } = policies;
+  const plan = splitByRegionAndZone(clusterView, count, { nodes, policies });
+  if (plan === null) return "There is no feasible plan to handle all nodes.";
+  const taken = hostsOf(clusterView, nodes);
+  const all = new Map<string, PlacedNodes>();
+  for (const { region, zone, count: groupSize } of plan) {
+    const desired = { region: region ?? spot.region, zone: zone ?? affinity?.zone ?? spot.zone };
+    const among = hostConstraints(clusterView, desired, colocateWith);
+    for (const place of allocateHosts(clusterView, template, groupSize, { affinity, among, taken })) {
+      const key = canonicalJson({ region, zone, place });
+      all.set(key, { region, zone, place, count: (all.get(key)?.count ?? 0) + 1 });
+    }
+  }
+  return [...all.values()];
+}
+
+/** Returns the number of new nodes per region and zone, or null if they do not all fit. */
+function splitByRegionAndZone(
+  { registry }: ClusterView,
+  count: number,
+  { nodes, policies: { regions, zones } }: Pick<Options, "nodes" | "policies">,
+): readonly (RegionAndZone & { readonly count: number })[] | null {
+  const byRegion = distributeFromPlacements(
+    regions,
+    nodes.map(({ region }) => region),
+    count,
+  );
+  const parts: (RegionAndZone & { readonly count: number })[] = [];
+  for (const [region, groupSize] of byRegion ?? []) {
+    const regionZones = zonesIn(registry, region);
+    const byZone = distributeFromPlacements(
+      zones?.filter(({ name }) => region === null || regionZones.has(name)) ?? null,
+      nodes.map(({ zone }) => zone),
+      groupSize,
+    );
+    if (byZone === null) return null;
+    parts.push(...[...byZone].map(([zone, zoneCount]) => ({ region, zone, count: zoneCount })));
+  }
+  return byRegion === null ? null : parts;
+}
+
+function allocateHosts(
+  clusterView: ClusterView,
+  template: NodeTemplate,
+  count: number,
+  {
+    affinity,
+    among,
+    taken,
+  }: Pick<EffectivePolicies, "affinity"> & {
+    readonly among: PlacementConstraints;
+    readonly taken: MemberId[];
+  },
+): readonly NodePlacement[] {
+  const guests = Array.from({ length: count }, (_, i) => guestOf(template, i));
+  if (affinity?.rule === "anti-affinity") {
+    return guests.map((guest) => {
+      const [found] = allocate(clusterView, [guest], { ...among, without: new Set(taken) });
+      if (found?.host) taken.push(found.host.peer);
+      return toPlace(found);
+    });
+  }
+  if (affinity?.rule === "affinity" || affinity?.rule === "soft-affinity") {
+    const first = taken[0] ?? allocate(clusterView, guests.slice(0, 1), among)[0]?.host?.peer;
+    const together = allocate(
+      clusterView,
+      guests,
+      first === undefined ? among : { ...among, among: new Set([first]) },
+    );
+    if (affinity.rule === "affinity" || together.every(({ host }) => host !== null))
+      return together.map(toPlace);
+  }
+  return allocate(clusterView, guests, { ...among, spreadFrom: taken }).map((found) => {
+    if (found.host !== null) taken.push(found.host.peer);
+    return toPlace(found);
+  });
+}
+
+function toPlace(found: ReturnType<typeof allocate>[number] | undefined): NodePlacement {
+  if (found === undefined) return { host: null, failure: "No valid host was found." };
+  if (found.host === null)
+    return { host: null, failure: `No valid host was found. ${found.reasons.join("; ")}`.slice(0, 1024) };
+  return { host: found.host.peer, memory_room: found.memoryCapacity };
+}
+
+/** Restricts allocation to hosts in the region and zone and, if given, to the hosts of the colocation nodes. */
+function hostConstraints(
+  clusterView: ClusterView,
+  spot: RegionAndZone,
+  colocateWith: Options["colocateWith"],
+): PlacementConstraints {
+  const { registry } = clusterView;
+  // The instance policy is meant for Ganeti-style instances with disks and NICs, so it is ignored.
+  const any = { ignorePolicy: true };
+  if (spot.region === null && spot.zone === null && colocateWith === null) return any;
+  const inside = [...registry.members.values()].filter((member) => isMemberLocatedIn(registry, member, spot));
+  const own = colocateWith === null ? null : new Set(hostsOf(clusterView, colocateWith));
+  const peers = inside.map(({ peer }) => peer).filter((peer) => own === null || own.has(peer));
+  return { ...any, among: new Set(peers) };
+}
+
+function hostsOf({ registry }: ClusterView, nodes: readonly ElasticNode[]): MemberId[] {
+  return nodes.flatMap(({ instance }) => {
+    const known = registry.instances.get(instance);
+    return known === undefined ? [] : (assignedHostOf(known) ?? []);
+  });
+}
+
+function guestOf(
+  { disk_template, disks, params: _params, ...own }: NodeTemplate,
+  i: number,
+): AllocationRequest {
+  const name = `node ${i + 1}`;
+  return {
+    ...own,
+    uuid: name,
+    name,
+    spindles: disks.length,
+    disks: disks.map((size, at) => ({ uuid: `${name} ${at}`, name: null, size })),
+    nics: [],
+    wanted: "up",
+    diskTemplate: disk_template,
+  };
+}

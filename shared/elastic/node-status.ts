@@ -1,0 +1,114 @@
+import type { ClusterView } from "#shared/instances/cluster-view.ts";
+import { instanceViews, isRunning, type InstanceView } from "#shared/instances/status-views.ts";
+import type { CommandOf } from "#shared/registry/commands.ts";
+import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
+import { unhealthyResult, healthyResult } from "./plans/cluster-actions.ts";
+
+/** A restarted instance must be seen running for this long, since earlier reports may be of the old process. */
+const STEADY_MS = 1500;
+/** A non-running instance counts as failed after this long, although its host may still be retrying. */
+const FAILED_MS = 3000;
+/** Time after which a non-running node fails if its action was canceled or timed out. */
+const ABANDONED_MS = 30_000;
+
+/** An instance's state, reduced to what matters for its elastic node. */
+type ObservedState = "runs" | "down" | "broken" | "unheard" | "gone";
+
+/** The leader's latest observation of a node, and the monotonic time since which it has held. */
+export interface NodeObservation {
+  readonly what: string;
+  readonly sinceMs: number;
+}
+
+interface NodeUpdates {
+  /** Whether the result may change through elapsed time alone. */
+  readonly needsRecheck: boolean;
+  readonly finished: CommandOf<"elasticnode.finished">["nodes"];
+  readonly found: CommandOf<"elasticnode.found">["nodes"];
+}
+
+/**
+ * Determines which elastic nodes have finished their pending work and which have changed status. The caller retains
+ * `observations` between calls.
+ *
+ * @param live IDs of the actions in progress.
+ */
+export function evaluateNodes(
+  clusterView: ClusterView,
+  observations: Map<string, NodeObservation>,
+  { nowMs, live }: { readonly nowMs: number; readonly live: ReadonlySet<string> },
+): NodeUpdates {
+  const { elasticNodes } = clusterView.registry;
+  for (const id of observations.keys()) if (!elasticNodes.has(id)) observations.delete(id);
+  const views = new Map(instanceViews(clusterView).map((view) => [view.instance.uuid, view]));
+  const finished: NodeUpdates["finished"] = [];
+  const found: NodeUpdates["found"] = [];
+  let needsRecheck = false;
+  for (const node of elasticNodes.values()) {
+    const view = views.get(node.instance);
+    const observed = observedStateOf(view);
+    const port = view?.report?.port;
+    const portField = port === undefined ? {} : { port };
+    const what = `${node.instance} ${node.work} ${node.action} ${observed}`;
+    const known = observations.get(node.id);
+    if (known?.what !== what) observations.set(node.id, { what, sinceMs: nowMs });
+    const forMs = known?.what === what ? nowMs - known.sinceMs : 0;
+    if (node.work !== null || node.status !== "active" || observed !== "runs") needsRecheck = true;
+    if (node.work === null) {
+      const update = checkResultOf(node, { observed, forMs, shouldRun: view?.instance.wanted === "up" });
+      const hasPortChanged = observed === "runs" && port !== undefined && port !== node.port;
+      if (update !== null && (update.status !== node.status || hasPortChanged))
+        found.push({ ...update, ...portField });
+      continue;
+    }
+    const failure = failureOf(node, {
+      observed,
+      forMs,
+      why: view?.report?.why ?? "",
+      isLive: live.has(node.action),
+    });
+    if (failure !== undefined) finished.push({ id: node.id, instance: node.instance, failure, ...portField });
+  }
+  return { finished, found, needsRecheck };
+}
+
+function observedStateOf(view: InstanceView | undefined): ObservedState {
+  if (view === undefined) return "gone";
+  if (isRunning(view) === true) return "runs";
+  if (view.report === null) return "unheard";
+  const { state } = view.report;
+  return state === "failed" || state === "ended" ? "broken" : "down";
+}
+
+/** Returns why a node's work failed, null if it succeeded, or undefined if it is still in progress. */
+function failureOf(
+  { work, operation }: ElasticNode,
+  {
+    observed,
+    forMs,
+    why,
+    isLive,
+  }: Pick<Observation, "observed" | "forMs"> & { readonly why: string; readonly isLive: boolean },
+): string | null | undefined {
+  if (work === "delete") return observed === "gone" ? null : undefined;
+  if (observed === "gone") return "Its instance was deleted.";
+  if (operation === "stop") return observed === "runs" || observed === "unheard" ? undefined : null;
+  const keepsInstance = operation !== null && operation !== "recreate";
+  if (observed === "runs" && (!keepsInstance || forMs >= STEADY_MS)) return null;
+  if (observed === "broken" && forMs >= FAILED_MS) return why === "" ? "It ended by itself." : why;
+  if (observed !== "runs" && !isLive && forMs >= ABANDONED_MS) return "It does not run.";
+  return undefined;
+}
+
+interface Observation {
+  readonly observed: ObservedState;
+  readonly forMs: number;
+  readonly shouldRun: boolean;
+}
+
+function checkResultOf({ id }: ElasticNode, { observed, forMs, shouldRun }: Observation) {
+  if (observed === "runs") return healthyResult(id);
+  if (forMs < FAILED_MS) return null;
+  // A deliberately stopped instance is a warning, not an error.
+  return unhealthyResult(id, shouldRun || observed === "gone" ? "error" : "warning");
+}

@@ -1,0 +1,99 @@
+import { liveReportOf, type ClusterView } from "#shared/instances/cluster-view.ts";
+import type { StepSpec } from "#shared/jobs/job-spec.ts";
+import type { Prng } from "#shared/lib/prng.ts";
+import type { Command } from "#shared/registry/commands.ts";
+import { assignedHostOf } from "#shared/registry/queries/instances.ts";
+import type { ElasticCluster, ElasticClusterStatus } from "#shared/registry/records/elastic-cluster.ts";
+import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
+
+// Builds the steps of elastic actions. An action makes its registry changes in one log entry, then waits until the
+// leader sees the instances in their desired state.
+
+/** The inputs for planning an action. */
+export interface PlanContext {
+  readonly clusterView: ClusterView;
+  /** The action's ID. */
+  readonly action: string;
+  readonly random: Prng;
+}
+
+/** Time limit for an action on a single node. */
+export const NODE_TIMEOUT_S = 3600;
+
+/** Returns steps that fail the action with this reason. */
+export function failureSteps(reason: string): readonly StepSpec[] {
+  return [{ do: "fail", error: { kind: "elastic_refused", facts: { reason } } }];
+}
+
+export function commands(...all: readonly Command[]): StepSpec {
+  return { do: "commands", commands: all };
+}
+
+/** Deletes nodes. With `isForced`, nodes on unresponsive hosts are removed immediately. */
+export function deleteNodeCommands(
+  { clusterView, action }: PlanContext,
+  nodes: readonly ElasticNode[],
+  isForced: boolean,
+): readonly Command[] {
+  const isLost = ({ instance }: ElasticNode): boolean => {
+    const known = clusterView.registry.instances.get(instance);
+    const peer = known === undefined ? null : assignedHostOf(known);
+    return peer !== null && liveReportOf(clusterView, peer) === null;
+  };
+  return [...Map.groupBy(nodes, (node) => isForced && isLost(node))].map(([force, group]) => ({
+    type: "elasticnode.delete",
+    nodes: group.map(({ id }) => id),
+    action,
+    force,
+  }));
+}
+
+/** The action name and status that a cluster shows while an action runs. */
+export interface ActionStart {
+  readonly name: string;
+  readonly status: ElasticClusterStatus;
+  readonly reason: string;
+  readonly force?: true;
+}
+
+export function pauseSteps(seconds: number): readonly StepSpec[] {
+  return seconds > 0 ? [{ do: "pause", ms: seconds * 1000 }] : [];
+}
+
+/**
+ * Returns steps that lock the cluster for the action and apply each batch in turn, waiting for its nodes. `before`
+ * supplies the steps preceding each batch after the first.
+ */
+export function clusterSteps(
+  { action }: PlanContext,
+  { id, timeoutS }: Pick<ElasticCluster, "id" | "timeoutS">,
+  begin: ActionStart,
+  batches: readonly (readonly Command[])[],
+  before: (index: number) => readonly StepSpec[] = () => [],
+): readonly StepSpec[] {
+  const done: StepSpec = {
+    do: "until",
+    conditions: [{ topic: "elasticClusters", id, is: { field: "working", in: [0], or_gone: true } }],
+    timeout_ms: Math.max(1, timeoutS * 1000),
+  };
+  return [
+    commands({ type: "elasticcluster.begin", id, action, ...begin }, ...(batches[0] ?? [])),
+    done,
+    ...batches.slice(1).flatMap((batch, i) => [...before(i + 1), commands(...batch), done]),
+    commands({ type: "elasticcluster.end", id, action }),
+    commands({ type: "elasticcluster.conclude", id }),
+  ];
+}
+
+/** Returns steps that apply commands to a single node and wait for them to take effect. */
+export function nodeSteps(id: string, timeoutS: number, ...all: readonly Command[]): readonly StepSpec[] {
+  return [
+    commands(...all),
+    {
+      do: "until",
+      conditions: [{ topic: "elasticNodes", id, is: { field: "work", in: [null], or_gone: true } }],
+      timeout_ms: Math.max(1, timeoutS * 1000),
+    },
+    commands({ type: "elasticnode.conclude", id }),
+  ];
+}

@@ -1,0 +1,289 @@
+import type { ClusterView } from "#shared/instances/cluster-view.ts";
+import { instanceViews, isRunning } from "#shared/instances/status-views.ts";
+import type { StepSpec } from "#shared/jobs/job-spec.ts";
+import type { Command, CommandOf } from "#shared/registry/commands.ts";
+import { JOBS_RUNNING_MAX } from "#shared/registry/limits.ts";
+import { nodesOfCluster } from "#shared/registry/queries/elastic.ts";
+import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
+import type { Profile } from "#shared/registry/records/profile.ts";
+import { effectivePolicies, type HealthPolicy } from "#shared/elastic/effective-policies.ts";
+import { batchesOf } from "#shared/elastic/update-batches.ts";
+import {
+  clusterSteps,
+  commands,
+  deleteNodeCommands,
+  failureSteps,
+  pauseSteps,
+  type PlanContext,
+  type ActionStart,
+} from "./action-steps.ts";
+import { withDraining } from "./draining.ts";
+import {
+  STANDALONE_PLACEMENT,
+  growCommand,
+  planNewInstances,
+  assignPlacements,
+  planReplacementInstances,
+} from "./scale-out.ts";
+import { policyFailure, removalSteps } from "./resize-actions.ts";
+
+/** Time limit for updated nodes to be active again before the next batch is updated. */
+const STILL_ACTIVE_MS_MAX = 60_000;
+
+/** Plans `CLUSTER_CREATE`: creates a new cluster's initial nodes. The cluster remains if that fails. */
+export function initialNodesPlan(context: PlanContext, cluster: ElasticCluster): readonly StepSpec[] {
+  const begin: ActionStart = { name: "CLUSTER_CREATE", status: "creating", reason: "Creation in progress" };
+  const profile = context.clusterView.registry.profiles.get(cluster.profile);
+  if (profile === undefined) return failureSteps(`The profile ${cluster.profile} could not be found.`);
+  const growth = planNewInstances(context.clusterView, profile, cluster.desired, STANDALONE_PLACEMENT);
+  if (typeof growth === "string") return failureSteps(growth);
+  return clusterSteps(context, cluster, begin, [growCommand(cluster, growth)]);
+}
+
+/** Plans `CLUSTER_DELETE`, which preempts any action in progress. */
+export function deletePlan(
+  context: PlanContext,
+  cluster: ElasticCluster,
+  isForced = false,
+): readonly StepSpec[] {
+  const name = "CLUSTER_DELETE";
+  const nodes = nodesOfCluster(context.clusterView.registry, cluster.id);
+  const deletions = deleteNodeCommands(context, nodes, isForced);
+  const begin: ActionStart = { name, status: "deleting", reason: "Deletion in progress", force: true };
+  const steps = clusterSteps(context, cluster, begin, [deletions]).slice(0, -1);
+  return [...steps, commands({ type: "elasticcluster.delete", id: cluster.id })];
+}
+
+type Changes = Omit<
+  CommandOf<"elasticcluster.set">,
+  "type" | "id" | "min_size" | "max_size" | "desired_capacity"
+>;
+
+/** Plans `CLUSTER_UPDATE`. A new profile recreates the nodes' instances, in batches if a policy requires. */
+export function updatePlan(
+  context: PlanContext,
+  cluster: ElasticCluster,
+  { changes, profileOnly }: { readonly changes: Changes; readonly profileOnly: boolean },
+): readonly StepSpec[] {
+  const name = "CLUSTER_UPDATE";
+  const { registry } = context.clusterView;
+  const { id } = cluster;
+  const begin: ActionStart = { name, status: "updating", reason: "Update in progress" };
+  const { profile: desired, ...others } = changes;
+  const profile = desired === undefined ? undefined : registry.profiles.get(desired);
+  const nodes = nodesOfCluster(registry, id);
+  if (profile === undefined || profileOnly || nodes.length === 0) {
+    const set: Command = { type: "elasticcluster.set", id, ...changes };
+    return clusterSteps(context, cluster, begin, [[set]]);
+  }
+  const { batches } = effectivePolicies(registry, cluster);
+  const groups = batches === null ? [nodes] : batchesOf(nodes, batches);
+  const [first = [], ...later] = groups.map((group) =>
+    recreateCommands(context, group, { profile, work: "update" }),
+  );
+  const all = [[{ type: "elasticcluster.set", id, ...others } as const, ...first], ...later];
+  // If updated nodes fail, or are no longer running after the pause, the remaining nodes are not updated.
+  const steps = clusterSteps(context, cluster, begin, all, (index) => [
+    commands({ type: "elasticcluster.conclude", id }),
+    ...pauseSteps(batches?.pauseS ?? 0),
+    stillActive(groups.slice(0, index).flat()),
+  ]);
+  // Switch the cluster's profile last, so that future nodes only use one that has proven to work.
+  const adoptProfile = commands({ type: "elasticcluster.set", id, profile: profile.id });
+  return [...withDraining(context, cluster, steps), adoptProfile];
+}
+
+/**
+ * Waits for the nodes updated so far (the latest, if there are many) to be active. Earlier batches are included because
+ * a crash loop takes seconds to detect.
+ */
+function stillActive(nodes: readonly ElasticNode[]): StepSpec {
+  const conditions = nodes.slice(-JOBS_RUNNING_MAX).map(({ id }) => {
+    const is = { field: "status", in: ["active"], never: ["error"], or_gone: true as const };
+    return { topic: "elasticNodes", id, is };
+  });
+  return { do: "until", conditions, timeout_ms: STILL_ACTIVE_MS_MAX };
+}
+
+/** Recreates these nodes' instances from a profile, in their current region and zone if there is capacity. */
+export function recreateCommands(
+  { clusterView, action }: PlanContext,
+  nodes: readonly ElasticNode[],
+  { profile, work }: { readonly profile: Profile; readonly work: "update" | "recover" },
+): readonly Command[] {
+  const parts = [...Map.groupBy(nodes, ({ region, zone }) => `${region} ${zone}`).values()].flatMap(
+    (group) => {
+      const growth = planReplacementInstances(clusterView, profile, group);
+      const ids = group.map(({ id }) => id);
+      return typeof growth === "string" ? [] : [{ growth, places: assignPlacements(growth, ids) }];
+    },
+  );
+  const [first] = parts;
+  if (first === undefined) return [];
+  const { template } = first.growth;
+  const places = parts.flatMap((part) => part.places);
+  return [{ type: "elasticnode.recreate", nodes: places, action, work, template, profile: profile.id }];
+}
+
+/** Plans `CLUSTER_ADD_NODES`: adds nodes that belong to no cluster. */
+export function addNodesPlan(
+  context: PlanContext,
+  cluster: ElasticCluster,
+  nodes: readonly string[],
+): readonly StepSpec[] {
+  const name = "CLUSTER_ADD_NODES";
+  const { id } = cluster;
+  const desired = nodesOfCluster(context.clusterView.registry, id).length + nodes.length;
+  const begin: ActionStart = { name, status: "resizing", reason: "Adding nodes" };
+  const join: Command = { type: "elasticcluster.join", id, nodes: [...nodes] };
+  const set: Command = { type: "elasticcluster.set", id, desired_capacity: desired };
+  return clusterSteps(context, cluster, begin, [[set, join]]);
+}
+
+/** Plans `CLUSTER_DEL_NODES`. A deletion policy overrides the request on whether the nodes are destroyed. */
+export function delNodesPlan(
+  context: PlanContext,
+  cluster: ElasticCluster,
+  { nodes, destroys }: { readonly nodes: readonly string[]; readonly destroys: boolean },
+): readonly StepSpec[] {
+  const name = "CLUSTER_DEL_NODES";
+  const { id } = cluster;
+  const { deletion } = effectivePolicies(context.clusterView.registry, cluster);
+  const desired = Math.max(0, nodesOfCluster(context.clusterView.registry, id).length - nodes.length);
+  const set: Command = { type: "elasticcluster.set", id, desired_capacity: desired };
+  return removalSteps(
+    context,
+    cluster,
+    { name, status: "resizing", reason: "Removing nodes" },
+    {
+      victims: nodes,
+      destroys: deletion?.destroys ?? destroys,
+      graceS: deletion?.graceS ?? 0,
+      hook: deletion?.hook ?? null,
+      also: deletion?.reducesDesired === false ? [] : [set],
+    },
+  );
+}
+
+/** Plans `CLUSTER_REPLACE_NODES`. The new nodes join first; the old ones then become standalone. */
+export function replaceNodesPlan(
+  context: PlanContext,
+  cluster: ElasticCluster,
+  pairs: ReadonlyMap<string, string>,
+): readonly StepSpec[] {
+  const name = "CLUSTER_REPLACE_NODES";
+  const { id } = cluster;
+  const begin: ActionStart = { name, status: "resizing", reason: "Replacing nodes" };
+  const join: Command = { type: "elasticcluster.join", id, nodes: [...pairs.values()] };
+  const leave: Command = { type: "elasticcluster.leave", id, nodes: [...pairs.keys()] };
+  return clusterSteps(context, cluster, begin, [[join, leave]]);
+}
+
+/** Plans `CLUSTER_CHECK`: refreshes the nodes' statuses from their hosts' reports. */
+export function checkPlan(context: PlanContext, cluster: ElasticCluster): readonly StepSpec[] {
+  const name = "CLUSTER_CHECK";
+  const begin: ActionStart = { name, status: "checking", reason: "Check in progress" };
+  const nodes = nodesOfCluster(context.clusterView.registry, cluster.id);
+  return clusterSteps(context, cluster, begin, [[checkResultCommand(context.clusterView, nodes)]]);
+}
+
+/** Returns a command that records each node's status as currently reported by its host. */
+export function checkResultCommand(
+  clusterView: ClusterView,
+  nodes: readonly ElasticNode[],
+): CommandOf<"elasticnode.found"> {
+  const running = runningInstances(clusterView);
+  const found = nodes.map(({ id, instance }) =>
+    running.has(instance) ? healthyResult(id) : unhealthyResult(id),
+  );
+  return { type: "elasticnode.found", nodes: found };
+}
+
+type CheckResult = CommandOf<"elasticnode.found">["nodes"][number];
+
+export function healthyResult(id: string): CheckResult {
+  return { id, status: "active", reason: "Check: Node is ACTIVE." };
+}
+
+export function unhealthyResult(id: string, status: "error" | "warning" = "error"): CheckResult {
+  return { id, status, reason: "Check: Node is not ACTIVE." };
+}
+
+function runningInstances(clusterView: ClusterView): ReadonlySet<string> {
+  const running = instanceViews(clusterView).filter((view) => isRunning(view) === true);
+  return new Set(running.map(({ instance }) => instance.uuid));
+}
+
+/** Plans `CLUSTER_RECOVER`: recovers inactive nodes and, with `capacity`, creates missing ones. */
+export function recoverPlan(
+  context: PlanContext,
+  cluster: ElasticCluster,
+  {
+    operation,
+    check,
+    capacity,
+  }: { readonly operation: HealthPolicy["recovery"]; readonly check: boolean; readonly capacity: boolean },
+): readonly StepSpec[] {
+  const name = "CLUSTER_RECOVER";
+  const { clusterView } = context;
+  const begin: ActionStart = { name, status: "recovering", reason: "Recovery in progress" };
+  const nodes = nodesOfCluster(clusterView.registry, cluster.id);
+  const running = check ? runningInstances(clusterView) : null;
+  const isHealthy = ({ instance, status }: ElasticNode): boolean =>
+    running?.has(instance) ?? status === "active";
+  const bad = nodes.filter((node) => !isHealthy(node));
+  const found = check ? [checkResultCommand(clusterView, nodes)] : [];
+  const profile = clusterView.registry.profiles.get(cluster.profile);
+  const missing = capacity ? cluster.desired - nodes.length : 0;
+  const policies = effectivePolicies(clusterView.registry, cluster);
+  const growth =
+    profile && missing > 0 ? planNewInstances(clusterView, profile, missing, { nodes, policies }) : null;
+  if (typeof growth === "string") return failureSteps(policyFailure(growth));
+  const more = growth === null ? [] : growCommand(cluster, growth);
+  const batch = [...found, ...recoveryCommands(context, bad, operation), ...more];
+  return clusterSteps(context, cluster, begin, [batch]);
+}
+
+/** Returns the commands that recover nodes. A node without an instance is recreated regardless of `operation`. */
+export function recoveryCommands(
+  context: PlanContext,
+  nodes: readonly ElasticNode[],
+  operation: HealthPolicy["recovery"],
+): readonly Command[] {
+  const { profiles, instances } = context.clusterView.registry;
+  const isLost = ({ instance }: ElasticNode): boolean =>
+    operation === "RECREATE" || instances.get(instance)?.deleting !== undefined || !instances.has(instance);
+  const lost = Map.groupBy(nodes.filter(isLost), ({ profile }) => profile);
+  const recreations = [...lost].flatMap(([id, group]) => {
+    const profile = profiles.get(id);
+    return profile === undefined ? [] : recreateCommands(context, group, { profile, work: "recover" });
+  });
+  const existing = nodes.filter((node) => !isLost(node)).map(({ id }) => id);
+  if (existing.length === 0) return recreations;
+  const name = operation === "REBUILD" ? "rebuild" : "reboot";
+  return [...recreations, operateCommand(context, existing, { operation: name, work: "recover" })];
+}
+
+type Operation = CommandOf<"elasticnode.operate">["operation"];
+
+export function operateCommand(
+  { action }: PlanContext,
+  nodes: readonly string[],
+  what: { readonly operation: Operation; readonly work: "operate" | "recover" },
+): Command {
+  return { type: "elasticnode.operate", nodes: [...nodes], action, ...what };
+}
+
+/** Plans the `CLUSTER_OPERATION` action. */
+export function operatePlan(
+  context: PlanContext,
+  cluster: ElasticCluster,
+  { operation, nodes }: { readonly operation: Operation; readonly nodes: readonly string[] },
+): readonly StepSpec[] {
+  const name = "CLUSTER_OPERATION";
+  const begin: ActionStart = { name, status: "operating", reason: `Operation ${operation} in progress` };
+  const all = nodes.length === 0 ? [] : [operateCommand(context, nodes, { operation, work: "operate" })];
+  const steps = clusterSteps(context, cluster, begin, [all]);
+  return withDraining(context, cluster, steps);
+}

@@ -1,0 +1,164 @@
+import type { StepSpec } from "#shared/jobs/job-spec.ts";
+import type { Command, CommandOf } from "#shared/registry/commands.ts";
+import { deterministicId, nodesOfCluster } from "#shared/registry/queries/elastic.ts";
+import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
+import type { Profile } from "#shared/registry/records/profile.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { effectivePolicies, type HealthPolicy } from "#shared/elastic/effective-policies.ts";
+import {
+  clusterSteps,
+  deleteNodeCommands,
+  failureSteps,
+  NODE_TIMEOUT_S,
+  nodeSteps,
+  commands,
+  type PlanContext,
+} from "./action-steps.ts";
+import { checkResultCommand, operateCommand, recoveryCommands, recreateCommands } from "./cluster-actions.ts";
+import { STANDALONE_PLACEMENT, growCommand, planNewInstances, assignPlacements } from "./scale-out.ts";
+import { policyFailure, removalSteps } from "./resize-actions.ts";
+
+/** The rules level from which the caller may choose the ID of a cluster's new node. */
+const NODES_NAMED_SINCE = 3;
+/** The rules level from which a new node may have a different profile than its cluster. */
+const OWN_PROFILE_SINCE = 3;
+
+type NewNode = Pick<CommandOf<"elasticnode.create">, "id" | "name" | "role" | "metadata" | "by">;
+
+/** Plans `NODE_CREATE` for a standalone node. */
+export function createNodePlan(context: PlanContext, node: NewNode, profile: Profile): readonly StepSpec[] {
+  const growth = planNewInstances(context.clusterView, profile, 1, STANDALONE_PLACEMENT);
+  const [placed] = typeof growth === "string" ? [] : assignPlacements(growth, [node.id]);
+  if (typeof growth === "string") return failureSteps(growth);
+  if (placed === undefined) return failureSteps("No valid host was found.");
+  const { place } = placed;
+  const { template } = growth;
+  const create: Command = {
+    type: "elasticnode.create",
+    ...node,
+    profile: profile.id,
+    action: context.action,
+    template,
+    place,
+  };
+  return nodeSteps(node.id, NODE_TIMEOUT_S, create);
+}
+
+/** Returns a new cluster node's ID: the given one if the rules level allows, otherwise the one the reducer derives. */
+export function newNodeIdOf(
+  { level }: Pick<RegistryState, "level">,
+  cluster: ElasticCluster,
+  given: string,
+): string {
+  return level >= NODES_NAMED_SINCE ? given : derivedNodeIdOf(cluster);
+}
+
+function derivedNodeIdOf({ id, nextIndex }: ElasticCluster): string {
+  return deterministicId("node", id, nextIndex);
+}
+
+/** Returns a cluster's desired size after adding one node, including changes by an action in progress. */
+export function sizeWithOneMore(
+  { registry }: Pick<PlanContext["clusterView"], "registry">,
+  { id, action, desired }: ElasticCluster,
+): number {
+  return (action === null ? nodesOfCluster(registry, id).length : desired) + 1;
+}
+
+/** Plans `NODE_CREATE` in a cluster and raises its desired size by one. Does not wait for other actions. */
+export function createMemberPlan(
+  context: PlanContext,
+  cluster: ElasticCluster,
+  { id, profile, role, metadata }: { readonly profile: Profile } & Pick<NewNode, "id" | "role" | "metadata">,
+): readonly StepSpec[] {
+  const name = "NODE_CREATE";
+  const nodes = nodesOfCluster(context.clusterView.registry, cluster.id);
+  const policies = effectivePolicies(context.clusterView.registry, cluster);
+  const growth = planNewInstances(context.clusterView, profile, 1, { nodes, policies });
+  if (typeof growth === "string") return failureSteps(policyFailure(growth));
+  const isConcurrent = cluster.action !== null;
+  const hasOwnProfile =
+    profile.id !== cluster.profile && context.clusterView.registry.level >= OWN_PROFILE_SINCE;
+  const overrides = {
+    ...(isConcurrent && { action: context.action }),
+    ...(hasOwnProfile && { profile: profile.id }),
+    ...(id !== derivedNodeIdOf(cluster) && { id }),
+  };
+  const batch: Command[] = [
+    {
+      type: "elasticcluster.set",
+      id: cluster.id,
+      desired_capacity: sizeWithOneMore(context.clusterView, cluster),
+    },
+    ...growCommand(cluster, growth, overrides),
+    { type: "elasticnode.set", id, role, metadata },
+  ];
+  if (isConcurrent) return nodeSteps(id, NODE_TIMEOUT_S, ...batch);
+  const begin = { name, status: "resizing", reason: "Adding nodes" } as const;
+  return clusterSteps(context, cluster, begin, [batch]);
+}
+
+/** Plans `NODE_DELETE`. Lowers the cluster's desired size by one, unless its deletion policy disables that. */
+export function deleteNodePlan(
+  context: PlanContext,
+  node: ElasticNode,
+  isForced = false,
+): readonly StepSpec[] {
+  const name = "NODE_DELETE";
+  const { registry } = context.clusterView;
+  const cluster = node.cluster === null ? undefined : registry.elasticClusters.get(node.cluster);
+  if (cluster === undefined)
+    return nodeSteps(node.id, NODE_TIMEOUT_S, ...deleteNodeCommands(context, [node], isForced));
+  const { deletion } = effectivePolicies(registry, cluster);
+  const desired = Math.max(0, nodesOfCluster(registry, cluster.id).length - 1);
+  const set: Command = { type: "elasticcluster.set", id: cluster.id, desired_capacity: desired };
+  const begin = { name, status: "resizing", reason: "Removing nodes" } as const;
+  return removalSteps(context, cluster, begin, {
+    victims: [node.id],
+    isForced,
+    destroys: true,
+    graceS: deletion?.graceS ?? 0,
+    hook: deletion?.hook ?? null,
+    also: deletion?.reducesDesired === false ? [] : [set],
+  });
+}
+
+/** Plans `NODE_UPDATE`. A new profile recreates the node's instance. */
+export function updateNodePlan(
+  context: PlanContext,
+  node: ElasticNode,
+  changes: Omit<CommandOf<"elasticnode.set">, "type" | "id">,
+  profile: Profile | null,
+): readonly StepSpec[] {
+  const set: Command = { type: "elasticnode.set", id: node.id, ...changes };
+  const recreations = profile === null ? [] : recreateCommands(context, [node], { profile, work: "update" });
+  return recreations.length === 0 ? [commands(set)] : nodeSteps(node.id, NODE_TIMEOUT_S, set, ...recreations);
+}
+
+/** Plans the `NODE_CHECK` action. */
+export function checkNodePlan(context: PlanContext, node: ElasticNode): readonly StepSpec[] {
+  return [commands(checkResultCommand(context.clusterView, [node]))];
+}
+
+/** Plans `NODE_RECOVER`. With `check`, a node that its host reports as running is not recovered. */
+export function recoverNodePlan(
+  context: PlanContext,
+  node: ElasticNode,
+  { operation, check }: { readonly operation: HealthPolicy["recovery"]; readonly check: boolean },
+): readonly StepSpec[] {
+  const found = checkResultCommand(context.clusterView, [node]);
+  const isHealthy = check && found.nodes[0]?.status === "active";
+  if (isHealthy) return [commands(found)];
+  return nodeSteps(node.id, NODE_TIMEOUT_S, ...recoveryCommands(context, [node], operation));
+}
+
+/** Plans the `NODE_OPERATION` action. */
+export function operateNodePlan(
+  context: PlanContext,
+  node: ElasticNode,
+  operation: CommandOf<"elasticnode.operate">["operation"],
+): readonly StepSpec[] {
+  const command = operateCommand(context, [node.id], { operation, work: "operate" });
+  return nodeSteps(node.id, NODE_TIMEOUT_S, command);
+}

@@ -1,0 +1,214 @@
+import type { StepSpec } from "#shared/jobs/job-spec.ts";
+import type { Command } from "#shared/registry/commands.ts";
+import { nodesOfCluster } from "#shared/registry/queries/elastic.ts";
+import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
+import {
+  effectivePolicies,
+  type EffectivePolicies,
+  type DeletionHook,
+  type ScalingPolicy,
+} from "#shared/elastic/effective-policies.ts";
+import { checkSizeLimits, computeResize, type ResizeRequest } from "#shared/elastic/size-limits.ts";
+import { selectNodesToRemove } from "#shared/elastic/scale-in-selection.ts";
+import {
+  clusterSteps,
+  deleteNodeCommands,
+  failureSteps,
+  pauseSteps,
+  type PlanContext,
+  type ActionStart,
+} from "./action-steps.ts";
+import { deletionHookSteps } from "./deletion-hook.ts";
+import { DRAIN_S } from "./draining.ts";
+import { growCommand, planNewInstances } from "./scale-out.ts";
+
+type Sizes = Pick<ElasticCluster, "minSize" | "maxSize" | "desired">;
+
+/** Plans the `CLUSTER_RESIZE` action. */
+export function resizePlan(
+  context: PlanContext,
+  cluster: ElasticCluster,
+  request: ResizeRequest,
+): readonly StepSpec[] {
+  const nodes = nodesOfCluster(context.clusterView.registry, cluster.id);
+  const sizes = computeResize(cluster, nodes.length, request);
+  const begin: ActionStart = {
+    name: "CLUSTER_RESIZE",
+    status: "resizing",
+    reason: "Cluster resize started.",
+  };
+  if (typeof sizes === "string") return failureSteps(sizes);
+  return resizeSteps(context, cluster, nodes, { sizes, begin, also: [] });
+}
+
+/** Plans `CLUSTER_SCALE_OUT` or `CLUSTER_SCALE_IN`. A null `count` uses the scaling policy's step, or one node. */
+export function scalePlan(
+  context: PlanContext,
+  cluster: ElasticCluster,
+  { event, count }: { readonly event: ScalingPolicy["event"]; readonly count: number | null },
+): readonly StepSpec[] {
+  const nodes = nodesOfCluster(context.clusterView.registry, cluster.id);
+  const { scaling } = effectivePolicies(context.clusterView.registry, cluster);
+  const grows = event === "CLUSTER_SCALE_OUT";
+  const policy = scaling.find((one) => one.event === event) ?? null;
+  const step = stepOf(policy, nodes.length, count);
+  const requested = nodes.length + (grows ? step : -step);
+  const invalid = `Count (${step}) invalid for action ${event}.`;
+  const refusal = step <= 0 ? invalid : checkScalingLimits(context, cluster, policy, requested);
+  const target = Math.max(0, requested);
+  const { minSize, maxSize } = cluster;
+  const clamped = Math.max(minSize, maxSize < 0 ? target : Math.min(target, maxSize));
+  const desired = policy?.bestEffort === true ? clamped : target;
+  const reason = grows ? "Cluster scale out started." : "Cluster scale in started.";
+  const acted = scaling.map((one): Command => ({
+    type: "elasticcluster.set_policy",
+    id: cluster.id,
+    policy: one.policy,
+    acted: true,
+  }));
+  if (refusal !== null) return failureSteps(refusal);
+  return resizeSteps(context, cluster, nodes, {
+    sizes: { minSize, maxSize, desired },
+    begin: { name: event, status: "resizing", reason },
+    also: acted,
+  });
+}
+
+/**
+ * Returns why a scaling policy without `best_effort` rejects this size, or null. Without a policy, scale-in stops at
+ * zero nodes.
+ */
+function checkScalingLimits(
+  { clusterView }: PlanContext,
+  cluster: ElasticCluster,
+  policy: ScalingPolicy | null,
+  desired: number,
+): string | null {
+  if (policy === null || policy.bestEffort) return null;
+  const violation = checkSizeLimits(cluster, { desired, minSize: null, maxSize: null, strict: true });
+  const name = clusterView.registry.policies.get(policy.policy)?.name ?? policy.policy;
+  return violation === null ? null : policyFailure(`Failed policy '${name}': ${violation}`);
+}
+
+/** Returns how many nodes to scale by. The request's count overrides the policy. */
+function stepOf(policy: ScalingPolicy | null, current: number, count: number | null): number {
+  if (count !== null) return count;
+  if (policy === null) return 1;
+  const { type, number, minStep } = policy.adjustment;
+  if (type === "EXACT_CAPACITY") return Math.abs(number - current);
+  if (type === "CHANGE_IN_CAPACITY") return number;
+  return Math.max(Math.abs(Math.trunc((current * number) / 100)), minStep);
+}
+
+/** Returns the scaling policy whose cooldown blocks this event, or null. */
+export function policyInCooldown(
+  { scaling }: Pick<EffectivePolicies, "scaling">,
+  event: string,
+  nowMs: number,
+): ScalingPolicy | null {
+  const isCooling = ({ event: own, lastOp, cooldownS }: ScalingPolicy): boolean =>
+    own === event && lastOp !== null && nowMs - lastOp < cooldownS * 1000;
+  return scaling.find(isCooling) ?? null;
+}
+
+/** Returns the steps that bring a cluster to its new desired size. */
+function resizeSteps(
+  context: PlanContext,
+  cluster: ElasticCluster,
+  nodes: readonly ElasticNode[],
+  {
+    sizes,
+    begin,
+    also,
+  }: { readonly sizes: Sizes; readonly begin: ActionStart; readonly also: readonly Command[] },
+): readonly StepSpec[] {
+  const { registry } = context.clusterView;
+  const { id, profile } = cluster;
+  const { desired, minSize, maxSize } = sizes;
+  const set: Command = {
+    type: "elasticcluster.set",
+    id,
+    min_size: minSize,
+    max_size: maxSize,
+    ...(desired < 0 ? {} : { desired_capacity: desired }),
+  };
+  const policies = effectivePolicies(registry, cluster);
+  const delta = desired - nodes.length;
+  if (delta >= 0) {
+    const clusterProfile = registry.profiles.get(profile);
+    if (clusterProfile === undefined) return failureSteps(`The profile ${profile} could not be found.`);
+    // Skip placement for a size that the cluster's limits will reject.
+    const isPossible = maxSize < 0 || desired <= maxSize;
+    const growth = planNewInstances(context.clusterView, clusterProfile, isPossible ? delta : 0, {
+      nodes,
+      policies,
+    });
+    if (typeof growth === "string") return failureSteps(policyFailure(growth));
+    return clusterSteps(context, cluster, begin, [[set, ...also, ...growCommand(cluster, growth)]]);
+  }
+  const { deletion } = policies;
+  const criteria = deletion?.criteria ?? "RANDOM";
+  const victims = selectNodesToRemove(registry, nodes, -delta, {
+    criteria,
+    policies,
+    random: context.random,
+  }).map((node) => node.id);
+  return removalSteps(context, cluster, begin, {
+    victims,
+    destroys: deletion?.destroys ?? true,
+    graceS: deletion?.graceS ?? 0,
+    hook: deletion?.hook ?? null,
+    also: [set, ...also],
+  });
+}
+
+/** Returns steps that remove nodes from a cluster, after the grace period and any deletion hook. */
+export function removalSteps(
+  context: PlanContext,
+  cluster: ElasticCluster,
+  begin: ActionStart,
+  {
+    victims,
+    destroys,
+    graceS,
+    hook,
+    also,
+    isForced = false,
+  }: {
+    readonly victims: readonly string[];
+    readonly destroys: boolean;
+    readonly graceS: number;
+    readonly hook: DeletionHook | null;
+    readonly also: readonly Command[];
+    readonly isForced?: boolean;
+  },
+): readonly StepSpec[] {
+  const { id } = cluster;
+  const ids = [...victims];
+  const nodes = ids.flatMap((node) => context.clusterView.registry.elasticNodes.get(node) ?? []);
+  const removals = destroys
+    ? deleteNodeCommands(context, nodes, isForced)
+    : [{ type: "elasticcluster.leave", id, nodes: ids } as const];
+  const batch = ids.length === 0 ? [] : removals;
+  const isBalanced =
+    destroys && ids.length > 0 && effectivePolicies(context.clusterView.registry, cluster).balancing !== null;
+  const drained = isBalanced
+    ? [{ type: "elasticnode.drain", nodes: ids, action: context.action } as const]
+    : [];
+  const waitS = isBalanced ? Math.max(graceS, DRAIN_S) : graceS;
+  const first = [...also, ...drained];
+  if (hook !== null && ids.length > 0 && !isForced) {
+    const steps = clusterSteps(context, cluster, begin, [first, []], () => pauseSteps(waitS));
+    // The deletion hook's steps replace the empty second batch.
+    const index = steps.findLastIndex((step) => step.do === "commands" && step.commands.length === 0);
+    return steps.toSpliced(index, 1, ...deletionHookSteps(context, cluster, { nodes: ids, destroys, hook }));
+  }
+  return waitS > 0 && ids.length > 0
+    ? clusterSteps(context, cluster, begin, [first, batch], () => pauseSteps(waitS))
+    : clusterSteps(context, cluster, begin, [[...also, ...batch]]);
+}
+
+export function policyFailure(reason: string): string {
+  return `Policy check failure: ${reason}`;
+}

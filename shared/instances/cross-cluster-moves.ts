@@ -1,0 +1,104 @@
+import { instanceNamed } from "#shared/registry/queries/instances.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import type { PlacementConstraints } from "./host-allocation.ts";
+import type { ClusterView } from "./cluster-view.ts";
+import {
+  isHostResponsive,
+  commands,
+  failedPlan,
+  noHostFailure,
+  hostOf,
+  markCreatedStep,
+  DISK_TASK_TIMEOUT_MS,
+  noCapacityFailure,
+  hostTaskStep,
+  settleStep,
+  START_MS_MAX,
+  unreachableFailure,
+  instancePlan,
+  type InstancePlan,
+} from "./job-steps.ts";
+import { placeNewInstances, deleteInstance, type NewInstance } from "./operation-plans.ts";
+
+// Moves an instance between clusters, as driven by Ganeti's `move-instance`: the source prepares, the target listens,
+// the source sends. The clusters authenticate with a shared secret that only their hosts read. Data in jobs is signed
+// with it and grants nothing without it.
+
+/** Names of the host tasks that produce the handshake, send an instance, and receive one. */
+export const PREPARE_TRANSFER_TASK = "instances.prepare";
+export const SEND_INSTANCE_TASK = "instances.send";
+export const RECEIVE_INSTANCE_TASK = "instances.receive";
+
+/** Prefix of the job log line that gives the import's endpoint as JSON. */
+export const REMOTE_IMPORT_LOG_PREFIX = "remote-import ";
+
+const PREPARE_TIMEOUT_MS = 60_000;
+
+/** The receiving cluster's details, not yet verified. The sending host verifies them. */
+export interface Recipient {
+  /** The signed endpoint for each disk. */
+  readonly disks: readonly unknown[];
+  /** This cluster's signed key name, as returned by `prepareInstance`. */
+  readonly key: unknown;
+  /** The receiving cluster's signed certificate. */
+  readonly certificate: string;
+}
+
+export interface Origin {
+  readonly handshake: unknown;
+  readonly certificate: string;
+}
+
+/** Plans the task whose result is the handshake to pass to the receiving cluster. */
+export function prepareInstance(clusterView: ClusterView, instance: Instance): InstancePlan {
+  const { uuid, name, disks } = instance;
+  const host = hostOf(clusterView, instance);
+  if (host === null) return noHostFailure(instance);
+  if (!isHostResponsive(clusterView, host)) return unreachableFailure(host);
+  if (disks.length > 0)
+    return instancePlan(uuid, host, [hostTaskStep(PREPARE_TRANSFER_TASK, host, {}, PREPARE_TIMEOUT_MS)]);
+  const reason = "it has no disks that could be sent; make it anew there";
+  return failedPlan({
+    kind: "change_refused",
+    facts: { what: `prepare ${name} for another cluster`, reason },
+  });
+}
+
+/**
+ * Plans sending an instance to another cluster. With `leaves` it is then deleted here and never runs in both; otherwise
+ * it is copied.
+ */
+export function sendInstance(
+  clusterView: ClusterView,
+  instance: Instance,
+  to: Recipient,
+  { leaves }: { readonly leaves: boolean },
+): InstancePlan {
+  const { uuid } = instance;
+  const host = hostOf(clusterView, instance);
+  if (host === null) return noHostFailure(instance);
+  if (!isHostResponsive(clusterView, host)) return unreachableFailure(host);
+  const send = hostTaskStep(SEND_INSTANCE_TASK, host, { uuid, ...to, leaves }, DISK_TASK_TIMEOUT_MS);
+  return instancePlan(uuid, host, [send, ...(leaves ? deleteInstance(clusterView, instance).steps : [])]);
+}
+
+/** Plans receiving an instance from another cluster. It is created only once it has fully arrived. */
+export function receiveInstance(
+  clusterView: ClusterView,
+  spec: NewInstance,
+  from: Origin,
+  constraints: PlacementConstraints = {},
+): InstancePlan {
+  const { uuid, name, wanted: desired } = spec;
+  const existing = instanceNamed(clusterView.registry, name);
+  if (existing !== undefined)
+    return failedPlan({ kind: "instance_exists", facts: { instance: existing.name } });
+  const isUp = desired === "up";
+  const [found] = placeNewInstances(clusterView, [{ ...spec, wanted: isUp ? "down" : desired }], constraints);
+  if (found === undefined || found.host === null)
+    return noCapacityFailure(name, found ?? { host: null, reasons: [] });
+  const { host, create, log } = found;
+  const receive = hostTaskStep(RECEIVE_INSTANCE_TASK, host, { create, ...from }, DISK_TASK_TIMEOUT_MS);
+  const start = [commands({ type: "instance.start", uuid }), settleStep(uuid, host, START_MS_MAX)];
+  return instancePlan(uuid, host, [receive, markCreatedStep(uuid), ...(isUp ? start : [])], log);
+}

@@ -1,0 +1,132 @@
+import type { StepSpec } from "#shared/jobs/job-spec.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { INSTANCE_KINDS } from "#shared/model/instances.ts";
+import { instancesByName, isPinned, assignedHostOf } from "#shared/registry/queries/instances.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import type { Member } from "#shared/registry/records/member.ts";
+import { allocate, type PlacementConstraints } from "./host-allocation.ts";
+import type { ClusterView } from "./cluster-view.ts";
+import {
+  isHostResponsive,
+  catchUpStep,
+  commands,
+  failedPlan,
+  hostOf,
+  DISK_TASK_TIMEOUT_MS,
+  noCapacityFailure,
+  hostTaskStep,
+  settleStep,
+  START_MS_MAX,
+  instancePlan,
+  type InstancePlan,
+} from "./job-steps.ts";
+import { instanceView } from "./status-views.ts";
+
+// Plans moves of instances between hosts.
+
+/** Name of the host task that migrates a running VM. */
+export const MIGRATE_TASK = "instances.migrate";
+
+/** Whether a VM keeps running (`live`) or is paused while its memory is migrated. */
+export type MigrationMode = "live" | "non-live";
+/** Without `migration`, the instance is stopped and then started on the new host. */
+type MoveOptions = PlacementConstraints & { readonly migration?: MigrationMode };
+
+/** Plans moving an instance to another host, whether or not its current host is responsive. */
+export function moveInstance(
+  clusterView: ClusterView,
+  instance: Instance,
+  constraints: MoveOptions = {},
+): InstancePlan {
+  const [work] = moveAll(clusterView, [instance], constraints);
+  return work as InstancePlan;
+}
+
+/** Plans a move for each instance on a host. */
+export function evacuateHost(
+  clusterView: ClusterView,
+  peer: MemberId,
+  constraints: PlacementConstraints = {},
+): readonly { readonly instance: Instance; readonly work: InstancePlan }[] {
+  const instances = instancesByName(clusterView.registry).filter((one) => assignedHostOf(one) === peer);
+  const works = moveAll(clusterView, instances, constraints);
+  return instances.map((instance, i) => ({ instance, work: works[i] as InstancePlan }));
+}
+
+/** The instances must all be on the same host. */
+function moveAll(
+  clusterView: ClusterView,
+  instances: readonly Instance[],
+  constraints: MoveOptions,
+): readonly InstancePlan[] {
+  const [first] = instances;
+  if (first === undefined) return [];
+  const from = hostOf(clusterView, first);
+  const isSourceReachable = from !== null && isHostResponsive(clusterView, from);
+  // Local disks must be copied, which requires their host to be responsive.
+  const movable = instances.filter((one) => isSourceReachable || !isPinned(one) || !one.made);
+  const found = allocate(clusterView, movable, {
+    without: new Set([assignedHostOf(first) ?? ""]),
+    ignorePolicy: true,
+    ...constraints,
+    // A responsive source host resyncs the replica before the move.
+    ...(isSourceReachable && { evenIfBehind: true }),
+  });
+  return instances.map((instance) => {
+    const { uuid, name, replica, made } = instance;
+    const allocation = found[movable.indexOf(instance)];
+    if (allocation === undefined) {
+      const where = from === null ? "a host that has left" : `${from.name}, which does not answer`;
+      const reason = `its disks are on ${where}; bring it back, or have them made anew (muster instances remake)`;
+      return failedPlan({ kind: "change_refused", facts: { what: `move ${name}`, reason } });
+    }
+    if (allocation.host === null) return noCapacityFailure(name, allocation);
+    const trusted = constraints.evenIfBehind === true ? [commands({ type: "instance.trust", uuid })] : [];
+    const before =
+      replica === undefined || !made ? [] : isSourceReachable ? [catchUpStep(uuid, from)] : trusted;
+    const { migration: mode } = constraints;
+    const steps =
+      mode === undefined || from === null || !canMigrate(clusterView, instance)
+        ? coldMoveSteps(instance, allocation.host)
+        : migrationSteps(instance, { from, to: allocation.host, mode });
+    return instancePlan(uuid, allocation.host, [...before, ...steps], allocation.log);
+  });
+}
+
+/** Returns whether an instance appears to be a running VM whose memory can be migrated. */
+export function canMigrate(clusterView: ClusterView, instance: Instance): boolean {
+  const { kind, wanted: desired } = instance;
+  if (!INSTANCE_KINDS[kind].isMachine || desired !== "up") return false;
+  const { host, report } = instanceView(clusterView, instance);
+  // A missing report is accepted, since the VM may have only just arrived on its host.
+  return (
+    host !== null &&
+    isHostResponsive(clusterView, host) &&
+    report?.state !== "ended" &&
+    report?.state !== "failed"
+  );
+}
+
+export function migrationSteps(
+  { uuid }: Instance,
+  { from, to, mode }: { readonly from: Member; readonly to: Member; readonly mode: MigrationMode },
+): StepSpec[] {
+  return [
+    commands({ type: "instance.migrate", uuid, to: to.peer }),
+    hostTaskStep(MIGRATE_TASK, from, { uuid, mode }, DISK_TASK_TIMEOUT_MS),
+    settleStep(uuid, to, START_MS_MAX),
+  ];
+}
+
+export function coldMoveSteps({ uuid, graceS }: Instance, host: Member): StepSpec[] {
+  const timeoutMs = START_MS_MAX + graceS * 1000;
+  return [
+    commands({ type: "instance.release", uuid, next: host.peer }),
+    {
+      do: "until",
+      conditions: [{ topic: "instances", id: uuid, is: { field: "host", in: [host.peer] } }],
+      timeout_ms: timeoutMs,
+    },
+    settleStep(uuid, host, DISK_TASK_TIMEOUT_MS),
+  ];
+}

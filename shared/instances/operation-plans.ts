@@ -1,0 +1,375 @@
+import type { StepSpec } from "#shared/jobs/job-spec.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import type { Command, CommandOf } from "#shared/registry/commands.ts";
+import { volumeGroupUsageOf } from "#shared/registry/queries/disks.ts";
+import { hasLocalDisks, hostLoads, hasUnreplicatedData } from "#shared/registry/queries/instances.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import { ROLLBACK_SINCE } from "#shared/registry/records/job.ts";
+import type { Member } from "#shared/registry/records/member.ts";
+import {
+  allocate,
+  type Allocation,
+  type AllocationRequest,
+  type AllocationFailure,
+  type PlacementConstraints,
+} from "./host-allocation.ts";
+import { withAddresses, withMacs, type NicRequest } from "./nics.ts";
+import { coldMoveSteps } from "./move-plans.ts";
+import { osVerificationSteps } from "./os-definitions.ts";
+import { liveReportOf, type ClusterView } from "./cluster-view.ts";
+import {
+  isHostResponsive,
+  catchUpStep,
+  commands,
+  failedPlan,
+  noHostFailure,
+  hostOf,
+  markCreatedStep,
+  DISK_TASK_TIMEOUT_MS,
+  noCapacityFailure,
+  hostTaskStep,
+  settleStep,
+  START_MS_MAX,
+  unreachableFailure,
+  instancePlan,
+  type InstancePlan,
+} from "./job-steps.ts";
+
+// Plans every instance operation. All dialects use these plans and add their own operation names and parameters.
+
+/** A request for a new instance, with all UUIDs already generated. */
+export type NewInstance = Omit<
+  CommandOf<"instance.create">,
+  "type" | "host" | "memory_room" | "secondary" | "nics" | "disks"
+> & { readonly nics: readonly NicRequest[]; readonly disks: Instance["disks"] };
+
+/** Names of the host tasks that export an instance, import an export's disks, and recreate lost disks. */
+export const EXPORT_TASK = "instances.export";
+export const IMPORT_TASK = "instances.import";
+export const RECREATE_DISKS_TASK = "instances.remake";
+
+/** Default time that an instance gets to stop gracefully. */
+const DEFAULT_GRACE_S = 120;
+
+export function createInstance(
+  clusterView: ClusterView,
+  spec: NewInstance,
+  constraints: PlacementConstraints = {},
+): InstancePlan {
+  const [work] = createInstances(clusterView, [spec], constraints);
+  return work as InstancePlan;
+}
+
+/** Plans creating several instances, counting the earlier ones as already placed. */
+export function createInstances(
+  clusterView: ClusterView,
+  specs: readonly NewInstance[],
+  constraints: PlacementConstraints = {},
+): readonly InstancePlan[] {
+  return placeNewInstances(clusterView, specs, constraints).map((found, i) => {
+    const { uuid, name } = specs[i] as NewInstance;
+    if (found.host === null) return noCapacityFailure(name, found);
+    const { host, create, log } = found;
+    const replicaSteps = create.secondary === undefined ? [] : [catchUpStep(uuid, host)];
+    return instancePlan(
+      uuid,
+      host,
+      [
+        commands(create),
+        settleStep(uuid, host, DISK_TASK_TIMEOUT_MS),
+        markCreatedStep(uuid),
+        ...replicaSteps,
+      ],
+      log,
+    );
+  });
+}
+
+/** A new instance's create command and chosen host. */
+interface Creation extends Pick<Allocation, "host" | "log"> {
+  readonly create: CommandOf<"instance.create">;
+}
+
+export function placeNewInstances(
+  clusterView: ClusterView,
+  specs: readonly NewInstance[],
+  constraints: PlacementConstraints,
+): readonly (Creation | AllocationFailure)[] {
+  const allocatedNics: NicRequest[] = [];
+  const full = new Map<number, string>();
+  const guests = specs.map((spec, i): AllocationRequest => {
+    const { disk_template: diskTemplate, nics: requestedNics, ...same } = spec;
+    const nics = withAddresses(clusterView.registry, requestedNics, allocatedNics);
+    if (typeof nics === "string") full.set(i, nics);
+    else allocatedNics.push(...nics);
+    return {
+      ...same,
+      diskTemplate,
+      nics: withMacs(clusterView.registry, typeof nics === "string" ? requestedNics : nics),
+    };
+  });
+  return allocate(clusterView, guests, constraints).map((found, i) => {
+    const reason = full.get(i);
+    if (reason !== undefined) return { host: null, reasons: [reason] };
+    if (found.host === null) return found;
+    const { host, secondary, memoryCapacity, log } = found;
+    const { nics } = guests[i] as AllocationRequest;
+    const place = {
+      host: host.peer,
+      memory_room: memoryCapacity,
+      ...(secondary && { secondary: secondary.peer }),
+    };
+    const spec = specs[i] as NewInstance;
+    return { host, log, create: { type: "instance.create", ...spec, nics: [...nics], ...place } };
+  });
+}
+
+/** Plans starting an instance. One that is already running is unaffected. */
+export function startInstance(clusterView: ClusterView, instance: Instance): InstancePlan {
+  return commandAndSettle(
+    clusterView,
+    instance,
+    { type: "instance.start", uuid: instance.uuid },
+    START_MS_MAX,
+  );
+}
+
+/**
+ * Plans a stop, even on an unresponsive host, where the instance stays down after recovery. `offline` forbids starts
+ * until the next plain stop.
+ */
+export function stopInstance(
+  clusterView: ClusterView,
+  instance: Instance,
+  {
+    graceS = DEFAULT_GRACE_S,
+    offline = false,
+  }: { readonly graceS?: number; readonly offline?: boolean } = {},
+): InstancePlan {
+  const { uuid } = instance;
+  const stop: Command = { type: "instance.stop", uuid, grace_s: graceS, ...(offline && { offline }) };
+  const host = hostOf(clusterView, instance);
+  if (host === null || !isHostResponsive(clusterView, host))
+    return instancePlan(uuid, host, [commands(stop)], host === null ? [] : [`${host.name} does not answer`]);
+  return commandAndSettle(clusterView, instance, stop, START_MS_MAX + graceS * 1000);
+}
+
+/** Plans a restart. With a `graceS` of 0, the instance is killed immediately. */
+export function restartInstance(
+  clusterView: ClusterView,
+  instance: Instance,
+  graceS = DEFAULT_GRACE_S,
+): InstancePlan {
+  const restart: Command = { type: "instance.restart", uuid: instance.uuid, grace_s: graceS };
+  return commandAndSettle(clusterView, instance, restart, START_MS_MAX + graceS * 1000);
+}
+
+/** Installs the system on the first disk again, and keeps the other disks. The instance has to be down. */
+export function reinstallInstance(
+  clusterView: ClusterView,
+  instance: Instance,
+  changes: Pick<CommandOf<"instance.reinstall">, "system" | "params"> = {},
+): InstancePlan {
+  const { uuid } = instance;
+  const keep = clusterView.registry.level >= 4 && ({ keep_data: true } as const);
+  const work = commandAndSettle(
+    clusterView,
+    instance,
+    { type: "instance.reinstall", uuid, ...changes, ...keep },
+    DISK_TASK_TIMEOUT_MS,
+  );
+  return {
+    ...work,
+    steps: [...osVerificationSteps(clusterView, instance, changes), ...work.steps, markCreatedStep(uuid)],
+  };
+}
+
+/** Plans a rename. The instance must be stopped. */
+export function renameInstance(clusterView: ClusterView, instance: Instance, name: string): InstancePlan {
+  const { uuid } = instance;
+  return instancePlan(uuid, hostOf(clusterView, instance), [
+    commands({ type: "instance.rename", uuid, name }),
+  ]);
+}
+
+/** Plans replacing the given instance fields, even if its host is unresponsive. */
+export function changeInstance(
+  clusterView: ClusterView,
+  instance: Instance,
+  changes: Omit<CommandOf<"instance.change">, "type" | "uuid" | "nics"> & {
+    readonly nics?: readonly NicRequest[];
+  },
+): InstancePlan {
+  const { uuid } = instance;
+  const { nics, ...others } = changes;
+  const nicChanges = nics === undefined ? {} : { nics: withMacs(clusterView.registry, nics) };
+  const change: Command = { type: "instance.change", uuid, ...others, ...nicChanges };
+  const host = hostOf(clusterView, instance);
+  const growthMib =
+    volumeGroupUsageOf({ ...instance, disks: changes.disks ?? instance.disks }) -
+    volumeGroupUsageOf(instance);
+  if (host !== null && growthMib > 0) {
+    // Check capacity first: a disk cannot shrink again, and the VM would not start without its full size.
+    const taken = hostLoads(clusterView.registry).get(host.peer)?.volumes ?? 0;
+    const free = Math.max(0, (liveReportOf(clusterView, host.peer)?.instances?.volumes ?? 0) - taken);
+    if (!isHostResponsive(clusterView, host)) return unreachableFailure(host);
+    const reason = `the volume group of ${host.name} has ${free} MiB left`;
+    if (growthMib > free)
+      return failedPlan({
+        kind: "change_refused",
+        facts: { what: `give ${instance.name} ${growthMib} MiB more`, reason },
+      });
+  }
+  if (host === null || !isHostResponsive(clusterView, host))
+    return instancePlan(uuid, host, [commands(change)]);
+  return commandAndSettle(clusterView, instance, change, DISK_TASK_TIMEOUT_MS);
+}
+
+/** Plans growing the disk at `index` to `size` MiB. */
+export function growDisk(
+  clusterView: ClusterView,
+  instance: Instance,
+  index: number,
+  size: number,
+): InstancePlan {
+  const disks = instance.disks.map((disk, i) => (i === index ? { ...disk, size } : disk));
+  if (index < disks.length) return changeInstance(clusterView, instance, { disks });
+  return failedPlan({ kind: "not_found", facts: { what: `disk ${index} of ${instance.name}` } });
+}
+
+/** Plans an export to a host, replacing any earlier one of that name. A running instance is stopped meanwhile. */
+export function exportInstance(clusterView: ClusterView, instance: Instance, to: Member): InstancePlan {
+  const { uuid } = instance;
+  const host = hostOf(clusterView, instance);
+  if (host === null) return noHostFailure(instance);
+  const unresponsive = [host, to].find((one) => !isHostResponsive(clusterView, one));
+  if (unresponsive !== undefined) return unreachableFailure(unresponsive);
+  return instancePlan(uuid, host, [
+    hostTaskStep(EXPORT_TASK, to, { uuid, from: host.peer }, DISK_TASK_TIMEOUT_MS),
+  ]);
+}
+
+/** Plans creating an instance from an export's disks. */
+export function importInstance(
+  clusterView: ClusterView,
+  spec: NewInstance,
+  from: { readonly peer: MemberId; readonly name: string },
+  constraints: PlacementConstraints = {},
+): InstancePlan {
+  const isUp = spec.wanted === "up";
+  const work = createInstance(clusterView, { ...spec, wanted: isUp ? "down" : spec.wanted }, constraints);
+  const { host, steps } = work;
+  if (host === null) return work;
+  const { uuid } = spec;
+  const fetch = hostTaskStep(
+    IMPORT_TASK,
+    host,
+    { uuid, export: from.name, from: from.peer },
+    DISK_TASK_TIMEOUT_MS,
+  );
+  const start = [commands({ type: "instance.start", uuid }), settleStep(uuid, host, START_MS_MAX)];
+  // The instance has not run before its disks arrive, so deleting it loses nothing.
+  const rollback: StepSpec[] =
+    clusterView.registry.level < ROLLBACK_SINCE
+      ? []
+      : [
+          { do: "commands", commands: [{ type: "instance.delete", uuid }], only: "rollback" },
+          {
+            do: "until",
+            conditions: [{ topic: "instances", id: uuid, is: { gone: true } }],
+            timeout_ms: START_MS_MAX,
+            lenient: true,
+            only: "rollback",
+          },
+        ];
+  return { ...work, steps: [...steps, fetch, ...rollback, ...(isUp ? start : [])] };
+}
+
+/**
+ * Plans recreating a stopped instance's lost disks as empty ones: all, or the indexes in `places`. It moves to another
+ * requested host only if all its disks, or their host, are lost.
+ */
+export function recreateDisks(
+  clusterView: ClusterView,
+  instance: Instance,
+  { places, ...constraints }: PlacementConstraints & { readonly places?: readonly number[] } = {},
+): InstancePlan {
+  const { uuid, name, wanted: desired, disks } = instance;
+  const host = hostOf(clusterView, instance);
+  if (desired === "up") {
+    const what = "recreate disks";
+    return failedPlan({ kind: "instance_marked", facts: { instance: name, wanted: desired, what } });
+  }
+  if (hasLocalDisks(instance) && !hasUnreplicatedData(instance)) {
+    const reason = "its replica has all of them; move it there (muster instances move)";
+    return failedPlan({ kind: "change_refused", facts: { what: `make the disks of ${name} anew`, reason } });
+  }
+  if (host !== null && constraints.among?.has(host.peer) !== false) {
+    if (!isHostResponsive(clusterView, host)) return unreachableFailure(host);
+    const only = places?.flatMap((place) => disks[place]?.uuid ?? []) ?? null;
+    return instancePlan(uuid, host, [
+      hostTaskStep(RECREATE_DISKS_TASK, host, { uuid, disks: only }, DISK_TASK_TIMEOUT_MS),
+    ]);
+  }
+  const hostReport = host === null ? undefined : liveReportOf(clusterView, host.peer);
+  const report = hostReport?.instances?.instances.find((one) => one.uuid === uuid);
+  if (host !== null && isHostResponsive(clusterView, host) && (report?.lost?.length ?? 0) < disks.length) {
+    const reason = `its disks are on ${host.name}, which answers`;
+    return failedPlan({ kind: "change_refused", facts: { what: `make the disks of ${name} anew`, reason } });
+  }
+  const without = new Set(host === null ? [] : [host.peer]);
+  const [place] = allocate(clusterView, [instance], {
+    without,
+    ignorePolicy: true,
+    recreatesDisks: true,
+    ...constraints,
+  });
+  if (place === undefined || place.host === null)
+    return noCapacityFailure(name, place ?? { host: null, reasons: [] });
+  const steps = [
+    commands({ type: "instance.reinstall", uuid }),
+    ...coldMoveSteps(instance, place.host),
+    markCreatedStep(uuid),
+  ];
+  return instancePlan(uuid, place.host, steps, place.log);
+}
+
+/** Plans stopping an instance and deleting its disks. `force` allows an unresponsive host, whose files then remain. */
+export function deleteInstance(
+  clusterView: ClusterView,
+  instance: Instance,
+  { graceS = DEFAULT_GRACE_S, force = false }: { readonly graceS?: number; readonly force?: boolean } = {},
+): InstancePlan {
+  const { uuid } = instance;
+  const host = hostOf(clusterView, instance);
+  const secondary = clusterView.registry.members.get(instance.replica?.host ?? "");
+  const unmirrored =
+    secondary === undefined || !isHostResponsive(clusterView, secondary)
+      ? []
+      : [commands({ type: "instance.mirror", uuid, to: null }), settleStep(uuid, secondary, START_MS_MAX)];
+  if (host !== null && !isHostResponsive(clusterView, host)) {
+    if (!force) return unreachableFailure(host);
+    return instancePlan(uuid, host, [...unmirrored, commands({ type: "instance.delete", uuid, force })]);
+  }
+  const gone: StepSpec = {
+    do: "until",
+    conditions: [{ topic: "instances", id: uuid, is: { gone: true } }],
+    timeout_ms: START_MS_MAX + graceS * 1000,
+  };
+  const stop: Command = { type: "instance.stop", uuid, grace_s: graceS };
+  return instancePlan(uuid, host, [...unmirrored, commands(stop, { type: "instance.delete", uuid }), gone]);
+}
+
+/** Plans a command followed by a wait for the instance's host to apply it. */
+function commandAndSettle(
+  clusterView: ClusterView,
+  instance: Instance,
+  command: Command,
+  timeoutMs: number,
+): InstancePlan {
+  const { uuid } = instance;
+  const host = hostOf(clusterView, instance);
+  if (host === null) return noHostFailure(instance);
+  if (!isHostResponsive(clusterView, host)) return unreachableFailure(host);
+  return instancePlan(uuid, host, [commands(command), settleStep(uuid, host, timeoutMs)]);
+}

@@ -1,0 +1,105 @@
+import type { MemberId } from "#shared/lib/ids.ts";
+import { withoutSecrets } from "#shared/lib/mask-secrets.ts";
+import { INSTANCE_KINDS, type InstanceReport } from "#shared/model/instances.ts";
+import { instancesByName, assignedHostOf } from "#shared/registry/queries/instances.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import type { Member } from "#shared/registry/records/member.ts";
+import { liveReportOf, type ClusterView } from "./cluster-view.ts";
+
+/** An instance's status, as named by Ganeti's remote API. */
+type InstanceStatus =
+  | "running"
+  | "ADMIN_down"
+  | "ADMIN_offline"
+  | "USER_down"
+  | "ERROR_up"
+  | "ERROR_down"
+  | "ERROR_nodedown"
+  | "ERROR_nodeoffline"
+  | "ERROR_wrongnode";
+
+/** An instance's registry record combined with its host's report. */
+export interface InstanceView {
+  readonly instance: Instance;
+  /** The instance's current or next host. Null if it has none or the host is no longer a member. */
+  readonly host: Member | null;
+  readonly status: InstanceStatus;
+  /** Null while the host is unresponsive or has not reported the instance yet. */
+  readonly report: InstanceReport | null;
+}
+
+/** Returns views of all instances, sorted by name. */
+export function instanceViews(clusterView: ClusterView): InstanceView[] {
+  const reports = new ReportIndex(clusterView);
+  return instancesByName(clusterView.registry).map((instance) => viewOf(clusterView, reports, instance));
+}
+
+export function instanceView(clusterView: ClusterView, instance: Instance): InstanceView {
+  return viewOf(clusterView, new ReportIndex(clusterView), instance);
+}
+
+/** Returns whether the instance's host reports it as running, or null without a report. */
+export function isRunning({ report }: Pick<InstanceView, "report">): boolean | null {
+  return report === null ? null : report.state === "up" || report.state === "stopping";
+}
+
+/** An instance's parameters. Only administrators see secrets, and no caller sees the `user_data` of a guest. */
+export function visibleParamsOf({ kind, params }: Instance, showsSecrets: boolean): Instance["params"] {
+  const { user_data: _hidden, ...rest } = params;
+  const visible = INSTANCE_KINDS[kind].isGuest ? rest : params;
+  return showsSecrets ? visible : (withoutSecrets(visible) as Instance["params"]);
+}
+
+/** Indexes all hosts' instance reports by instance UUID. */
+class ReportIndex {
+  readonly #byInstance = new Map<string, { readonly peer: MemberId; readonly report: InstanceReport }[]>();
+
+  constructor(clusterView: ClusterView) {
+    for (const peer of clusterView.registry.members.keys()) {
+      for (const report of liveReportOf(clusterView, peer)?.instances?.instances ?? []) {
+        const known = this.#byInstance.get(report.uuid);
+        if (known === undefined) this.#byInstance.set(report.uuid, [{ peer, report }]);
+        else known.push({ peer, report });
+      }
+    }
+  }
+
+  of(uuid: string, peer: MemberId | null): InstanceReport | null {
+    return this.#byInstance.get(uuid)?.find((one) => one.peer === peer)?.report ?? null;
+  }
+
+  runsElsewhere(uuid: string, peers: readonly (MemberId | null)[]): boolean {
+    return (
+      this.#byInstance.get(uuid)?.some((one) => !peers.includes(one.peer) && isRunning(one) === true) ?? false
+    );
+  }
+}
+
+function viewOf(clusterView: ClusterView, reports: ReportIndex, instance: Instance): InstanceView {
+  const peer = assignedHostOf(instance);
+  const host = (peer === null ? undefined : clusterView.registry.members.get(peer)) ?? null;
+  const reported = reports.of(instance.uuid, peer);
+  // The registry records a finished migration shortly before the two hosts' reports reflect it.
+  const hasMigrated = instance.cameBy !== undefined;
+  const report =
+    hasMigrated && reported?.state === "starting" ? { ...reported, state: "up" as const } : reported;
+  const isElsewhere = reports.runsElsewhere(instance.uuid, hasMigrated ? [peer, instance.former] : [peer]);
+  return { instance, host, report, status: statusOf(clusterView, { instance, host, report }, isElsewhere) };
+}
+
+function statusOf(
+  clusterView: ClusterView,
+  { instance, host, report }: Omit<InstanceView, "status">,
+  isElsewhere: boolean,
+): InstanceStatus {
+  const { wanted: desired } = instance;
+  const idle = desired === "offline" ? "ADMIN_offline" : desired === "down" ? "ADMIN_down" : "ERROR_down";
+  // An instance that has not been placed yet does not count as being on a failed host.
+  if (host === null) return assignedHostOf(instance) === null ? idle : "ERROR_nodedown";
+  if (host.outOfService === "offline") return "ERROR_nodeoffline";
+  if (liveReportOf(clusterView, host.peer) === null) return "ERROR_nodedown";
+  if (isElsewhere) return "ERROR_wrongnode";
+  if (isRunning({ report }) === true)
+    return desired === "up" || report?.state === "stopping" ? "running" : "ERROR_up";
+  return desired === "up" && report?.state === "ended" ? "USER_down" : idle;
+}

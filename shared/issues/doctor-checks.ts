@@ -1,0 +1,157 @@
+import { Type, type Static } from "typebox";
+
+import type { Finding } from "#shared/model/issues.ts";
+import { hostInUrl } from "#shared/lib/host-in-url.ts";
+import { epochMs, isoSeconds } from "#shared/lib/time.ts";
+import { formatDuration, formatNameList } from "#shared/lib/format.ts";
+
+import { CERTIFICATE_NOTICE_MS, type CertificateStatus } from "./local-detection.ts";
+
+/**
+ * Latency limits for fsync and round trips, which every registry write waits for. Higher latencies cause spurious
+ * elections.
+ */
+const SYNC_MS_MAX = 100;
+const ROUND_TRIP_MS_MAX = 200;
+
+/** The result of one connection attempt. `error` is the system error code, or null on success. */
+export const PortProbe = Type.Object({
+  what: Type.String({ maxLength: 16 }),
+  host: Type.String({ maxLength: 512 }),
+  port: Type.Integer(),
+  error: Type.Union([Type.String({ maxLength: 512 }), Type.Null()]),
+});
+export type PortProbe = Static<typeof PortProbe>;
+
+/** A host's measurements of itself and of its connectivity with a sample of other hosts. */
+export interface DoctorMeasurements {
+  readonly host: string;
+  readonly now: number;
+  readonly directory: string;
+  /** Latency of a synced write, or the error if writing failed. */
+  readonly syncMs: number | string;
+  /** The directory for database backups. Absent: they go to an object store. */
+  readonly backups?: { readonly path: string; readonly fault: string | null };
+  readonly isSynchronized: boolean | null;
+  readonly clocksOff: readonly { readonly host: string; readonly offsetMs: number }[];
+  readonly certificate: CertificateStatus | null;
+  readonly others: readonly {
+    readonly host: string;
+    readonly rttMs: number | null;
+    readonly there: readonly PortProbe[];
+    /** The other host's probes of this one. Null if it is unresponsive or its agent is too old. */
+    readonly back: readonly PortProbe[] | null;
+  }[];
+}
+
+/** Runs the doctor checks. Each returns its problems, or one line describing what passed. */
+export function findingsOf(measured: DoctorMeasurements): Finding[] {
+  return [ports, names, mesh, disk, backupDirectory, clock, certificate].flatMap((check) => check(measured));
+}
+
+const passed = (check: string, text: string): Finding => ({ check, text, remedy: null });
+const isDnsError = ({ error }: PortProbe): boolean => error === "ENOTFOUND" || error === "EAI_AGAIN";
+
+function probedPathsOf({ host, others }: DoctorMeasurements) {
+  return others.flatMap((other) => [
+    { from: host, to: other.host, knocks: other.there },
+    { from: other.host, to: host, knocks: other.back ?? [] },
+  ]);
+}
+
+/** One reachable address per kind (API, mesh) is enough, since hosts advertise all of theirs. */
+function ports(measured: DoctorMeasurements): Finding[] {
+  const { others } = measured;
+  const closed = probedPathsOf(measured).flatMap(({ from, to, knocks: probes }) =>
+    [...Map.groupBy(probes, ({ what }) => what)].flatMap(([what, tried]): Finding[] => {
+      const first = tried.find((one) => !isDnsError(one));
+      if (first === undefined || tried.some(({ error }) => error === null)) return [];
+      const text = `${from} does not reach the ${what} of ${to} at ${hostInUrl(first.host)}:${first.port} (${first.error})`;
+      const opening = `let ${first.port}/tcp through the firewalls from ${from} to ${to}`;
+      const remedy =
+        first.error === "ECONNREFUSED"
+          ? `on ${to}: systemctl restart muster; if it runs, ${opening}`
+          : `if ${to} is on, ${opening}`;
+      return [{ check: "ports", text, remedy }];
+    }),
+  );
+  if (closed.length > 0 || others.length === 0) return closed;
+  const untried = others.filter(({ back }) => back === null).map(({ host }) => host);
+  const but = untried.length === 0 ? "" : `; the way back was not tried from ${formatNameList(untried)}`;
+  return [
+    passed(
+      "ports",
+      `API and mesh are open between this host and ${formatNameList(others.map(({ host }) => host))}${but}`,
+    ),
+  ];
+}
+
+function names(measured: DoctorMeasurements): Finding[] {
+  const unknown = probedPathsOf(measured).flatMap(({ from, to, knocks: probes }) =>
+    probes.filter(isDnsError).map(({ what, host }) => ({
+      check: "names",
+      text: `${from} cannot resolve ${host}, which ${to} tells for its ${what}`,
+      remedy: `put the name into DNS or into /etc/hosts on ${from}, or change ${what.toLowerCase()}_advertise on ${to}`,
+    })),
+  );
+  return unknown.length > 0 || measured.others.length === 0
+    ? unknown
+    : [passed("names", "no address that these hosts tell is an unknown name")];
+}
+
+function mesh({ others }: DoctorMeasurements): Finding[] {
+  const [slowest] = others
+    .flatMap(({ host, rttMs }) => (rttMs === null ? [] : [{ host, rttMs }]))
+    .toSorted((a, b) => b.rttMs - a.rttMs);
+  if (slowest === undefined) return [];
+  const text = `the longest round trip takes ${slowest.rttMs.toFixed(1)} ms, to ${slowest.host}`;
+  const remedy =
+    "look for load on both hosts and loss between them; between far sites raise raft.election_ms";
+  return [{ check: "mesh", text, remedy: slowest.rttMs > ROUND_TRIP_MS_MAX ? remedy : null }];
+}
+
+function disk({ directory, syncMs }: DoctorMeasurements): Finding[] {
+  if (typeof syncMs === "string")
+    return [
+      {
+        check: "disk",
+        text: `${directory} cannot be written (${syncMs})`,
+        remedy: "make room there, or mend the disk",
+      },
+    ];
+  const remedy = "move what keeps that disk busy elsewhere, or data_dir to a faster local disk";
+  const text = `a synced write in ${directory} takes ${syncMs.toFixed(1)} ms`;
+  return [{ check: "disk", text, remedy: syncMs > SYNC_MS_MAX ? remedy : null }];
+}
+
+function backupDirectory({ backups }: DoctorMeasurements): Finding[] {
+  if (backups === undefined) return [];
+  if (backups.fault === null) return [passed("backups", `the agent can write to ${backups.path}`)];
+  const remedy = "fix the mount or the permissions of database.backup_path; then: muster config check";
+  return [{ check: "backups", text: backups.fault, remedy }];
+}
+
+function clock({ host: own, isSynchronized, clocksOff }: DoctorMeasurements): Finding[] {
+  const wrong = (host: string, text: string): Finding => ({
+    check: "clock",
+    text,
+    remedy: `on ${host}: timedatectl set-ntp true`,
+  });
+  if (clocksOff.length > 0)
+    return clocksOff.map(({ host, offsetMs }) =>
+      wrong(host, `${host} is ${formatDuration(offsetMs)} ${offsetMs > 0 ? "ahead" : "behind"}`),
+    );
+  if (isSynchronized === false) return [wrong(own, "nothing keeps this host's clock right")];
+  return [passed("clock", "no clock is known to be off")];
+}
+
+function certificate({ certificate: served, now }: DoctorMeasurements): Finding[] {
+  if (served === null) return [];
+  const { path, notAfter, maker } = served;
+  const text = `that of the API ${now > notAfter ? "has expired at" : "is valid until"} ${isoSeconds(epochMs(notAfter))}`;
+  const remedy =
+    maker === "authority"
+      ? "if it is the authority that expires: muster authority renew, or set; else muster status or the log tells why it is not renewed"
+      : `put a new one at ${path}, with its key beside it, then: systemctl reload muster`;
+  return [{ check: "certificate", text, remedy: now > notAfter - CERTIFICATE_NOTICE_MS ? remedy : null }];
+}

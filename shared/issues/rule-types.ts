@@ -1,0 +1,111 @@
+import type { MemberId } from "#shared/lib/ids.ts";
+import type { EpochMs } from "#shared/lib/time.ts";
+import type { ClosedPort } from "#shared/model/closed-port.ts";
+import type { HostFacts } from "#shared/model/hardware.ts";
+import type { HostInstances } from "#shared/model/instances.ts";
+import type { RemedyAction } from "#shared/model/issues.ts";
+import type { ServiceReport } from "#shared/model/services.ts";
+import type { HostIssue } from "#shared/model/host-issues.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+
+/** All issue kinds and their severities, in display order: causes come before their effects. */
+export const ISSUE_KINDS = {
+  split: "critical",
+  majority_lost: "critical",
+  halted: "critical",
+  disk_full: "critical",
+  host_down: "critical",
+  database_no_writer: "critical",
+  database_full: "critical",
+  instance_disks_lost: "critical",
+  instance_failing: "critical",
+  certificate_expired: "critical",
+  logins_unreadable: "critical",
+  disk_filling: "warning",
+  database_down: "warning",
+  database_adrift: "warning",
+  database_faulty: "warning",
+  database_port_closed: "warning",
+  database_not_backed_up: "warning",
+  instance_unmirrored: "warning",
+  elastic_degraded: "warning",
+  service_failing: "warning",
+  host_behind: "warning",
+  clock_off: "warning",
+  certificate_expiring: "warning",
+  authority_unreadable: "warning",
+  authority_constrained: "warning",
+  certificate_self_signed: "warning",
+  backup_failed: "warning",
+  versions_differ: "warning",
+  host_drained: "warning",
+  service_disabled: "warning",
+} as const;
+type IssueKind = keyof typeof ISSUE_KINDS;
+
+/** The output of an issue rule. See `Issue` in the model. */
+export interface DetectedIssue {
+  readonly kind: IssueKind;
+  readonly subject: string;
+  readonly hosts: readonly string[];
+  /** Start time by the local agent's clock, or null if it was not recorded. */
+  readonly since: number | null;
+  readonly summary: string;
+  readonly meaning: string;
+  readonly remedy: string;
+  readonly command: string;
+  /** Host on which to run the command. If omitted, any host will do. */
+  readonly on?: string;
+  /** The remedy action that corresponds to `command`. See remedies.ts. */
+  readonly action?: RemedyAction;
+}
+
+/** An agent's view of another host. See `Membership`. */
+export interface ObservedHost {
+  readonly report: {
+    readonly facts: HostFacts;
+    readonly services?: readonly ServiceReport[];
+    readonly instances?: HostInstances;
+    readonly closedPorts?: readonly ClosedPort[];
+    /** Absent if the host's agent is too old to report issues. */
+    readonly troubles?: readonly HostIssue[];
+  } | null;
+  readonly liveness: "alive" | "suspect" | "dead" | "left" | "unknown";
+  readonly lastSeenMsAgo: number | null;
+  readonly clockOffsetMs: number | null;
+  readonly clockAlarm: boolean;
+}
+
+/** All inputs of the issue rules. They are in the agent's memory, so no host is queried. */
+export interface IssueContext {
+  readonly now: EpochMs;
+  readonly self: MemberId;
+  readonly registry: Readonly<RegistryState>;
+  readonly membership: { view(peer: MemberId): ObservedHost };
+  readonly consensus: {
+    readonly quorum: boolean;
+    readonly electing: boolean;
+    readonly halted: string | null;
+    readonly ageMs: number | null;
+    readonly missing: readonly MemberId[];
+    readonly config: { readonly voters: readonly MemberId[] };
+  };
+  readonly split: { readonly incarnation: number; readonly peer: MemberId } | null;
+}
+
+export function isThere({ liveness }: ObservedHost): boolean {
+  return liveness === "alive" || liveness === "suspect";
+}
+
+/**
+ * Returns a host's reported issues, with times converted to the local clock. Empty for an unresponsive host, whose last
+ * report may be outdated.
+ */
+export function hostIssuesAt(
+  { membership }: Pick<IssueContext, "membership">,
+  peer: MemberId,
+): readonly HostIssue[] {
+  const hostView = membership.view(peer);
+  const reported = isThere(hostView) ? (hostView.report?.troubles ?? []) : [];
+  return reported.map((one) => ({ ...one, since: one.since - (hostView.clockOffsetMs ?? 0) }));
+}

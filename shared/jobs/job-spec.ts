@@ -1,0 +1,53 @@
+import type { Command, CommandOf } from "#shared/registry/commands.ts";
+import type { Login } from "#shared/registry/records/user.ts";
+
+import { sanitizeParams } from "./sanitize-params.ts";
+
+type NewJob = CommandOf<"job.submit">;
+type NewOp = NewJob["ops"][number];
+type NewStep = NewOp["steps"][number];
+
+/** One step of an operation. Steps run sequentially. */
+export type StepSpec =
+  /** Applies the commands atomically. The step's result is the list of their results. */
+  | { readonly do: "commands"; readonly commands: readonly Command[]; readonly only?: "rollback" }
+  /** Sets the operation's result, overriding the results of its other steps. */
+  | { readonly do: "answer"; readonly result: unknown }
+  | Exclude<NewStep, { readonly do: "commands" | "answer" }>;
+
+/** One operation of a job; Ganeti calls it an opcode. */
+interface OpSpec {
+  /** The operation's name in its API dialect, such as `OP_GROUP_ADD`. */
+  readonly name: string;
+  /** Parameters displayed to callers. Secrets are masked by key name, and long values are truncated. */
+  readonly params: Readonly<Record<string, unknown>>;
+  readonly steps: readonly StepSpec[];
+  /** Initial lines of the operation's log. */
+  readonly log?: readonly string[];
+}
+
+/** A job to submit. An operation with only registry commands is complete when the job id is returned. */
+export interface JobSpec extends Partial<
+  Pick<NewJob, "priority" | "depends" | "locks" | "reason" | "dry_run">
+> {
+  readonly ops: readonly OpSpec[];
+}
+
+/** Returns the registry command that submits a job. */
+export function jobCommand(
+  { ops, ...spec }: JobSpec,
+  { name, login }: { readonly name: string; readonly login?: Login },
+): NewJob {
+  return {
+    type: "job.submit",
+    ...spec,
+    by: name,
+    uid: login?.uid ?? null,
+    ops: ops.map(({ log, ...op }) => ({
+      ...op,
+      params: sanitizeParams(op.params),
+      steps: op.steps as NewStep[],
+      ...(log === undefined ? {} : { log: [...log] }),
+    })),
+  };
+}

@@ -1,0 +1,25 @@
+import { TextEncodingError, decodeTextFile } from "./decode-text.ts";
+
+/** Credentials for signing object store requests. */
+export interface S3Credentials {
+  readonly accessKeyId: string;
+  readonly secretAccessKey: string;
+  /** Set only for temporary credentials. */
+  readonly sessionToken?: string;
+}
+
+/** A secret key may contain colons, so the session token has a line of its own. */
+const KEY_FILE = /^([^\s:]+):(\S+)(?:[^\S\r\n]*[\r\n]\s*([\w+/=.~-]+))?$/;
+
+/** Parses an `ACCESS_KEY:SECRET_KEY` file, or returns an error to print after its path. */
+export function parseS3Credentials(bytes: Uint8Array): S3Credentials | string {
+  try {
+    const [, accessKeyId, secretAccessKey, sessionToken] = KEY_FILE.exec(decodeTextFile(bytes).trim()) ?? [];
+    return accessKeyId === undefined || secretAccessKey === undefined
+      ? "does not hold ACCESS_KEY:SECRET_KEY, with an optional session token on the next line"
+      : { accessKeyId, secretAccessKey, ...(sessionToken !== undefined && { sessionToken }) };
+  } catch (error) {
+    if (error instanceof TextEncodingError) return error.message;
+    throw error;
+  }
+}

@@ -1,0 +1,62 @@
+import type { Position } from "./engine-status.ts";
+
+/** Compares one engine's replication positions. An unparsable position counts as no data. */
+export interface PositionComparator {
+  /** Returns whether data at `position` includes everything up to `target`. */
+  readonly reaches: (position: Position, target: Position) => boolean;
+  /** Returns the total amount written, as a number that orders nodes. 0 means no data. */
+  readonly progress: (position: Position) => number;
+  /** Whether the engine still has its position after a crash and restart. */
+  readonly survivesCrash: boolean;
+}
+
+/** Tarantool positions: a vector clock of changes per set member. Member 0 counts unreplicated changes. */
+export const VCLOCK_COMPARATOR: PositionComparator = {
+  reaches: (position, target) => {
+    const has = new Map(changesByMember(position));
+    return changesByMember(target).every(([member, changes]) => (has.get(member) ?? 0) >= changes);
+  },
+  progress: (position) => changesByMember(position).reduce((sum, [, changes]) => sum + changes, 0),
+  survivesCrash: true,
+};
+
+/**
+ * Allowance for data that a Redis primary has replicated since its last recorded position but does not persist: a PING
+ * every 10 s.
+ */
+export const UNWRITTEN_BYTES = 1024;
+
+/** Returns whether either position includes the other. */
+export function shareHistory({ reaches }: PositionComparator, one: Position, other: Position): boolean {
+  return reaches(one, other) || reaches(other, one);
+}
+
+/** Redis positions: `HISTORY:OFFSET`, in bytes. A promotion starts a new history but continues the offset. */
+export const OFFSET_COMPARATOR: PositionComparator = {
+  reaches: (position, target) =>
+    historyOf(position) === historyOf(target) && offsetOf(position) >= offsetOf(target),
+  progress: offsetOf,
+  survivesCrash: false,
+};
+
+function changesByMember(position: Position): [member: string, changes: number][] {
+  let clock: unknown;
+  try {
+    clock = JSON.parse(position);
+  } catch {
+    return [];
+  }
+  if (typeof clock !== "object" || clock === null) return [];
+  return Object.entries(clock).flatMap(([member, changes]: [string, unknown]) =>
+    member !== "0" && typeof changes === "number" ? [[member, changes]] : [],
+  );
+}
+
+function historyOf(position: Position): string {
+  return position.slice(0, position.indexOf(":"));
+}
+
+function offsetOf(position: Position): number {
+  const offset = Number(position.slice(position.indexOf(":") + 1));
+  return Number.isSafeInteger(offset) && offset > 0 ? offset : 0;
+}

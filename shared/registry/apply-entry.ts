@@ -1,0 +1,154 @@
+import { assert } from "#shared/lib/assert.ts";
+import { epochMs } from "#shared/lib/time.ts";
+import { audit } from "#shared/registry/audit.ts";
+import type { Command } from "#shared/registry/commands.ts";
+import { decodeCommand, type Decoded } from "#shared/registry/decode.ts";
+import type { Envelope } from "#shared/registry/envelope.ts";
+import { extendResultChain, rehashRecords } from "#shared/registry/state-hash.ts";
+import {
+  digestOfRequest,
+  lookupIdempotencyKey,
+  storeIdempotencyKey,
+  scopedKey,
+} from "#shared/registry/idempotency-keys.ts";
+import { LOG_TIME_JUMP_MS_MAX } from "#shared/registry/limits.ts";
+import { refuse } from "#shared/registry/reducers/outcome.ts";
+import type { Rule } from "#shared/registry/reducers/command-rule.ts";
+import { checkWritePermission } from "#shared/registry/permissions.ts";
+import { checkSession } from "#shared/registry/client-sessions.ts";
+import type { Change, CommandResult, RegistryState } from "#shared/registry/state.ts";
+import { updateChangedAt, versionOf, updateRecordVersions } from "#shared/registry/record-versions.ts";
+
+/** A replicated log entry; structurally identical to the consensus layer's type. */
+export interface LogEntry {
+  readonly index: number;
+  readonly term: number;
+  readonly kind: "noop" | "command" | "config";
+  /** An Envelope in JSON, for a `command`. */
+  readonly data: string;
+}
+
+/** The outcome of applying one log entry. */
+export interface Applied {
+  /** Null for entries without a command, and for one whose envelope cannot be read. */
+  readonly envelope: Envelope | null;
+  readonly result: CommandResult | null;
+  readonly changes: readonly Change[];
+  /** True for a retried command or idempotency key: the stored result is returned and nothing changes. */
+  readonly repeated: boolean;
+  /** Index of the entry that took effect: an earlier one when a command or its key is repeated, else this entry's own. */
+  readonly effectIndex: number;
+  /** If this version cannot apply the entry: the cause and the remedy. The state is unchanged. */
+  readonly halted: string | null;
+}
+
+/**
+ * Applies the next committed entry in place. Deterministic: the same entries give every agent the same state and
+ * results. Throws only if the caller skips an entry.
+ */
+export function applyEntry(state: RegistryState, entry: LogEntry): Applied {
+  assert(entry.index === state.index + 1, "entries are applied one by one, in order");
+  const applied = decodeAndApply(state, entry);
+  if (applied.halted === null) extendResultChain(state, applied.result);
+  return applied;
+}
+
+function decodeAndApply(state: RegistryState, entry: LogEntry): Applied {
+  if (entry.kind !== "command") {
+    advance(state, entry);
+    return { ...NO_EFFECT, effectIndex: entry.index };
+  }
+  const decoded = decodeCommand(entry.data, state.level);
+  if (decoded.kind === "unknown") {
+    const halted = `entry ${entry.index} is ${decoded.name}, which this version does not know; upgrade this agent`;
+    return { ...NO_EFFECT, envelope: decoded.envelope, effectIndex: state.index, halted };
+  }
+  advance(state, entry);
+  if (decoded.kind === "bad_envelope") {
+    const result: CommandResult = { ok: false, refusal: { kind: "bad_request", facts: decoded.bad } };
+    return { ...NO_EFFECT, result, effectIndex: entry.index };
+  }
+  const { envelope } = decoded;
+  const passedMs = Math.max(0, envelope.at - state.at);
+  state.at = epochMs(state.at + passedMs);
+  state.elapsedMs += Math.min(passedMs, LOG_TIME_JUMP_MS_MAX);
+  const base = { ...NO_EFFECT, envelope, effectIndex: entry.index };
+
+  const turn = checkSession(state, envelope);
+  if (turn.kind === "expired") {
+    return { ...base, result: { ok: false, refusal: { kind: "request_expired", facts: {} } } };
+  }
+  if (turn.kind === "repeated") {
+    const { index, result } = turn.response;
+    return { ...base, result, effectIndex: index, repeated: true };
+  }
+
+  const effect: Effect =
+    decoded.kind === "bad_command"
+      ? { result: { ok: false, refusal: { kind: "bad_request", facts: decoded.bad } } }
+      : runIfAuthorized(state, decoded);
+  const applied = { ...base, ...effect };
+  turn.session.results.set(envelope.seq, { index: applied.effectIndex, result: effect.result });
+  return applied;
+}
+
+type Effect = { readonly result: CommandResult } & Partial<
+  Pick<Applied, "changes" | "repeated" | "effectIndex">
+>;
+
+const NO_EFFECT = { envelope: null, result: null, changes: [], repeated: false, halted: null } as const;
+
+function advance(state: RegistryState, entry: LogEntry): void {
+  state.index = entry.index;
+  state.term = entry.term;
+}
+
+/**
+ * Authorizes before the idempotency key lookup, so revoked users get no stored results and the rejection is not stored.
+ */
+function runIfAuthorized(state: RegistryState, decoded: Extract<Decoded, { kind: "command" }>): Effect {
+  const refusal = checkWritePermission(state, decoded.envelope, decoded.command.type);
+  return refusal === null ? runIdempotently(state, decoded) : { result: { ok: false, refusal } };
+}
+
+/** Runs the command, unless its idempotency key already has a result. */
+function runIdempotently(state: RegistryState, decoded: Extract<Decoded, { kind: "command" }>): Effect {
+  const { envelope, command, rule } = decoded;
+  if (envelope.key === undefined) return run(state, envelope, command, rule);
+  const scoped = scopedKey(envelope.by, envelope.key);
+  const { expect, command: rawCommand } = envelope;
+  const requestDigest = digestOfRequest(rawCommand, expect);
+  const stored = lookupIdempotencyKey(state, scoped);
+  if (stored?.digest === requestDigest)
+    return { result: stored.result, repeated: true, effectIndex: stored.index };
+  if (stored !== undefined) {
+    const facts = { key: envelope.key };
+    return { result: { ok: false, refusal: { kind: "idempotency_key_reused", facts } } };
+  }
+  const effect = run(state, envelope, command, rule);
+  storeIdempotencyKey(state, scoped, {
+    digest: requestDigest,
+    index: state.index,
+    elapsedMs: state.elapsedMs,
+    result: effect.result,
+  });
+  return effect;
+}
+
+function run(state: RegistryState, envelope: Envelope, command: Command, { reduce }: Rule): Effect {
+  const { expect, by } = envelope;
+  const { index, at } = state;
+  if (expect !== undefined && versionOf(state, expect.topic, expect.id) !== expect.version) {
+    const { refusal } = refuse("precondition_failed", { what: `${expect.topic} ${expect.id}`.trimEnd() });
+    return { result: { ok: false, refusal } };
+  }
+  const outcome = reduce(state, command, { index, at, by });
+  if (!outcome.ok) return { result: outcome };
+  updateRecordVersions(state, outcome.touched);
+  updateChangedAt(state, outcome.touched, at);
+  rehashRecords(state, outcome.touched);
+  if (outcome.rewritten !== undefined) rehashRecords(state, outcome.rewritten);
+  audit(state, envelope, command, outcome.touched);
+  const changes = outcome.touched.map((touched): Change => ({ index, at, ...touched }));
+  return { result: { ok: true, value: outcome.value }, changes };
+}

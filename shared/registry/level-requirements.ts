@@ -1,0 +1,53 @@
+import { AppError } from "#shared/errors/app-error.ts";
+import type { Refusal } from "#shared/errors/kinds.ts";
+import type { EpochMs } from "#shared/lib/time.ts";
+import { ruleOf, type Command } from "#shared/registry/commands.ts";
+import { laterFieldsOf, laterValuesOf } from "#shared/registry/decode.ts";
+import type { Expectation } from "#shared/registry/envelope.ts";
+import { commandsIn } from "#shared/registry/nested-commands.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
+import { membersBlockingLevel } from "#shared/registry/queries/level-blockers.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { levelOfTopic } from "#shared/registry/tables.ts";
+
+/**
+ * Returns `upgrade_required` if a command, one of its fields or its precondition needs a higher rules level; else null.
+ * In the log, such a command would halt older agents or be misread by them.
+ */
+export function checkRulesLevel(
+  state: Readonly<RegistryState>,
+  command: Command,
+  expect: Expectation | undefined,
+  now: EpochMs,
+): Refusal | null {
+  // Fast path: this check runs on every write.
+  if (state.level >= SUPPORTED_LEVEL) return null;
+  const inner = commandsIn(command).map((one) => checkRulesLevel(state, one, undefined, now));
+  const unsupported = inner.find((refusal) => refusal !== null);
+  if (unsupported !== undefined) return unsupported;
+  const fields = laterFieldsOf(command).map(([field, since]) => ({
+    needs: `${command.type} with ${field}`,
+    since,
+  }));
+  const values = laterValuesOf(command).map(([value, since]) => ({
+    needs: `${command.type} with ${value}`,
+    since,
+  }));
+  const needed = [
+    { needs: command.type, since: ruleOf(command.type)?.since ?? 1 },
+    ...fields,
+    ...values,
+    ...(expect === undefined
+      ? []
+      : [{ needs: `a version of ${expect.topic}`, since: levelOfTopic(expect.topic) }]),
+  ].find(({ since }) => since > state.level);
+  if (needed === undefined) return null;
+  const members = membersBlockingLevel(state, needed.since, now).map(({ name }) => name);
+  return { kind: "upgrade_required", facts: { needs: needed.needs, members } };
+}
+
+/** Throws `upgrade_required` up front, before starting work that ends with an unsupported command. */
+export function requireRulesLevelFor(state: Readonly<RegistryState>, command: Command): void {
+  const unsupported = checkRulesLevel(state, command, undefined, state.at);
+  if (unsupported !== null) throw AppError.of(unsupported);
+}

@@ -1,0 +1,17 @@
+import type { EpochMs } from "#shared/lib/time.ts";
+import { levelOfVersion } from "#shared/registry/rules-level.ts";
+import { LEVEL_WAIT_MS } from "#shared/registry/limits.ts";
+import { membersByUid } from "#shared/registry/queries/members.ts";
+import type { Member } from "#shared/registry/records/member.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+
+/**
+ * Returns the members whose version does not support a rules level, oldest first. Ignores members failed for
+ * `LEVEL_WAIT_MS`: on return they report that they need an upgrade, and lose no data.
+ */
+export function membersBlockingLevel(state: Readonly<RegistryState>, level: number, at: EpochMs): Member[] {
+  return membersByUid(state).filter(
+    ({ software_version, failedAt }) =>
+      levelOfVersion(software_version) < level && (failedAt === null || at - failedAt < LEVEL_WAIT_MS),
+  );
+}

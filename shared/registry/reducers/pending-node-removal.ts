@@ -1,0 +1,91 @@
+import { Type } from "typebox";
+
+import { ELASTIC_CLUSTER_NODES_MAX, ELASTIC_NODES_MAX } from "#shared/registry/limits.ts";
+import { deterministicId } from "#shared/registry/queries/elastic.ts";
+import type { PendingNodeRemoval } from "#shared/registry/records/pending-node-removal.ts";
+import { Uuid } from "#shared/registry/records/fields.ts";
+import { elasticClusterRules } from "#shared/registry/reducers/elastic-cluster.ts";
+import { elasticNodeRules } from "#shared/registry/reducers/elastic-node.ts";
+import { putCluster } from "#shared/registry/reducers/elastic-helpers.ts";
+import { done, type Outcome, type Touched } from "#shared/registry/reducers/outcome.ts";
+import { ruleSince, type EntryContext } from "#shared/registry/reducers/command-rule.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+
+const Nodes = Type.Array(Uuid, { minItems: 1, maxItems: ELASTIC_CLUSTER_NODES_MAX });
+
+/** Marks nodes for removal by the cluster's current action, pending their deletion hooks. */
+const hold = ruleSince(
+  2,
+  { id: Uuid, action: Uuid, nodes: Nodes, destroys: Type.Boolean() },
+  (state, { id, action, nodes, destroys }) => {
+    const cluster = state.elasticClusters.get(id);
+    if (cluster?.action !== action) return done([]);
+    const departing = [...new Set(nodes)].flatMap((node) => state.elasticNodes.get(node) ?? []);
+    const own = departing.filter((node) => node.cluster === id);
+    const pruned = pruneRemovals(state, id, own.length);
+    const touched = own.map(({ id: node, name }): Touched => {
+      const departure = deterministicId("departure", `${action} ${node}`, 0);
+      const all = { id: departure, node, name, cluster: id, action, destroys, waits: true };
+      state.departures.set(departure, all);
+      return { topic: "departures", op: "set", id: departure };
+    });
+    return done([...pruned, ...touched, putCluster(state, { ...cluster, waiting: own.length })]);
+  },
+);
+
+/**
+ * Completes one pending node removal, or all if `only` is absent. A no-op if the action no longer holds the cluster.
+ */
+const release = ruleSince(
+  2,
+  { id: Uuid, action: Uuid, only: Type.Optional(Uuid) },
+  (state, { id, action, only }, moment) => {
+    const isSelected = (one: PendingNodeRemoval): boolean =>
+      one.waits && one.action === action && (only === undefined || one.id === only);
+    if (state.elasticClusters.get(id)?.action !== action) return done([]);
+    const departing = [...state.departures.values()].filter(isSelected);
+    const touched = departing.map((one): Touched => {
+      state.departures.set(one.id, { ...one, waits: false });
+      return { topic: "departures", op: "set", id: one.id };
+    });
+    const gone = [true, false].flatMap((destroys) =>
+      removeNodes(
+        state,
+        departing.filter((one) => one.destroys === destroys),
+        moment,
+      ),
+    );
+    const cluster = state.elasticClusters.get(id);
+    if (cluster === undefined || departing.length === 0) return done([...touched, ...gone]);
+    const waiting = cluster.waiting - departing.length;
+    return done([...touched, ...gone, putCluster(state, { ...cluster, waiting })]);
+  },
+);
+
+export const pendingNodeRemovalRules = { "elasticcluster.hold": hold, "elasticcluster.let_go": release };
+
+/** Deletes the cluster's earlier removal records and, if `more` would not fit, other clusters' completed ones. */
+function pruneRemovals({ departures }: RegistryState, cluster: string, more: number): readonly Touched[] {
+  const isFull = departures.size + more > ELASTIC_NODES_MAX;
+  const old = [...departures.values()].filter((one) => one.cluster === cluster || (isFull && !one.waits));
+  for (const { id } of old) departures.delete(id);
+  return old.map(({ id }) => ({ topic: "departures", op: "delete", id }));
+}
+
+/** Deletes or detaches the nodes. All `departures` must have the same `destroys` value. */
+function removeNodes(
+  state: RegistryState,
+  departures: readonly PendingNodeRemoval[],
+  moment: EntryContext,
+): readonly Touched[] {
+  const nodes = departures
+    .filter(({ node, cluster }) => state.elasticNodes.get(node)?.cluster === cluster)
+    .map(({ node }) => node);
+  const [first] = departures;
+  if (first === undefined || nodes.length === 0) return [];
+  const { action, cluster: id, destroys } = first;
+  const outcome: Outcome = destroys
+    ? elasticNodeRules["elasticnode.delete"].reduce(state, { nodes, action }, moment)
+    : elasticClusterRules["elasticcluster.leave"].reduce(state, { id, nodes }, moment);
+  return outcome.ok ? outcome.touched : [];
+}

@@ -1,0 +1,25 @@
+import { Type } from "typebox";
+
+import { membersBlockingLevel } from "#shared/registry/queries/level-blockers.ts";
+import { done, refuse } from "#shared/registry/reducers/outcome.ts";
+import { rule } from "#shared/registry/reducers/command-rule.ts";
+import { backfillSetUids } from "#shared/registry/reducers/replica-set-uids.ts";
+
+/**
+ * Submitted by the leader once all members support the next rules level, which applies from the next entry on. Agents
+ * without it halt before this entry (see decode.ts). Levels rise one at a time, so each starts from its predecessor's
+ * state.
+ */
+const raiseLevel = rule({ to: Type.Integer({ minimum: 2 }) }, (state, { to }, { at }) => {
+  if (state.cluster === null) return refuse("not_in_cluster", {});
+  if (to <= state.level) return done([]);
+  if (to > state.level + 1) {
+    return refuse("bad_request", { field: "to", rule: `must be ${state.level + 1}, the next level` });
+  }
+  const members = membersBlockingLevel(state, to, at).map(({ name }) => name);
+  if (members.length > 0) return refuse("upgrade_required", { needs: `level ${to}`, members });
+  state.level = to;
+  return { ...done([{ topic: "cluster", op: "set", id: "" }]), rewritten: backfillSetUids(state) };
+});
+
+export const levelRules = { "level.raise": raiseLevel };

@@ -1,0 +1,72 @@
+import { Type } from "typebox";
+
+import { byText } from "#shared/lib/canonical-order.ts";
+import { epochMs } from "#shared/lib/time.ts";
+import { objectsCreatedBy, ORIGINS_SINCE } from "#shared/registry/queries/created-by.ts";
+import { tokensById } from "#shared/registry/queries/tokens.ts";
+import { Count, UserName } from "#shared/registry/records/fields.ts";
+import { PasswordVerifier, type User } from "#shared/registry/records/user.ts";
+import { deleteLoginTokens } from "#shared/registry/reducers/login-token.ts";
+import { done, refuse, type Touched } from "#shared/registry/reducers/outcome.ts";
+import { ruleSince } from "#shared/registry/reducers/command-rule.ts";
+
+/**
+ * Handles a stolen password: sets a new one, ends the user's logins and revokes what they created from `since` on, in
+ * one log entry so that nothing is created in between. Members stay, as they may hold needed data; jobs are canceled by
+ * separate commands.
+ */
+const revoke = ruleSince(
+  ORIGINS_SINCE,
+  {
+    name: UserName,
+    since: Count,
+    /** Verifier of the new password; absent if the user was deleted. */
+    verifier: Type.Optional(PasswordVerifier),
+  },
+  (state, { name, since, verifier }, { index, at }) => {
+    const { users, changed, receivers, tokens } = objectsCreatedBy(state, name, epochMs(since));
+    const existing = state.users.get(name);
+    if (existing !== undefined && verifier === undefined)
+      return refuse("bad_request", { field: "password", rule: "is needed: the former one ends" });
+    const revoked = new Set([...users, ...changed].map((user) => user.name));
+    if (![...state.users.values()].some((user) => user.role === "admin" && !revoked.has(user.name)))
+      return refuse("change_refused", {
+        what: `take back what ${name} has made`,
+        reason: "no administrator would be left; make one first",
+      });
+
+    const touched: Touched[] = [];
+    const set = (user: User): void => {
+      state.users.set(user.name, user);
+      touched.push({ topic: "users", op: "set", id: user.name });
+    };
+    if (existing !== undefined && verifier !== undefined) set({ ...existing, verifier, passwordAt: at });
+    for (const user of changed)
+      set({ ...user, role: "viewer", verifier: lockedVerifier(user.verifier, index), passwordAt: at });
+    for (const user of users) {
+      state.users.delete(user.name);
+      touched.push({ topic: "users", op: "delete", id: user.name });
+    }
+    for (const { key } of receivers.toSorted((a, b) => byText(a.key, b.key))) {
+      state.receivers.delete(key);
+      touched.push({ topic: "receivers", op: "delete", id: key });
+    }
+    // Also delete the unused join tokens of deleted and demoted users.
+    const unused = tokensById(state).filter(
+      ({ usedBy, createdBy }) => usedBy === null && revoked.has(createdBy),
+    );
+    for (const { id } of new Set([...tokens, ...unused])) {
+      state.tokens.delete(id);
+      touched.push({ topic: "tokens", op: "delete", id });
+    }
+    const logins = [...state.loginTokens.values()].filter(({ user }) => user === name || revoked.has(user));
+    return done([...touched, ...deleteLoginTokens(state.loginTokens, logins)]);
+  },
+);
+
+/** Returns a verifier that matches no password and invalidates existing logins. */
+function lockedVerifier(verifier: PasswordVerifier, index: number): PasswordVerifier {
+  return { ...verifier, salt: `shut${index}`, stored_key: "", server_key: "" };
+}
+
+export const revocationRules = { "user.revoke": revoke };

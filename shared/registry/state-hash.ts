@@ -1,0 +1,93 @@
+import { canonicalJson } from "#shared/lib/canonical-order.ts";
+import { fnv1a52, fnv1a64 } from "#shared/registry/digest.ts";
+import type { Touched } from "#shared/registry/reducers/outcome.ts";
+import { versionKey, type CommandResult, type RegistryState } from "#shared/registry/state.ts";
+import { collectionsAt, hasNumericKeys, recordsOf, type Topic } from "#shared/registry/tables.ts";
+
+// Detects divergence between agents that applied the same entries, using an incrementally updated hash per record, the
+// sum of these hashes, and a hash chain over all command results. It catches accidents (bugs, bit flips, a wrongly
+// restored file), not deliberate forgery.
+
+/** Record hashes are integers below this modulus, so that adding two is exact. */
+const MODULUS = 2 ** 52;
+
+/** Returns a hash of the whole state as 16 hex digits. Identical across all versions that support the rules level. */
+export function stateHash(state: Readonly<RegistryState>): string {
+  const { level, fingerprint, index, term, at, elapsedMs } = state;
+  const collections = collectionsAt(level);
+  const counters = collections.flatMap(({ counter }) => (counter === null ? [] : [state[counter]]));
+  const sizes = collections.map(({ name }) => state[name].size);
+  const { sum, chain, recordHashes } = fingerprint;
+  const parts = [sum, chain, index, term, at, elapsedMs, ...counters, ...sizes, recordHashes.size];
+  return fnv1a64((level === 1 ? parts : [level, ...parts]).join(" "));
+}
+
+/** Recomputes the hashes of changed records, in time proportional to their size. */
+export function rehashRecords(state: RegistryState, touched: Iterable<Touched>): void {
+  const { fingerprint } = state;
+  for (const { topic, id } of touched) {
+    const key = versionKey(topic, id);
+    fingerprint.sum = (fingerprint.sum - (fingerprint.recordHashes.get(key) ?? 0) + MODULUS) % MODULUS;
+    const hash = recordHash(state, topic, id);
+    if (hash === null) {
+      fingerprint.recordHashes.delete(key);
+    } else {
+      fingerprint.recordHashes.set(key, hash);
+      fingerprint.sum = (fingerprint.sum + hash) % MODULUS;
+    }
+  }
+}
+
+/** Adds the applied entry's index, term and result to the hash chain. */
+export function extendResultChain(state: RegistryState, result: CommandResult | null): void {
+  const { fingerprint, index, term, level } = state;
+  const response = level === 1 || result === null || result.ok ? result : result.refusal.kind;
+  fingerprint.chain = fnv1a64(`${fingerprint.chain} ${index} ${term} ${canonicalJson(response)}`);
+}
+
+/** Recomputes all record hashes, for a state that was not built by applying entries. */
+export function rehashAll(state: RegistryState): void {
+  state.fingerprint.recordHashes.clear();
+  state.fingerprint.sum = 0;
+  rehashRecords(state, everyRecord(state));
+}
+
+/** Yields every hashed record, including the permanent tombstones of removed members. */
+export function* everyRecord(state: Readonly<RegistryState>): Generator<Touched> {
+  yield { topic: "cluster", op: "set", id: "" };
+  yield { topic: "weights", op: "set", id: "" };
+  for (const id of state.tombstones.keys()) yield { topic: "members", op: "set", id };
+  for (const { name } of collectionsAt(state.level)) {
+    for (const id of recordsOf(state, name).keys()) yield { topic: name, op: "set", id: String(id) };
+  }
+}
+
+/**
+ * Checks each record against its hash to detect changes made outside the reducers. Yields the key of a corrupt record,
+ * else null. The state may change between steps; the scan is bounded by the initial record count.
+ */
+export function* scrubRecords(state: Readonly<RegistryState>): Generator<string | null, void> {
+  const { recordHashes } = state.fingerprint;
+  for (const key of recordHashes.keys().take(recordHashes.size)) {
+    const slash = key.indexOf("/");
+    const hash = recordHash(state, key.slice(0, slash) as Topic, key.slice(slash + 1));
+    yield (hash ?? undefined) === state.fingerprint.recordHashes.get(key) ? null : key;
+  }
+}
+
+/** Returns a record's hash; null if the record does not exist. */
+function recordHash(state: Readonly<RegistryState>, topic: Topic, id: string): number | null {
+  const record = recordOf(state, topic, id);
+  if (record !== null) {
+    const key = versionKey(topic, id);
+    return fnv1a52(`${key} ${state.versions.get(key) ?? 0} ${canonicalJson(record)}`);
+  }
+  const removedAt = topic === "members" ? state.tombstones.get(id) : undefined;
+  return removedAt === undefined ? null : fnv1a52(`removed/${id} ${removedAt}`);
+}
+
+function recordOf(state: Readonly<RegistryState>, topic: Topic, id: string): object | null {
+  if (topic === "cluster") return state.cluster;
+  if (topic === "weights") return state.topicVersions.weights === 0 ? null : state.weights;
+  return recordsOf(state, topic).get(hasNumericKeys(topic) ? Number(id) : id) ?? null;
+}

@@ -1,0 +1,112 @@
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+
+import { AUTH, type AgentProcess, type TestFleet } from "#test/support/fleet/agent-processes.ts";
+import { cpuSeconds } from "#test/bench/process-stats.ts";
+import { RawConnection, requestText } from "#test/bench/raw-http-client.ts";
+import type { Report } from "#test/bench/report.ts";
+import { median } from "#test/bench/statistics.ts";
+
+const CLIENTS = 32;
+
+/** Measures listing all registered nodes: three in a real cluster, then many in a synthetic registry. */
+export async function benchReads(
+  report: Report,
+  fleet: TestFleet,
+  runs: number,
+  seconds: number,
+): Promise<void> {
+  report.chapter(`reads of all registered nodes, ${CLIENTS} clients, ${runs} runs of ${seconds} s`);
+  const agents = await fleet.startCluster(3);
+  await registerOwnNodes(agents);
+  await measure(report, agents[0] as AgentProcess, 3, AUTH, runs, seconds);
+  await measureLargeRegistry(report, 1000, runs, seconds);
+}
+
+/** Reports requests per second, and per second of agent CPU time as the throughput of one core. */
+async function measure(
+  report: Report,
+  agent: { plainUrl: string; pid: number },
+  nodes: number,
+  auth: string,
+  runs: number,
+  seconds: number,
+): Promise<void> {
+  const request = requestText("GET", "/api/v1/registry/node", auth);
+  const rate: number[] = [];
+  const perCore: number[] = [];
+  for (let run = 0; run < runs; run += 1) {
+    const before = cpuSeconds(agent.pid);
+    const responses = await generateLoad(agent.plainUrl, request, seconds);
+    rate.push(responses / seconds);
+    perCore.push(responses / (cpuSeconds(agent.pid) - before));
+  }
+  report.row(`${nodes} nodes`, median(rate), "req/s");
+  report.row(`${nodes} nodes, per core-second of the agent`, median(perCore), "req");
+}
+
+async function generateLoad(url: string, request: string, seconds: number): Promise<number> {
+  const connections = await Promise.all(Array.from({ length: CLIENTS }, () => RawConnection.open(url)));
+  const until = performance.now() + seconds * 1000;
+  let responses = 0;
+  await Promise.all(
+    connections.map(async (connection) => {
+      while (performance.now() < until) {
+        const status = await connection.exchange(request);
+        if (status !== 200) throw new Error(`status ${status}`);
+        responses += 1;
+      }
+    }),
+  );
+  for (const connection of connections) connection.close();
+  return responses;
+}
+
+/** Measures reads with more nodes than a three-host test cluster can register. */
+async function measureLargeRegistry(
+  report: Report,
+  nodes: number,
+  runs: number,
+  seconds: number,
+): Promise<void> {
+  await withServer(new URL("registry-server.ts", import.meta.url), [nodes], (agent) =>
+    measure(report, agent, nodes, "admin:secret", runs, seconds),
+  );
+}
+
+/** Runs `work` against a child process that serves the real API over a single-node registry. */
+export async function withServer(
+  main: URL,
+  sizes: readonly number[],
+  work: (agent: { readonly plainUrl: string; readonly pid: number }) => Promise<void>,
+): Promise<void> {
+  const server = spawn(process.execPath, [main.pathname, ...sizes.map(String)], {
+    stdio: ["pipe", "pipe", "inherit"],
+  });
+  const ended = once(server, "exit");
+  try {
+    const [output] = (await Promise.race([once(server.stdout, "data"), ended])) as [unknown];
+    if (!Buffer.isBuffer(output)) throw new Error("the registry's server ended at start");
+    const agent = { plainUrl: output.toString().trim(), pid: server.pid ?? Number.NaN };
+    await work(agent);
+  } finally {
+    server.stdin.end();
+    await ended;
+  }
+}
+
+/** Registers the hosts' own nodes, because only detected nodes can be registered. */
+async function registerOwnNodes(agents: readonly AgentProcess[]): Promise<void> {
+  const [first] = agents as [AgentProcess];
+  const zone = (await first.post("/api/v1/zone", { name: "bench" })).json.data.id as number;
+  const detected = (await first.get("/api/v1/registry/nodes/new")).json.data as {
+    uuid: string;
+    hostname: string;
+  }[];
+  for (const { uuid, hostname } of detected) {
+    const uri = `${hostname}:3301`;
+    const body = { zone_id: zone, uuid, uri, user: "user1:pass1", cfg: { listen: "0.0.0.0:3301" } };
+    const response = await first.post("/api/v1/registry/node", body);
+    if (response.status !== 200) throw new Error(response.text);
+  }
+}

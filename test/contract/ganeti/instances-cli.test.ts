@@ -1,0 +1,92 @@
+import { afterEach, beforeEach, expect, test } from "vitest";
+
+import { instanceCommands } from "#agent/cli/instances.ts";
+import { CliRunner } from "#test/support/clients/cli-runner.ts";
+
+import { GanetiCluster } from "./ganeti-fixture.ts";
+
+let cluster: GanetiCluster;
+let cli: CliRunner;
+beforeEach(async () => {
+  cluster = await GanetiCluster.start();
+  cli = await CliRunner.start(cluster.api, instanceCommands);
+});
+afterEach(async () => {
+  await cli[Symbol.asyncDispose]();
+  await cluster[Symbol.asyncDispose]();
+});
+
+const instances = (...argv: readonly string[]): Promise<string> => cli.run("instances", ...argv);
+
+test("creates, stops, starts, moves and deletes an instance", async () => {
+  expect(await instances()).toContain("there is no instance yet");
+  const spec = [
+    "--system",
+    "dummy+one",
+    "--memory",
+    "256M",
+    "--vcpus",
+    "2",
+    "--on",
+    "node2",
+    "--param",
+    "A=b=c",
+  ];
+  expect(await instances("create", "web", ...spec)).toBe("the instance web is made on node2.gnt.test");
+  // Like an older agent, the fixture reports no resource usage for instances.
+  expect((await instances("list")).split("\n").map((row) => row.split(/ {2,}/))).toEqual([
+    ["INSTANCE", "STATUS", "HOST", "SYSTEM", "MEMORY", "VCPUS", "ADDRESS", "USED", "CPU"],
+    ["web", "running", "node2.gnt.test", "dummy+one", "256.0 MiB", "2", "-", "-", "-"],
+  ]);
+  expect(await instances("stop", "web")).toBe("the instance web is stopped");
+  expect(await instances("show", "web")).toMatch(/status +ADMIN_down[^]*parameters +A=b=c/);
+  expect(await instances("start", "web")).toBe("the instance web is started");
+  expect(await instances("move", "web", "--to", "node3")).toBe("the instance web is on node3.gnt.test");
+  expect(await instances("delete", "web")).toBe("the instance web is deleted");
+});
+
+test("shows why an instance is down", async () => {
+  await instances("create", "web", "--system", "dummy+one", "--on", "node2");
+  const { membership, registry } = cluster.api;
+  const peer = [...registry.state.members.values()].find(({ name }) => name.startsWith("node2"))?.peer ?? "";
+  const { report } = membership.view(peer);
+  const { instances: reported } = report ?? {};
+  if (report === null || reported === undefined) throw new Error("node2 has said nothing");
+  const end = { why: "it ended with exit code 78", code: 78, at: 1_700_000_000_000, said: "I try\nno file" };
+  const down = reported.instances.map((one) => ({ ...one, state: "failed" as const, end }));
+  membership.receive({ ...report, instances: { ...reported, instances: down } });
+  expect(await instances("show", "web")).toMatch(
+    /status +ERROR_down[^]*last end +2023-11-14T22:13:20.000Z it ended with exit code 78\n +I try\n +no file/,
+  );
+  const { answer: response } = await cluster.request({
+    method: "GET",
+    path: "/2/instances/web",
+    user: "writer",
+  });
+  expect(response).toMatchObject({
+    last_end: { reason: end.why, exit_code: 78, time: 1_700_000_000, output: ["I try", "no file"] },
+  });
+});
+
+test("an instance on a dead host can be recreated elsewhere or deleted with --force", async () => {
+  const spec = ["--system", "dummy+one", "--disk", "1G", "--disk-template", "file", "--on", "node3"];
+  for (const name of ["lost", "kept"]) await instances("create", name, ...spec);
+  await expect(instances("remake", "kept")).rejects.toThrow("none of its disks is lost");
+  const dead = [...cluster.api.registry.state.members.values()].find(({ name }) => name.startsWith("node3"));
+  cluster.api.membership.setLiveness(String(dead?.peer), "dead");
+  await expect(instances("delete", "lost")).rejects.toThrow("node3.gnt.test does not answer; --force");
+  expect(await instances("delete", "lost", "--force")).toBe("the instance lost is deleted");
+  expect(await instances("remake", "kept", "--to", "node2")).toBe("the instance kept is on node2.gnt.test");
+  expect(await instances("show", "kept")).toMatch(/status +running/);
+});
+
+test("failed commands report the reason", async () => {
+  await expect(instances("show", "web")).rejects.toThrow("there is no such instance");
+  await expect(instances("create", "web", "--system", "nope")).rejects.toThrow("does not offer nope");
+  await expect(instances("create", "no name!", "--system", "dummy+one")).rejects.toThrow(
+    "letters, digits, '_'",
+  );
+  await expect(instances("start", "web")).rejects.toThrow(
+    "the instance web does not exist (muster jobs show",
+  );
+});

@@ -1,0 +1,339 @@
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+
+import { afterAll, afterEach, beforeEach, describe, expect, test } from "vitest";
+
+import { OrchestratorCli } from "./cli-fixture.ts";
+
+// Tests CLI commands that modify an existing configuration. Staged changes are checked in the registry.
+
+const APPLY = "muster version apply applies it";
+const dir = mkdtempSync(join(tmpdir(), "muster-cli-operator-"));
+const file = join(dir, "saved");
+let cli: OrchestratorCli;
+let set: string;
+const muster = (text: string, ...more: readonly string[]): Promise<string> => cli.muster(text, ...more);
+const staged = () => cli.api.registry.state;
+
+beforeEach(async () => {
+  cli = await OrchestratorCli.start();
+  await cli.api.raiseLevel();
+  await muster("zones create", "rack a");
+  await muster("zones create", "rack b");
+  for (const n of [1, 2, 3]) await muster(`nodes register tnt${n} --zone 1 --uri tnt${n}.public.i:3301`);
+  [set = ""] = /[\da-f-]{36}/.exec(await muster("replicasets create tnt1 tnt2")) ?? [];
+});
+afterEach(() => cli.close());
+afterAll(() => rmSync(dir, { recursive: true }));
+
+describe("replica sets", () => {
+  test("replicasets master stages a new primary", async () => {
+    expect(await muster("replicasets master tnt2")).toBe(`tnt2 is the master of ${set}; ${APPLY}`);
+    expect(staged().replicaSets.get(set)?.master).toBe("uuid-2");
+  });
+
+  test("adds, disables, enables and removes nodes of a set identified by uuid or node", async () => {
+    expect(await muster("replicasets add TNT1 tnt3")).toBe(`tnt3 belongs to ${set}; ${APPLY}`);
+    expect(await muster("replicasets off tnt3")).toBe(`tnt3 is off; ${APPLY}`);
+    expect(staged().replicaSets.get(set)?.nodes[2]).toEqual({ uuid: "uuid-3", off: true });
+    await muster("replicasets on tnt3");
+    expect(await muster("replicasets remove tnt2")).toBe(`tnt2 is taken out of ${set}; ${APPLY}`);
+    expect(staged().replicaSets.get(set)).toEqual({
+      uuid: set,
+      master: "uuid-1",
+      nodes: [
+        { uuid: "uuid-1", off: false },
+        { uuid: "uuid-3", off: false },
+      ],
+    });
+    expect(await muster(`replicasets delete ${set}`)).toBe(`the replica set ${set} is deleted; ${APPLY}`);
+    expect(staged().replicaSets.size).toBe(0);
+  });
+
+  test.each([
+    ["master tnt3", /^muster: tnt3 is in no replica set; muster replicasets add SET tnt3 puts it into one$/],
+    ["remove tnt1", /is the master of its set; muster replicasets master NODE appoints another one first$/],
+    ["add nowhere tnt3", /^muster: there is no replica set nowhere, nor one with such a node/],
+    ["delete tnt3", /^muster: there is no replica set tnt3/],
+  ])("%s fails with a hint", async (text, expectedMessage) => {
+    const before = staged().index;
+    expect(await muster(`replicasets ${text}`)).toMatch(expectedMessage);
+    expect(staged().index).toBe(before);
+  });
+
+  test("refuses to remove a set's only node", async () => {
+    await muster("replicasets remove tnt2");
+    expect(await muster("replicasets remove tnt1")).toMatch(/replicasets delete tnt1 deletes the set$/);
+  });
+
+  test("prints database configuration errors below the table", async () => {
+    const engines = [{ uuid: "db", name: "db", engine: "tarantool" as const }];
+    await cli.api.registry.submit({ type: "member.update", peer: "peer-1", engines }, { by: "agent" });
+    await muster("nodes register db --zone 1 --uri a:1");
+    await muster("replicasets create db");
+    const copy = { name: "x", path: "/srv/x", atMs: 1000, bytes: 2048, reason: "it differs" };
+    cli.api.databases.set("peer-1", [
+      {
+        uuid: "db",
+        applied: null,
+        error: "memtx_memory: must be\u001b more",
+        report: null,
+        copies: [copy],
+      },
+    ]);
+    expect((await muster("replicasets")).split("\n").slice(-2)).toEqual([
+      String.raw`db follows no version yet: memtx_memory: must be\u001b more`,
+      "db was made anew on 1970-01-01T00:00:01Z (it differs); the data from before is on tnt1.public.i in /srv/x, 2.0 KiB",
+    ]);
+  });
+});
+
+describe("database options", () => {
+  test("parses value types and keeps options that are not given", async () => {
+    expect(await muster("nodes cfg tnt1")).toBe("tnt1 has no options of its own");
+    await muster("nodes cfg tnt1 readahead=32640 listen=0.0.0.0:3301 maxmemory=512mb checks=true id=007");
+    expect(staged().nodes.get("uuid-1")?.cfg).toEqual({
+      readahead: 32_640,
+      listen: "0.0.0.0:3301",
+      maxmemory: "512mb",
+      checks: true,
+      id: "007",
+    });
+    const output = await muster("nodes cfg tnt1 readahead=1 --unset listen,id --unset checks");
+    expect(output.split("\n").map((row) => row.split(/ {2,}/))).toEqual([
+      ["OPTION", "VALUE"],
+      ["maxmemory", "512mb"],
+      ["readahead", "1"],
+      [APPLY],
+    ]);
+  });
+
+  test("replicasets cfg updates every database in the set", async () => {
+    await muster("nodes cfg tnt2 own=1");
+    const output = await muster("replicasets cfg tnt1 readahead=1");
+    expect(output).toMatch(/tnt1 +readahead +1\ntnt2 +own +1\ntnt2 +readahead +1\n/);
+    expect(JSON.parse(await muster(`replicasets cfg ${set} --json`))).toEqual({
+      "uuid-1": { readahead: 1 },
+      "uuid-2": { own: 1, readahead: 1 },
+    });
+  });
+
+  test("reads JSON files, including UTF-16, and rejects invalid ones", async () => {
+    writeFileSync(file, '\uFEFF{\r\n  "readahead": 1\r\n}\r\n', "utf16le");
+    await muster(`nodes cfg tnt1 own=1`);
+    await muster(`nodes cfg tnt1 --file ${file}`);
+    expect(staged().nodes.get("uuid-1")?.cfg).toEqual({ readahead: 1 });
+    writeFileSync(file, '{\n  "readahead": 2, // more\n}');
+    await muster(`nodes cfg tnt1 --file ${file}`);
+    expect(staged().nodes.get("uuid-1")?.cfg).toEqual({ readahead: 2 });
+    for (const [text, expectedMessage] of [
+      ["readahead: 1", ": is not JSON: line 1, column 1"],
+      ['{"readahead": 1,\n "readahead": 2}', ": `readahead` is given twice: line 2, column 2"],
+      [
+        '{"readahead": 9007199254740993}',
+        /: holds the number 9007199254740993, which cannot be kept as it is/,
+      ],
+      ["[1]", ' holds no JSON object such as {"readahead": 32640}'],
+    ] as const) {
+      writeFileSync(file, text);
+      const output = await muster(`nodes cfg tnt1 --file ${file}`);
+      expect(output.replace(`muster: ${file}`, "")).toMatch(expectedMessage);
+    }
+    expect(await muster("nodes cfg tnt1 readahead")).toMatch(
+      /^muster: readahead is not of the form NAME=VALUE/,
+    );
+  });
+
+  test("preserves concurrent changes", async () => {
+    let others = 0;
+    cli.onRequest = async (method) => {
+      if (method !== "PUT" || others === 2) return;
+      others += 1;
+      const cfg = { theirs: others };
+      await cli.api.registry.submit({ type: "node.update", uuid: "uuid-1", cfg }, { by: "x" });
+    };
+    await muster("nodes cfg tnt1 ours=1");
+    expect(staged().nodes.get("uuid-1")?.cfg).toEqual({ ours: 1, theirs: 2 });
+  });
+});
+
+test("nodes are changed and unregistered", async () => {
+  expect(await muster("nodes change TNT3 --uri other:1 --zone", "Rack B")).toBe(`tnt3 is changed; ${APPLY}`);
+  expect(staged().nodes.get("uuid-3")).toMatchObject({ uri: "other:1", zoneId: 2 });
+  expect(await muster("nodes change tnt3")).toMatch(/^muster: nothing is to change/);
+  expect(await muster("nodes unregister tnt1")).toMatch(
+    /muster replicasets remove takes it out of that set$/,
+  );
+  expect(await muster("nodes unregister tnt3")).toBe("tnt3 is unregistered");
+  expect(await muster("nodes change tnt3 --uri a:1")).toMatch(
+    /^muster: tnt3 is not registered yet; muster nodes register/,
+  );
+});
+
+test("reads a login from a UTF-16 file with CRLF", async () => {
+  writeFileSync(file, "\uFEFFshop:hüsh\r\n", "utf16le");
+  await muster(`nodes change tnt3 --login-file ${file}`);
+  const [node] = Object.values(
+    (await cli.api.call("GET", "/api/v1/registry/node/uuid-3")).json.data as object,
+  );
+  expect(node).toMatchObject({ user: "shop:hüsh" });
+});
+
+test("commands still work on a host that cannot decrypt logins", async () => {
+  writeFileSync(file, "shop:hush");
+  await muster(`nodes change tnt1 --login-file ${file}`);
+  cli.api.loginKeys.clear();
+  expect((await cli.api.call("GET", "/api/v1/registry/node")).status).toBe(503);
+  for (const text of [
+    "nodes",
+    "replicasets",
+    "replicasets cfg tnt1 readahead=1",
+    "routers add tnt1",
+    "routers",
+  ])
+    expect(await muster(text), text).toContain("tnt1");
+  expect(await muster("nodes cfg tnt1")).toMatch(/readahead +1$/);
+});
+
+test("adds, lists and removes routers", async () => {
+  expect(await muster("routers")).toBe("there is no router yet; muster routers add NODE makes one");
+  expect(await muster("routers add tnt2 tnt3")).toBe(`tnt2 is a router\ntnt3 is a router\n${APPLY}`);
+  expect((await muster("routers")).split("\n").map((row) => row.split(/ {2,}/))).toEqual([
+    ["NODE", "HOST", "ZONE", "STATUS", "REQUESTS/S", "URI"],
+    ["tnt2", "tnt2.public.i", "rack a", "online", "-", "tnt2.public.i:3301"],
+    ["tnt3", "tnt3.public.i", "rack a", "unreachable", "-", "tnt3.public.i:3301"],
+  ]);
+  await muster("routers remove tnt2");
+  expect([...staged().routers.keys()]).toEqual(["uuid-3"]);
+});
+
+test("zones are renamed and deleted", async () => {
+  expect(await muster("zones rename 2 hall")).toBe("zone 2 is called hall");
+  expect(await muster("zones delete hall")).toBe("the zone hall is deleted");
+  expect(await muster("zones delete 1")).toMatch(/still stores .*; muster nodes change moves them/);
+});
+
+describe("zone weights", () => {
+  const TABLE = ["FROM \\ TO  rack a  rack b", "rack a     0       10", "rack b     10      0"].join("\n");
+  const BOTH = { 1: { 2: 10 }, 2: { 1: 10 } };
+
+  test("sets both directions by default and warns about one-way weights", async () => {
+    expect(await muster("zones weights")).toMatch(/^there are no weights; /);
+    expect(await muster("zones weights set 1 2 10")).toBe(`rack a and rack b are 10 apart; ${APPLY}`);
+    expect(staged().weights).toEqual(BOTH);
+    expect(await muster("zones weights")).toBe(TABLE);
+    await muster("zones weights load", writeTempFile("{}"));
+    await muster("zones weights set 1 2 10 --one-way");
+    expect(staged().weights).toEqual({ 1: { 2: 10 } });
+    expect(await muster("version")).toMatch(
+      /\nwarning: zone 1 has a weight to zone 2, and zone 2 none to zone 1$/,
+    );
+  });
+
+  function writeTempFile(text: string, encoding: "utf8" | "utf16le" = "utf8"): string {
+    writeFileSync(file, text, encoding);
+    return file;
+  }
+
+  test.each([
+    ["the body of the request", '{"weights": {"1": {"2": 10}, "2": {"1": 10}}}'],
+    ["an answer", '{"error":{"code":0,"message":"ok"},"data":{"1":{"2":10},"2":{"1":10}},"status":true}'],
+    [
+      "names, texts and nulls",
+      '{"Rack A": {"rack b": "10", "rack a": null}, "rack b": {"1": 10}, "1": null}',
+    ],
+    ["what the command shows", TABLE],
+    ["a spreadsheet with semicolons", '"";"rack a";"rack b"\r\n"rack a";;10\r\n"rack b";10,0;\r\n'],
+    ["a spreadsheet with commas", "zone,rack a,rack b\nrack a,0,10\nrack b,10,0\n"],
+    [
+      "a spreadsheet with a title and empty rows",
+      "Weights;;\n;;\n;rack a;rack b\nrack a;0;1E+01\n;;\nrack b;10;0\n",
+    ],
+    ["a spreadsheet that names its separator", 'sep=;\n"a, b";rack a;rack b\nrack a;0;10\nrack b;10;0\n'],
+    ["JSON with comments", '// both ways\n{"1": {"2": 10}, "2": {"1": 10,},}'],
+    ["cells that were copied", "\track a\track b\nrack a\t\t10\nrack b\t10"],
+  ])("from a file: %s", async (_what, text) => {
+    for (const [content, encoding] of [
+      [text, "utf8"],
+      [`\uFEFF${text.replaceAll(/\r?\n/g, "\r\n")}`, "utf8"],
+      [`\uFEFF${text}`, "utf16le"],
+    ] as const) {
+      await muster("zones weights load", writeTempFile("{}"));
+      expect(await muster("zones weights load", writeTempFile(content, encoding))).toContain("rack b");
+      const { weights } = staged();
+      expect([weights[1]?.[2], weights[2]?.[1]]).toEqual([10, 10]);
+    }
+  });
+
+  test.each([
+    ['{"1": {"9": 1}}', 'there is no zone "9"; muster zones lists them'],
+    ['{"1": {"2": "far"}}', "the weight from 1 to 2 is far; it must be a number of 0 or more"],
+    ['{"1": {"2": 1}, "rack a": {"2": 2}}', "the weight from rack a to 2 is there twice: 1 and 2"],
+    ['{"1": {"2": 1}', "this is not JSON: line 1, column 15"],
+    ['{"1": 2}', /^these are no weights; they look like /],
+    ['{"1": {"2": 1}, "1": {"2": 2}}', "this `1` is given twice: line 1, column 17"],
+    ["nonsense", "this is neither JSON nor a table with a row and a column for each zone"],
+    [",rack a,rack b\n", "this is neither JSON nor a table with a row and a column for each zone"],
+    [",rack a,\nrack a,0,10\n", 'there is no zone ""; muster zones lists them'],
+    ["a,1,2\n1,0,1,5", "the row of 1 has more cells than the first line"],
+  ])("%s is refused, and changes nothing", async (text, expectedMessage) => {
+    const before = staged().index;
+    const output = await muster("zones weights load", writeTempFile(text));
+    expect(output).toMatch(/^muster: /);
+    expect(output.slice("muster: ".length)).toMatch(expectedMessage);
+    expect(staged().index).toBe(before);
+  });
+});
+
+describe("sharding", () => {
+  test("is set, shown, and printed for a role", async () => {
+    expect(await muster("sharding")).toBe(
+      "data is not spread over replica sets; muster sharding set does that",
+    );
+    expect(await muster("sharding set --buckets 100")).toBe(`data is spread over 100 buckets; ${APPLY}`);
+    expect((await muster("sharding")).split("\n").map((row) => row.split(/ {2,}/))).toEqual([
+      ["100 buckets in 1 replica set"],
+      ["REPLICASET", "NODE", "ROLE", "ZONE"],
+      [set, "tnt1", "master", "rack a"],
+      [set, "tnt2", "replica", "rack a"],
+    ]);
+    const storage = JSON.parse(await muster("sharding --role storage"));
+    expect(storage.sharding[set].replicas["uuid-1"]).toEqual({
+      uri: "tnt1.public.i:3301",
+      name: "tnt1",
+      master: true,
+    });
+    expect(JSON.parse(await muster("sharding --role router --node tnt3"))).toMatchObject({ zone: "1" });
+    expect(await muster("sharding --role router")).toMatch(/^muster: --role router needs --node/);
+    expect(await muster("sharding --node tnt3")).toBe("muster: --node goes with --role router");
+  });
+
+  test("changing an applied bucket count requires --force", async () => {
+    await muster("sharding set --buckets 100");
+    await muster("version apply");
+    await muster("sharding set --buckets 200");
+    expect(await muster("version apply")).toMatch(
+      /^muster: bucket_count: must stay 100, .*nothing was applied/,
+    );
+    await muster("sharding set --buckets 200 --force");
+    expect(await muster("version apply")).toBe("version 2 is applied");
+  });
+});
+
+test("version clean is staged and prints how to undo it", async () => {
+  expect(await muster("version clean")).toBe(`the staged configuration is clean; ${APPLY}`);
+  expect([staged().replicaSets.size, staged().nodes.size]).toEqual([0, 3]);
+  await muster("version apply");
+  expect(await muster("version clean --nodes")).toBe(
+    `the staged configuration is clean; ${APPLY}; muster version rollback 1 --force brings it back`,
+  );
+  expect(staged().nodes.size).toBe(0);
+});
+
+test("cluster set toggles automatic failover", async () => {
+  expect(await muster("cluster get")).toMatch(/^automatic failover +on$/m);
+  expect(await muster("cluster set --automatic-failover off")).toMatch(/^automatic failover +off$/m);
+  expect(staged().cluster?.settings.automaticFailover).toBe(false);
+  expect(await muster("cluster set --automatic-failover on")).toMatch(/^automatic failover +on$/m);
+});

@@ -1,0 +1,408 @@
+import { join } from "node:path";
+
+import type { Page } from "playwright-core";
+import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from "vitest";
+
+import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
+import { ADMIN, TestFleet, untilVoters, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
+import {
+  CHROMIUM,
+  focused,
+  auditPage,
+  nextNotice,
+  press,
+  waitForText,
+  tabTo,
+  TestBrowser,
+} from "#test/support/clients/browser.ts";
+import { MusterCommand } from "#test/support/clients/muster-command.ts";
+
+// Tests the dashboard in a browser: creating a cluster from idle agents, operating it, observing failures, and
+// recovering it. Each test depends on the previous one.
+
+const VIEW_VARIANTS = ["light", "dark-360"] as const;
+const MARKUP = "<img src=x onerror=alert(1)>";
+const ENV = {
+  MUSTER_SYSTEMS: JSON.stringify([
+    { name: "web", command: ["/bin/sh", "-c", `echo '${MARKUP}'; exec sleep infinity`] },
+  ]),
+};
+
+const stack = new AsyncDisposableStack();
+let fleet: TestFleet;
+let browser: TestBrowser;
+let agents: [AgentProcess, AgentProcess, AgentProcess, AgentProcess];
+/** The administrator's page, served by the first agent. */
+let page: Page;
+/** The host whose replica of the `shop` database was not involved in the first switchover. */
+let bystander: string;
+
+beforeAll(async () => {
+  if (CHROMIUM === null) return;
+  fleet = stack.use(await TestFleet.create({ env: ENV }));
+  agents = [await fleet.add(), await fleet.add(), await fleet.add(), await fleet.add()];
+  const started = Promise.all(agents.map((agent) => agent.start()));
+  browser = stack.use(await TestBrowser.start());
+  await started;
+});
+afterAll(() => stack.disposeAsync());
+beforeEach(({ skip }) => skip(CHROMIUM === null, "needs Chromium, which .ci/setup installs"));
+afterEach(() => expect(browser?.errors.splice(0) ?? []).toEqual([]));
+
+const heading = (at: Page, name: string | RegExp) => at.getByRole("heading", { level: 1, name }).waitFor();
+const go = (name: string) => page.getByRole("navigation").getByRole("link", { name }).click();
+const follow = (name: string | RegExp) => page.getByRole("main").getByRole("link", { name }).first().click();
+const confirm = (name: string) => press(page.getByRole("dialog"), name);
+
+const expectNotice = async (text: string) => expect(await nextNotice(page)).toBe(text);
+
+async function logIn(
+  at: Page,
+  { username, password }: { username: string; password: string },
+): Promise<void> {
+  await at.getByLabel("User").fill(username);
+  await at.getByLabel("Password").fill(password);
+  await at.keyboard.press("Enter");
+}
+
+async function copyJoinCommand(button: string): Promise<string> {
+  await press(page, button);
+  await expectNotice("The join command is ready");
+  await press(page, "Copy the join command");
+  await page.getByRole("button", { name: "Copied the join command" }).waitFor();
+  return page.evaluate<string>("navigator.clipboard.readText()");
+}
+
+test("three idle agents become a cluster in the browser", async () => {
+  page = await browser.open(agents[0].url);
+  await page.getByLabel("Name of the cluster").fill("prod.example.com");
+  await page.getByLabel("Password").fill(ADMIN.password);
+  await page.getByLabel("Administrator").fill("ad:min");
+  await waitForText(page, /none of & < >/);
+  await auditPage(page, "first-run", VIEW_VARIANTS);
+  await page.getByLabel("Administrator").fill(ADMIN.username);
+  await page.getByLabel("Zone").fill("hall-a");
+  await waitForText(page, "All checks pass.");
+  await press(page, "Create the cluster");
+  await follow("Add hosts");
+
+  for (const [agent, zone, button] of [
+    [agents[1], "hall-b", "Make a join command"],
+    [agents[2], "hall-b", "Make another"],
+  ] as const) {
+    const command = await copyJoinCommand(button);
+    const other = await browser.open(agent.url);
+    await other.getByRole("radio", { name: "Join" }).check();
+    await other.getByLabel("Join command or token").fill(command);
+    await other.getByLabel("Zone").fill(zone);
+    await press(other, "Join the cluster");
+    await heading(other, "Log in to muster");
+    await other.close();
+    await waitForText(page, `${agent.name} has joined.`);
+  }
+  await untilVoters(agents.slice(0, 3), 3);
+});
+
+test("a host joins with the copied join command", async () => {
+  const [sudo, muster, ...argv] = (await copyJoinCommand("Make another")).split(" ");
+  expect([sudo, muster]).toEqual(["sudo", "muster"]);
+  await auditPage(page, "add-hosts");
+  await new MusterCommand(agents[3]).runJson(...argv);
+  await waitForText(page, "host-4 has joined.");
+  await go("Overview");
+  await waitForText(page, "4 of 4");
+  await waitForText(page, "The cluster survives the loss of any one.");
+  await agents[0].until("goes by the newest rules", async () => {
+    return (await agents[0].get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL;
+  });
+});
+
+test("a database can be created, backed up and switched over", async () => {
+  await go("Databases");
+  await press(page, "Create database");
+  await page.getByLabel("Name").fill("shop");
+  await auditPage(page, "dialog");
+  await confirm("Create database");
+  await expectNotice("The database is ready");
+  await waitForText(page, "Serving");
+  await auditPage(page, "databases");
+  await follow(/^shop/);
+  await waitForText(page, "3 of 3");
+  await press(page, "Back up now");
+  await expectNotice("shop is backed up");
+
+  const access = async () => (await agents[0].get("/muster/v1/databases/sets/shop")).json;
+  const { nodes, urls, password } = await access();
+  bystander = nodes[2].host;
+  const candidate = page.getByRole("group", { name: `Copy on ${nodes[1].host}` });
+  await press(candidate, "Switch here");
+  await confirm("Switch here");
+  await expectNotice(`${nodes[1].host} takes the writes of shop`);
+  await waitForText(candidate, "Takes writes");
+  await agents[0].until("tells of the new master", async () => {
+    const [{ host, takes_writes }] = (await access()).nodes;
+    return host === nodes[1].host && takes_writes === true;
+  });
+
+  await press(page, "Copy connection string 1");
+  await page.getByRole("button", { name: "Copied connection string 1" }).waitFor();
+  expect(urls).toContain(await page.evaluate("navigator.clipboard.readText()"));
+  expect(await page.locator(".copy").allTextContents()).not.toContainEqual(expect.stringContaining(password));
+  await waitForText(page, "3 of 3");
+  await auditPage(page, "database", VIEW_VARIANTS);
+});
+
+test("login, navigation and switchover work with the keyboard alone", async () => {
+  const at = await browser.open(agents[1].url);
+  const { keyboard } = at;
+  const arrived = (name: string | RegExp) => focused(at.getByRole("main", { name })).waitFor();
+  await focused(at.getByLabel("User")).waitFor();
+  await keyboard.type(ADMIN.username);
+  await keyboard.press("Tab");
+  await keyboard.type(`${ADMIN.password}\n`);
+  await arrived(/./);
+
+  await at.reload();
+  await at.getByRole("navigation").waitFor();
+  await keyboard.press("Tab");
+  const skip = focused(at.getByRole("button", { name: "Skip to the page" }));
+  expect((await skip.boundingBox())?.width).toBeGreaterThan(50);
+  await keyboard.press("Enter");
+  await arrived(/./);
+
+  await tabTo(at.getByRole("navigation").getByRole("link", { name: "Databases" }), "Shift+Tab");
+  await keyboard.press("Enter");
+  await arrived("Databases");
+  await tabTo(at.getByRole("main").getByRole("link", { name: /^shop/ }));
+  await keyboard.press("Enter");
+  await arrived("shop");
+  expect(await at.title()).toBe("shop · muster");
+  expect(await at.locator("[aria-current=page]").textContent()).toBe("Databases");
+
+  await waitForText(at, "3 of 3");
+  const host = bystander;
+  const copy = at.getByRole("group", { name: `Copy on ${host}` });
+  const opener = copy.getByRole("button", { name: "Switch here" }).first();
+  const dialog = at.getByRole("dialog");
+  await tabTo(opener);
+  await keyboard.press("Enter");
+  await focused(dialog.getByRole("button", { name: "Cancel" })).waitFor();
+  expect((await dialog.ariaSnapshot()).split("\n")).toEqual([
+    `- dialog "Let ${host} take the writes of shop?":`,
+    `  - heading "Let ${host} take the writes of shop?" [level=2]`,
+    expect.stringMatching(/^ {2}- paragraph: Writes pause/),
+    '  - button "Cancel"',
+    '  - button "Switch here"',
+  ]);
+  const described = at.locator(`[id="${await dialog.getAttribute("aria-describedby")}"]`);
+  expect(await described.allTextContents()).toEqual([expect.stringMatching(/^Writes pause/)]);
+  // Tabbing past the dialog's last button reaches the browser's controls, never the page behind it.
+  for (const key of ["Tab", "Tab", "Tab", "Shift+Tab", "Shift+Tab", "Shift+Tab"]) {
+    await keyboard.press(key);
+    expect(await at.locator(":focus:not(dialog, dialog *)").count()).toBe(0);
+  }
+  await keyboard.press("Escape");
+  await dialog.waitFor({ state: "detached" });
+  await focused(opener).waitFor();
+
+  await keyboard.press("Space");
+  await tabTo(dialog.getByRole("button", { name: "Switch here" }));
+  await keyboard.press("Enter");
+  expect(await nextNotice(at)).toBe(`${host} takes the writes of shop`);
+  await waitForText(copy, "Takes writes");
+  // The "Switch here" button has disappeared, so focus moves to the main region.
+  await arrived("shop");
+
+  await tabTo(at.getByRole("button", { name: "Log out" }), "Shift+Tab");
+  await keyboard.press("Enter");
+  await focused(at.getByLabel("User")).waitFor();
+  await at.close();
+});
+
+test("a version can be applied and rolled back, and user-supplied markup is escaped", async () => {
+  const zones = async () => (await agents[0].get("/api/v1/zone")).text;
+  const before = (await agents[0].get("/api/v1/version")).json.data.version as number;
+  await go("Configuration");
+  expect((await agents[1].post("/api/v1/zone", { name: MARKUP })).json.status).toBe(true);
+  await waitForText(page, `Zone ${MARKUP}`);
+  await auditPage(page, "configuration");
+  await press(page, "Apply");
+  await confirm("Apply");
+  await expectNotice("The changes are applied");
+  await waitForText(page, `Version ${before + 1}`);
+  expect(await zones()).toContain(MARKUP);
+
+  await press(
+    page.getByRole("listitem").filter({ has: page.getByText(`Version ${before}`, { exact: true }) }),
+    "Roll back",
+  );
+  await confirm("Roll back");
+  await expectNotice(`Version ${before} is back`);
+  await waitForText(page, `brings back version ${before}`);
+  expect(await zones()).not.toContain(MARKUP);
+});
+
+test("applying a version that removes a database requires accepting the data loss", async () => {
+  const before = (await agents[0].get("/api/v1/version")).json.data.version as number;
+  expect((await agents[0].post("/api/v1/clean/cfg?database=shop", undefined)).status).toBe(200);
+  await go("Configuration");
+  await press(page, "Apply");
+  const dialog = page.getByRole("dialog");
+  await waitForText(dialog, "Database shop is removed without a backup");
+  await auditPage(page, "loss");
+  await confirm("Apply");
+  await focused(dialog.getByLabel("I accept this loss")).waitFor();
+  await confirm("Cancel");
+  const { json } = await agents[0].post(`/api/v1/version/${before}/rollback`, undefined);
+  expect(json.data.version).toBe(before + 1);
+});
+
+test("an elastic cluster can be resized, and an instance's console shows its output", async () => {
+  await new MusterCommand(agents[0]).runJson(
+    "elastic",
+    "create",
+    "web",
+    "--system",
+    "web",
+    "--size",
+    "2",
+    "--max",
+    "6",
+  );
+  await go("Instances");
+  await waitForText(page, "2 of 2 running");
+  await auditPage(page, "instances");
+  await follow(/^web Active/);
+  await page.getByRole("img", { name: /^Nodes over time: \d to 2/ }).waitFor();
+  await press(page, "Resize");
+  await page.getByRole("dialog").getByLabel("Nodes").fill("1");
+  await waitForText(page.getByRole("dialog"), /^Instance .* is deleted with its directory/);
+  await page.getByRole("dialog").getByLabel("Nodes").fill("3");
+  await confirm("Resize");
+  await expectNotice("web is being resized");
+  await page.getByRole("img", { name: /^Nodes over time: \d to 3/ }).waitFor();
+  await auditPage(page, "elastic-cluster");
+  await page.getByRole("listitem").filter({ hasText: "Active" }).getByRole("link").first().click();
+  await press(page, "Open console");
+  await waitForText(page.getByRole("log", { name: /^Console of/ }), MARKUP);
+  await auditPage(page, "instance");
+});
+
+test("a remote host's page shows charts and round-trip times, and a drain is undone with one click", async () => {
+  await go("Overview");
+  await waitForText(page, "4 of 4");
+  await auditPage(page, "overview", VIEW_VARIANTS);
+  const { leader } = (await agents[0].get("/muster/v1/status")).json.registry;
+  const { name } = leader === agents[1].name ? agents[2] : agents[1];
+  await follow(new RegExp(`^${name}`));
+  await page.getByRole("img", { name: /^Memory in use over time: \d+%/ }).waitFor();
+  await waitForText(page.getByRole("table"), /\d ms/);
+  await auditPage(page, "host", VIEW_VARIANTS);
+  await press(page, "Take out of service");
+  await confirm("Take out of service");
+  await expectNotice(`${name} is drained`);
+  await go("Overview");
+  await waitForText(page, `${name} is drained`);
+  await press(page, "Put back in service");
+  await expectNotice(`${name} is back in service`);
+  await page.getByText(`${name} is drained`).waitFor({ state: "detached" });
+});
+
+test("the services, jobs, audit and backups pages work", async () => {
+  await go("Services");
+  await waitForText(page, "4 of 4 up");
+  await auditPage(page, "services");
+  await new MusterCommand(agents[0]).runJson(
+    "services",
+    "disable",
+    "prod.example.com",
+    "--binary",
+    "muster-agent",
+  );
+  await go("Overview");
+  await press(page, "Put back in use");
+  await expectNotice("prod.example.com is back in use");
+  await page.getByText("are out of use").waitFor({ state: "detached" });
+  await go("Jobs");
+  await waitForText(page, /^Create database/);
+  await auditPage(page, "jobs");
+  await follow(/^Create database/);
+  await waitForText(page, /^Job \d+, by/);
+  await auditPage(page, "job");
+  await go("Audit");
+  await waitForText(page, `${ADMIN.username} through host-1`);
+  await auditPage(page, "audit");
+  await go("Backups");
+  await waitForText(page, /\d backups?/);
+  await auditPage(page, "backups");
+  const [download] = await Promise.all([page.waitForEvent("download"), press(page, "Download")]);
+  await download.saveAs(join(fleet.root, "registry.backup"));
+  await expectNotice("The backup is downloaded; keep it secret");
+});
+
+test("a viewer gets no action buttons, and is logged out when deleted", async () => {
+  const eve = { username: "eve", password: "only looking around" };
+  await go("Users");
+  await press(page, "Add user");
+  await page.getByLabel("Name").fill(eve.username);
+  await page.getByLabel("Password").fill(eve.password);
+  await confirm("Add user");
+  await expectNotice("The user is added");
+  await waitForText(page, "Viewers");
+  await auditPage(page, "users");
+
+  const other = await browser.open(`${agents[1].url}/#/users`);
+  await logIn(other, { ...eve, password: "wrong" });
+  await waitForText(other, "The name or the password is wrong.");
+  await auditPage(other, "login");
+  await logIn(other, eve);
+  await waitForText(other, "Viewers");
+  expect(await other.getByRole("main").getByRole("button").count()).toBe(0);
+  await press(page, "Delete");
+  await confirm("Delete");
+  await expectNotice("eve is deleted");
+  await heading(other, "Log in to muster");
+  await other.close();
+});
+
+test("a killed host is reported, and login works without a quorum", async () => {
+  await go("Overview");
+  await waitForText(page, "4 of 4");
+  const { voters } = (await agents[0].get("/muster/v1/status")).json.registry as { voters: string[] };
+  const first = agents.slice(1).find(({ name }) => voters.includes(name));
+  const killedMs = performance.now();
+  await first?.stop("SIGKILL");
+  await heading(page, new RegExp(`${first?.name}.* not answer`));
+  console.log(`the page said so after ${Math.round(performance.now() - killedMs)} ms`);
+  await waitForText(page.getByRole("banner").getByRole("status"), new RegExp(`${first?.name}.* not answer`));
+  const lost = page
+    .getByRole("listitem")
+    .filter({ has: page.getByText(`${first?.name} does not answer`, { exact: true }) });
+  await lost.getByText(`What to do on ${first?.name}`).click();
+  await press(lost, "Copy the command");
+  await waitForText(lost.getByRole("status"), "Copied");
+  expect(await page.evaluate("navigator.clipboard.readText()")).toBe("systemctl restart muster");
+  await auditPage(page, "overview-trouble", VIEW_VARIANTS);
+
+  await Promise.all(agents.slice(1).map((agent) => agent.stop("SIGKILL")));
+  await heading(page, "The cluster has no majority");
+  await press(page, "Log out");
+  await logIn(page, ADMIN);
+  await heading(page, "The cluster has no majority");
+  await agents[0].stop("SIGKILL");
+  await waitForText(page.getByRole("alert"), "host-1 has not answered since");
+});
+
+test("a new host recovers the cluster from the downloaded backup", async () => {
+  const agent = await fleet.add();
+  await agent.start();
+  const other = await browser.open(agent.url);
+  await other.getByRole("radio", { name: "Recover" }).check();
+  await other.getByLabel("Backup file").fill(join(fleet.root, "registry.backup"));
+  await waitForText(other, "prod.example.com comes back as it was");
+  await auditPage(other, "recover");
+  await press(other, "Recover the cluster");
+  await heading(other, "Log in to muster");
+  await logIn(other, ADMIN);
+  await waitForText(other.getByRole("banner"), "prod.example.com");
+});

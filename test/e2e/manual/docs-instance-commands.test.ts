@@ -1,0 +1,120 @@
+import { mkdir } from "node:fs/promises";
+import { join } from "node:path";
+
+import { afterAll, beforeAll, expect, test } from "vitest";
+
+import type { GanetiInstance } from "#shared/contract/instances.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
+import {
+  ADMIN,
+  formCluster,
+  TestFleet,
+  untilCertified,
+  type AgentProcess,
+} from "#test/support/fleet/agent-processes.ts";
+import { freePorts } from "#test/support/fleet/free-port.ts";
+import { call } from "#test/support/clients/http-client.ts";
+import { commandsOf, mentioned, printed, documentedSetting } from "#test/support/manual/doc-commands.ts";
+import { terminalOn, runShellOn, runWithPassword } from "#test/support/host-shell.ts";
+
+// Runs the commands in docs/INSTANCES.md on hosts with the settings shown there. Tests run in order. VMs and containers
+// are covered by test/package/systemd/vms-and-containers.test.ts.
+
+let fleet: TestFleet;
+let one: AgentProcess;
+
+const runScript = (script: string) => runShellOn(one, script, fleet.root);
+const instance = async (name: string) => (await one.get(`/2/instances/${name}`)).json as GanetiInstance;
+const farm = async () => (await one.get("/clustering/v1/clusters/farm")).json.cluster;
+
+const untilRunning = (name: string) =>
+  one.until(`${name} runs`, async () => (await instance(name)).status === "running");
+const untilServed = (address: string, port: number | undefined) =>
+  one.until(`port ${port} serves`, async () => (await call(`http://${address}:${port}/`)).status === 200);
+
+/** Runs a script with the OpenStack client configured as in docs/api/senlin.md. */
+function withOpenStack(script: string): Promise<string> {
+  const setUp = printed("api/senlin", "export", {
+    "https://127.0.0.1:9443": one.url,
+    "=admin": `=${ADMIN.username}`,
+    "PASSWORD OF ADMIN": ADMIN.password,
+  });
+  return runScript(`${setUp.slice(0, setUp.indexOf("\n\n"))}\n${script}`);
+}
+
+const untilPolicies = (count: number) =>
+  one.until(`it has ${count} policies`, async () => {
+    const { status, policies } = await farm();
+    return status === "ACTIVE" && policies.length === count;
+  });
+
+beforeAll(async () => {
+  fleet = await TestFleet.create();
+  const shared = join(fleet.root, "shared");
+  await mkdir(shared);
+  const env = {
+    MUSTER_SYSTEMS: JSON.stringify(documentedSetting("INSTANCES", "systems")),
+    MUSTER_SHARED_PATH: shared,
+  };
+  [one] = [await fleet.add(env), await fleet.add(env)];
+  one.env["MUSTER_BALANCER_LISTEN"] = one.address;
+  await Promise.all(fleet.agents.map((agent) => agent.start()));
+  await formCluster(fleet.agents);
+  await untilCertified(fleet.agents);
+  await one.until(
+    "there can be instances",
+    async () => (await one.get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL,
+  );
+  await runScript("muster authority > ca.pem");
+});
+afterAll(() => fleet[Symbol.asyncDispose]());
+
+test("the quick start creates, shows, moves and stops an instance", async () => {
+  const [create, show, watch, stop] = commandsOf(printed("INSTANCES", "muster instances create"), 4);
+  await runScript(create);
+  await untilRunning("web1");
+  const { pnode, port } = await instance("web1");
+  expect(await runScript(show)).toMatch(new RegExp(`^host +${pnode}\nport +${port}$`, "m"));
+  await untilServed(one.address, port);
+  await using terminal = terminalOn(one, watch);
+  await terminal.waitForOutput(/"GET \/ HTTP/);
+  expect(await runScript(mentioned("muster instances"))).toMatch(/^web1 +running .* 256(?:\.0)? MiB/m);
+  await runScript(`${mentioned("muster instances move")} web1`);
+  expect((await instance("web1")).pnode).not.toBe(pnode);
+  await runScript(stop);
+  await one.until("it is down", async () => (await instance("web1")).status === "ADMIN_down");
+  await runScript("muster instances delete web1");
+});
+
+test("an instance is created through the Ganeti API", async () => {
+  const own = { "-u admin": `-u ${ADMIN.username}`, "https://HOST:9443": one.url };
+  const command = printed("api/ganeti", "curl", own);
+  const job = await runWithPassword(one, command, { password: ADMIN.password, cwd: fleet.root });
+  await runScript(`muster jobs wait ${job}`);
+  await untilRunning("web1");
+  expect(await instance("web1")).toMatchObject({ "disk.sizes": [2048] });
+});
+
+test("an instance gets an address from a network and disks on shared storage", async () => {
+  await runScript(printed("INSTANCES", "muster networks create"));
+  await runScript(mentioned("muster instances allow sharedfile"));
+  await runScript(
+    "muster instances create far --system web --network lan --disk 1G --disk-template sharedfile --stopped",
+  );
+  expect(await instance("far")).toMatchObject({
+    "nic.ips": ["10.1.0.2"],
+    "nic.links": ["br0"],
+    disk_template: "sharedfile",
+  });
+});
+
+test("an elastic cluster grows, and gets a health policy and a load balancer", async () => {
+  await runScript(printed("INSTANCES", "muster elastic create"));
+  expect((await farm()).nodes).toHaveLength(5);
+  await withOpenStack(printed("INSTANCES", "cat > heal.yaml"));
+  await untilPolicies(1);
+  const port = await freePorts(one.address, 1);
+  await withOpenStack(printed("INSTANCES", "cat > balance.yaml", { 8080: String(port) }));
+  await untilPolicies(2);
+  await untilServed(one.address, port);
+});

@@ -1,0 +1,256 @@
+import { readFile, stat, symlink } from "node:fs/promises";
+import { join } from "node:path";
+
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
+
+import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
+import {
+  ADMIN,
+  leaderOf,
+  TestFleet,
+  untilCertified,
+  type AgentProcess,
+} from "#test/support/fleet/agent-processes.ts";
+import { commandsOf, mentioned, printed } from "#test/support/manual/doc-commands.ts";
+import { runShellOn, runWithPassword } from "#test/support/host-shell.ts";
+import { ROOT } from "#test/tidy/repository-files.ts";
+
+import { membersOf, untilClusterHealthy } from "#test/e2e/cluster/cluster-helpers.ts";
+
+// Runs the commands from the OPERATIONS, SECURITY, SERVICES, UPGRADES and API docs on a cluster that those commands
+// build. Tests run in order. Commands that need the installed package are in test/package/systemd/.
+
+const SOCKET = "/run/muster/muster.sock";
+
+let fleet: TestFleet;
+let [one, two, three, four] = [] as unknown as [AgentProcess, AgentProcess, AgentProcess, AgentProcess];
+
+const runScript = (script: string, on = one) => runShellOn(on, script, fleet.root);
+const asAdmin = (command: string, on = one) =>
+  runWithPassword(on, command, { password: ADMIN.password, cwd: fleet.root });
+const at = ({ address, apiPort }: AgentProcess) => `${address}:${apiPort}`;
+const file = (name: string) => readFile(join(fleet.root, name), "utf8");
+const member = async ({ name }: AgentProcess) => (await membersOf(one)).find((found) => found.name === name);
+/** Returns the user and host substitutions for the docs' curl examples. */
+const adminAtOne = () => ({ "-u admin": `-u ${ADMIN.username}`, "HOST:9443": at(one) });
+const statusFor = async (auth: string) => (await one.call("/muster/v1/members", { auth })).status;
+const passwordIn = (output: string) => /(\S+) \(shown this once\)/.exec(output)?.[1] ?? expect.fail(output);
+
+beforeAll(async () => {
+  const services = [{ binary: "nginx", cluster: "web", check: { heartbeat: true } }];
+  fleet = await TestFleet.create({ env: { MUSTER_SERVICES: JSON.stringify(services) } });
+  [one, two, three, four] = [await fleet.add(), await fleet.add(), await fleet.add(), await fleet.add()];
+  await Promise.all(fleet.agents.map((agent) => agent.start()));
+  await one.create();
+  await one.untilState("completed");
+  await one.until(
+    "it goes by the newest rules",
+    async () => (await one.get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL,
+  );
+});
+afterAll(() => fleet[Symbol.asyncDispose]());
+
+describe("hosts", () => {
+  test("join by a password, by a token, and by a bootstrap request", async () => {
+    const own = { "10.0.0.1": at(one), "--admin admin": `--admin ${ADMIN.username}` };
+    expect(await asAdmin(mentioned("muster join 10.0.0.1 --admin admin", own), two)).toContain("as node 2");
+
+    const [create, joinByToken] = commandsOf(printed("OPERATIONS", "(umask 077; muster token"), 2);
+    await runScript(create);
+    expect((await stat(join(fleet.root, "token"))).mode & 0o777).toBe(0o600);
+    await runScript(joinByToken, three);
+    await untilClusterHealthy(one, 3);
+    expect(await member(three)).toMatchObject({ rack_id: "r4" });
+
+    const request = printed("api/redis", "curl --unix-socket", {
+      [SOCKET]: four.socketPath,
+      "10.0.0.1": at(one),
+      '"admin"': `"${ADMIN.username}"`,
+      PASSWORD: ADMIN.password,
+    });
+    expect(JSON.parse(await runScript(request))).toHaveProperty("bootstrap_status.state");
+    await four.untilState("completed");
+    await untilClusterHealthy(one, 4);
+  });
+
+  test("`muster token` lists which host used a token, and revokes an unused one", async () => {
+    await runScript("muster token create");
+    const listed = await runScript(mentioned("muster token list"));
+    expect(listed).toContain(three.name);
+    const [, id = ""] = /^(\S+) +valid /m.exec(listed) ?? expect.fail(listed);
+    await runScript(mentioned("muster token revoke ID", { ID: id }));
+    expect(await runScript("muster token list")).not.toMatch(/ valid /);
+  });
+
+  test("`muster remove --force` removes a live host", async () => {
+    await runScript(mentioned("muster remove NAME --force", { NAME: four.name }));
+    await untilClusterHealthy(one, 3);
+    await four.stop();
+  });
+
+  test("hand over leadership", async () => {
+    const before = await leaderOf([one, two, three]);
+    await runScript(mentioned("muster leader"), before);
+    await one.until("another one leads", async () => (await leaderOf([one, two, three])) !== before);
+    await runScript(mentioned("muster leader --to one", { one: before.name }));
+    await one.until("it leads again", async () => (await member(before))?.role === "leader");
+  });
+
+  test("are drained, and kept from voting", async () => {
+    const untilNoVoter = () =>
+      one.until("it does not vote", async () => /learner|standby/.test((await member(two))?.role ?? ""));
+    const [drain, undrain] = commandsOf(printed("OPERATIONS", "muster drain", { two: two.name }), 2);
+    expect(await runScript(drain)).toContain(`${two.name} is drained`);
+    await untilNoVoter();
+    await runScript(undrain);
+    await untilClusterHealthy(one, 3);
+    await runScript(mentioned("muster role two regular", { two: two.name }));
+    await untilNoVoter();
+    await runScript(`muster role ${two.name} candidate`);
+    await untilClusterHealthy(one, 3);
+    expect((await runScript(mentioned("muster members"))).match(/ alive /g)).toHaveLength(3);
+  });
+});
+
+test("the cluster's settings are listed, and changed", async () => {
+  expect(await runScript(mentioned("muster cluster set --help"))).toContain("--failed-after-ms");
+  await runScript(mentioned("muster cluster set --repair-policy open"));
+  expect(await runScript("muster cluster get")).toMatch(/repair.*open/);
+});
+
+describe("the APIs", () => {
+  beforeAll(() => untilCertified([one, two, three]));
+
+  test("serve an OpenAPI document from which a client can be generated", async () => {
+    await symlink(join(ROOT, "node_modules"), join(fleet.root, "node_modules"));
+    const script = printed("api/COMMON", "muster authority", { "127.0.0.1:9443": at(one) });
+    await runScript(`export npm_config_offline=true\n${script}`);
+    expect(await file("client.ts")).toContain("/muster/v1/members");
+  });
+
+  test("can be queried from another host", async () => {
+    const own = { "two:9443": at(two), "--user admin": `--user ${ADMIN.username}` };
+    expect(await asAdmin(printed("OPERATIONS", "muster status --url", own), four)).toContain(three.name);
+  });
+
+  test("create a zone and reject a stale conditional update", async () => {
+    const own = { "admin:PASSWORD": `${ADMIN.username}:${ADMIN.password}`, "127.0.0.1:9443": at(one) };
+    const output = await runScript(printed("api/COMMON", "m()", own));
+    expect(output.match(/(?<="message":")\w+/g)).toEqual(["ok", "ok", "precondition_failed"]);
+    expect((await one.get("/api/v1/zone/1")).text).toContain("hall 1");
+
+    const script = printed("api/orchestrator", "curl", adminAtOne());
+    const [create] = commandsOf(script, 1);
+    expect(script).toContain(`# ${(await asAdmin(create)).replace('"id":2', '"id":1')}`);
+  });
+
+  test("create a database through a job that can be watched", async () => {
+    const index = (await one.get("/muster/v1/jobs")).headers["x-muster-index"];
+    const [create, follow] = commandsOf(printed("api/native", "curl", adminAtOne()), 2);
+    const { job } = JSON.parse(await asAdmin(create)) as { readonly job: number };
+    const followed = await asAdmin(follow.replace("/7?index=42", `/${job}?index=${String(index)}`));
+    expect(JSON.parse(followed)).toMatchObject({ id: job });
+    await runScript(`muster jobs wait ${job}`);
+    expect((await one.get("/muster/v1/databases/sets/shop")).json.nodes).toHaveLength(3);
+
+    const output = await runScript(printed("OPERATIONS", "muster jobs", { "show 7": `show ${job}` }));
+    expect(output).toMatch(new RegExp(`^${job} +success[^]*WAITED[^]*host-\\d`, "m"));
+  });
+
+  test("create a database through the Redis Enterprise API", async () => {
+    const own = { ...adminAtOne(), shop: "cache" };
+    expect(JSON.parse(await asAdmin(printed("api/redis", "curl --cacert", own)))).toMatchObject({
+      port: 12_000,
+    });
+    await one.until("it answers without a login", async () => {
+      return (await runScript(`redis-cli -h ${one.address} -p 12000 ping`)) === "PONG\n";
+    });
+  });
+});
+
+describe("users", () => {
+  test("are created, get a new password, and are deleted", async () => {
+    const [create, change, remove] = commandsOf(printed("OPERATIONS", "muster users create ann"), 3);
+    const first = `ann:${passwordIn(await runScript(create))}`;
+    expect(await statusFor(first)).toBe(200);
+    const second = `ann:${passwordIn(await runScript(change))}`;
+    expect([await statusFor(first), await statusFor(second)]).toEqual([401, 200]);
+    await runScript(remove);
+    expect(await statusFor(second)).toBe(401);
+  });
+
+  test("have login tokens that work until revoked", async () => {
+    const output = await runScript(
+      printed("OPERATIONS", "muster users create deploy", { "127.0.0.1:9443": at(one) }),
+    );
+    expect(JSON.parse(output.slice(output.indexOf("\n{")))).toHaveProperty("cluster.name", "test.cluster");
+    const [{ id }] = (await one.get("/muster/v1/login-tokens")).json.tokens;
+    await runScript(mentioned("muster users tokens revoke ID", { ID: id }));
+    const headers = { authorization: `Bearer ${(await file("deploy.token")).trim()}` };
+    expect((await one.call("/muster/v1/status", { headers })).status).toBe(401);
+  });
+
+  test("appear in the audit, and `muster users revoke` revokes access created by a compromised user", async () => {
+    const auth = `ann:${passwordIn(await runScript("muster users create ann --role admin"))}`;
+    const made = { email: "web1@example.com", name: "web1", password: "of the thief", role: "admin" };
+    expect((await one.call("/v1/users", { method: "POST", auth, body: made })).status).toBe(200);
+    const thief = `${made.email}:${made.password}`;
+
+    const found = await runScript(printed("OPERATIONS", "muster audit"));
+    expect(found.trim().split("\n").slice(1)).toEqual([expect.stringMatching(/ann.*web1/)]);
+    const saved = JSON.stringify(JSON.parse(await runScript(mentioned("muster audit --json --limit 4096"))));
+    for (const name of ["web1", "deploy"]) expect(saved).toContain(name);
+
+    const [show, takeBack] = commandsOf(printed("SECURITY", "muster users revoke"), 2);
+    expect(show).toContain(mentioned("muster users revoke"));
+    expect(await runScript(show)).toContain(made.email);
+    expect(await statusFor(thief)).toBe(200);
+    const now = `ann:${passwordIn(await runScript(takeBack))}`;
+    expect([await statusFor(thief), await statusFor(auth), await statusFor(now)]).toEqual([401, 401, 200]);
+  });
+});
+
+describe("services", () => {
+  test("are listed, disabled and enabled", async () => {
+    const [list, disable, enable] = commandsOf(printed("SERVICES", "muster services"), 3);
+    expect((await runScript(list)).match(/ nginx +web /g)).toHaveLength(3);
+    await runScript(disable);
+    expect(await runScript("muster services clusters")).toMatch(/^web .* disabled +new certificates$/m);
+    await runScript(enable);
+    expect(await runScript("muster services clusters")).toMatch(/^web .* enabled/m);
+  });
+
+  test("register themselves", async () => {
+    await runScript(printed("SERVICES", "local=", { [SOCKET]: two.socketPath }));
+    await one.until("it is known to be well", async () => {
+      const { services } = (await one.get("/muster/v1/services")).json;
+      return (services as { name: string; cluster: string; up: boolean }[]).some(
+        ({ name, cluster, up }) => name === "worker" && cluster === "batch" && up,
+      );
+    });
+  });
+});
+
+test("the registry is saved, and the file inspected", async () => {
+  expect(await runScript(printed("OPERATIONS", "muster backup save"))).toContain("test.cluster");
+  await runScript(mentioned("muster backup save FILE", { FILE: "before.backup" }));
+  for (const name of ["my.cluster.backup", "before.backup"]) expect(await file(name)).toContain("hall 1");
+});
+
+test("the CA is printed, replaced by a custom CA, and renewed", async () => {
+  const untilTrusted = (ca: string) =>
+    two.until(`${ca} proves it`, () =>
+      runScript(`curl -s --cacert ${ca} ${two.url}/muster/v1/health/live`).then(() => true),
+    );
+  const [print, set, renew] = commandsOf(printed("OPERATIONS", "muster authority >"), 3);
+  await runScript(`rm ca.pem; ${print}`);
+  await untilTrusted("ca.pem");
+  await runScript(
+    `openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout own.key -out own.pem -subj /CN=own -addext keyUsage=keyCertSign\n${set}`,
+  );
+  await untilTrusted("own.pem");
+  expect(renew).toBe(mentioned("muster authority renew"));
+  await runScript(`${renew}\nmuster authority > new.pem`);
+  expect(await file("new.pem")).not.toBe(await file("own.pem"));
+  await untilTrusted("new.pem");
+});

@@ -1,0 +1,199 @@
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
+
+import { checkConsistency } from "#test/faults/netns/consistency-check.ts";
+import { Load } from "#test/faults/netns/load-generator.ts";
+import { leaderOf, MAIN, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
+import { ReleasedAgent } from "#test/support/fleet/released-agent.ts";
+
+import { untilClusterHealthy } from "#test/e2e/cluster/cluster-helpers.ts";
+import {
+  expectAgreement,
+  expectNoGroups,
+  expectNoDivergence,
+  expectRefusals,
+  makeLeader,
+  untilLogCompacted,
+  untilGroup,
+  untilSnapshot,
+} from "./upgrade-helpers.ts";
+
+// Tests a rolling agent upgrade while clients write through every agent. No acknowledged write may be lost, and old and
+// new agents must hold the same state throughout.
+
+let released: ReleasedAgent;
+
+beforeAll(async () => {
+  released = await ReleasedAgent.unpack();
+});
+
+afterAll(async () => {
+  await released[Symbol.asyncDispose]();
+});
+
+/** Starts a cluster of three old-version agents with a write load on each. */
+async function startUnderLoad(): Promise<{ fleet: TestFleet; agents: AgentProcess[]; load: Load }> {
+  const fleet = await TestFleet.create({ main: released.main });
+  const agents = await fleet.startCluster(3);
+  const load = new Load(agents, { writers: 1, pauseMs: 100 });
+  load.start();
+  await load.untilMore(10);
+  return { fleet, agents, load };
+}
+
+const others = (agents: readonly AgentProcess[], but: AgentProcess): [AgentProcess, AgentProcess] =>
+  agents.filter((agent) => agent !== but) as [AgentProcess, AgentProcess];
+
+/** Starts the agent from the entry point `main`, on its existing data directory. */
+async function start(agent: AgentProcess, main: string): Promise<void> {
+  agent.main = main;
+  await agent.start();
+}
+
+/** Stops the agent and restarts it from `main`, as a host upgrade does. */
+async function replace(agent: AgentProcess, main: string): Promise<void> {
+  expect(await agent.stop()).toBe(0);
+  await start(agent, main);
+}
+
+/** Starts an agent whose peers have compacted their logs, and waits for it to install a snapshot. */
+async function untilCaughtUp(agent: AgentProcess, main: string): Promise<void> {
+  const before = agent.output.length;
+  await start(agent, main);
+  await agent.until("installs a snapshot", async () =>
+    agent.output.slice(before).includes("installed a snapshot"),
+  );
+}
+
+/** Stops the load and asserts that every agent's state matches the responses that clients received. */
+async function expectNoLostWrites(load: Load, agents: readonly AgentProcess[]): Promise<void> {
+  await load.stop();
+  expect({ ...(await checkConsistency(load, agents)), surprises: load.surprises }).toEqual({
+    lost: [],
+    doubled: [],
+    untrue: [],
+    different: [],
+    surprises: [],
+  });
+  await expectAgreement(agents);
+}
+
+describe("upgrading the leader last", () => {
+  let fleet: TestFleet;
+  let agents: AgentProcess[];
+  let load: Load;
+
+  beforeAll(async () => {
+    ({ fleet, agents, load } = await startUnderLoad());
+  });
+
+  afterAll(async () => {
+    await fleet[Symbol.asyncDispose]();
+    await load.stop();
+  });
+
+  test("loses no writes, and enables new features once the last agent is upgraded", async () => {
+    const leader = await leaderOf(agents);
+    for (const agent of [...others(agents, leader), leader]) {
+      await expectNoGroups(agents, released.main);
+      await replace(agent, MAIN);
+      await load.untilMore(3, [agent]);
+    }
+    await untilGroup(agents);
+    await expectNoLostWrites(load, agents);
+    expectNoDivergence(agents);
+  });
+
+  test("an old agent started on new data reports that it needs an upgrade, and loses nothing", async () => {
+    const [withLog, withSnapshot] = agents as [AgentProcess, AgentProcess];
+    await replace(withLog, released.main);
+    await withLog.until("says that it must be upgraded", async () => {
+      const { halted } = (await withLog.get("/muster/v1/status")).json.registry as { halted: string | null };
+      return halted?.includes("upgrade this agent") ?? false;
+    });
+    await replace(withLog, MAIN);
+    await untilSnapshot([withSnapshot]);
+    await expect(replace(withSnapshot, released.main)).rejects.toThrow("upgrade this agent");
+    await start(withSnapshot, MAIN);
+    await untilGroup(agents);
+    await expectNoLostWrites(load, agents);
+  });
+
+  test("an old agent can no longer join, and gets a version error", async () => {
+    const late = await fleet.add();
+    await late.start();
+    expect((await late.join(agents)).status).toBe(200);
+    const { error_details } = (await late.untilState("error")).json.bootstrap_status;
+    expect(error_details.message).toMatch(
+      /runs muster 0\.1\.0, the cluster needs 0\.4\.0 or newer; upgrade it/,
+    );
+  });
+});
+
+describe("upgrading the leader first, with a long mixed-version phase", () => {
+  let fleet: TestFleet;
+  let load: Load;
+  /** The agents in upgrade order. */
+  let [first, second, third] = [] as unknown as [AgentProcess, AgentProcess, AgentProcess];
+
+  beforeAll(async () => {
+    let agents: AgentProcess[];
+    ({ fleet, agents, load } = await startUnderLoad());
+    first = await leaderOf(agents);
+    [second, third] = others(agents, first);
+  });
+
+  afterAll(async () => {
+    await fleet[Symbol.asyncDispose]();
+    await load.stop();
+  });
+
+  test("a new agent installs a snapshot from old agents and accepts writes", async () => {
+    expect(await first.stop()).toBe(0);
+    await untilLogCompacted([second, third]);
+    await untilCaughtUp(first, MAIN);
+    await load.untilMore(3, [first]);
+  });
+
+  test("under a new leader, all agents accept writes and agree on state, including rejected commands", async () => {
+    await makeLeader(first);
+    for (const agent of [first, second, third]) await load.untilMore(3, [agent]);
+    for (const agent of [first, second]) await expectRefusals(agent);
+    await expectAgreement([first, second, third]);
+  });
+
+  test("an old agent installs a snapshot from new agents", async () => {
+    await replace(second, MAIN);
+    expect(await third.stop()).toBe(0);
+    await untilLogCompacted([first, second]);
+    await untilCaughtUp(third, released.main);
+    await load.untilMore(3, [third]);
+  });
+
+  test("hosts join: a new one through an old sponsor, an old one through a new sponsor", async () => {
+    const [fourth, fifth] = [await fleet.add(), await fleet.add()];
+    await Promise.all([start(fourth, MAIN), start(fifth, released.main)]);
+    expect((await fourth.join([third])).status).toBe(200);
+    expect((await fifth.join([first])).status).toBe(200);
+    await Promise.all([fourth, fifth].map((agent) => agent.untilState("completed")));
+    for (const agent of fleet.agents) await untilClusterHealthy(agent, 5);
+    for (const agent of [fourth, fifth]) {
+      await load.writeOnce(agent, `through ${agent.name}`);
+      expect(load.newest([agent]).name).toBe(`through ${agent.name}`);
+    }
+    await expectNoGroups(fleet.agents, released.main);
+    await expectAgreement(fleet.agents);
+  });
+
+  test("a downgraded agent keeps working", async () => {
+    await replace(second, released.main);
+    await load.untilMore(3, [second]);
+    await expectAgreement(fleet.agents);
+  });
+
+  test("finishing the upgrade loses no writes and enables new features", async () => {
+    for (const agent of fleet.agents.filter(({ main }) => main !== MAIN)) await replace(agent, MAIN);
+    await untilGroup(fleet.agents);
+    await expectNoLostWrites(load, fleet.agents);
+    expectNoDivergence(fleet.agents);
+  });
+});

@@ -1,0 +1,71 @@
+import { test } from "vitest";
+
+import { Prng } from "#shared/lib/prng.ts";
+import { KINDS, type Kind } from "#test/support/database-hosts.ts";
+
+import { randomSteps, type Step } from "./databases/faults.ts";
+import { runFaultScenario } from "./databases/fault-scenario.ts";
+import type { DurabilityMode } from "./databases/harness.ts";
+import { cleanUpOnExit, removeOrphans } from "./cleanup.ts";
+import { netnsSkipReason } from "./requirements.ts";
+
+// Tests replica sets under load while hosts, processes, links and disks fail. `npm run test:databases -- --seeds 100`
+// injects random faults.
+//
+// Each of three hosts runs Redis, Tarantool and a client that writes to the primary and records which writes were
+// acknowledged and where they were read. After all faults are healed, writes must resume, all replicas must be equal,
+// no primary may have written after its successor, and no replicated write may be lost unless no disk had time to sync
+// it. With `-- --promise safe`, no acknowledged write may be lost.
+//
+// Uses the first Redis in PATH, which may be Valkey. A failure reports its seed and a directory with the timeline and
+// all logs.
+
+const reason = netnsSkipReason();
+if (reason === null) {
+  removeOrphans();
+  cleanUpOnExit();
+}
+
+const DURABILITY_MODES: readonly DurabilityMode[] = ["fast", "safe"];
+const chosen = process.env["DATABASES_PROMISE"] as DurabilityMode | undefined;
+const engine = process.env["DATABASES_ENGINE"] as Kind | undefined;
+const kinds = engine === undefined ? KINDS : [engine];
+/** Each seed takes minutes, so seeded runs are opt-in. */
+const requestedSeeds = process.env["DATABASES_SEEDS"];
+const seeds = (requestedSeeds ?? "1").split(",").map(Number);
+
+test.skipIf(reason !== null || requestedSeeds === undefined).each(seeds)(
+  "replica sets keep one primary and their data under random faults (seed %i)",
+  (seed) => {
+    const random = new Prng(seed);
+    const promise = chosen ?? random.pick(DURABILITY_MODES);
+    return runFaultScenario(`seed-${seed}`, random, { kinds, promise, steps: randomSteps(random, kinds) });
+  },
+);
+
+const FAULT_DURATION_MS = 2500;
+
+/** Common host faults, injected one after another on the primary's host. */
+const COMMON_FAULTS = [
+  "stop of the agent",
+  "frozen host",
+  "host cut off",
+  "end of the database",
+  "full disk",
+  "power cut of all",
+] as const;
+
+test.skipIf(reason !== null || requestedSeeds !== undefined).each(DURABILITY_MODES)(
+  "replica sets in %s mode survive each common fault on the primary's host",
+  (promise) => {
+    const steps = COMMON_FAULTS.map((fault, i): Step => ({
+      fault,
+      kind: KINDS[i % KINDS.length] as Kind,
+      waits: true,
+      afterMs: FAULT_DURATION_MS, // Keeps the faults from overlapping.
+      role: 0,
+      lastsMs: FAULT_DURATION_MS,
+    }));
+    return runFaultScenario(`common-faults-${promise}`, new Prng(1), { kinds: KINDS, promise, steps });
+  },
+);

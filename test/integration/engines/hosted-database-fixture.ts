@@ -1,0 +1,75 @@
+import { mkdir, mkdtemp, rm } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+
+import { locatorOf } from "#agent/databases/engines/untrusted-paths.ts";
+import { SystemClock } from "#agent/lib/clock/system-clock.ts";
+import type { EngineSetting } from "#agent/ports/database-engines.ts";
+import { Supervisor } from "#agent/host/supervision/supervisor.ts";
+import type { Engine } from "#agent/databases/engines/engine-interface.ts";
+import { DRIVERS } from "#agent/databases/engines/supported-engines.ts";
+import { RecordingLog } from "#test/support/fakes/recording-log.ts";
+
+/** One database (Redis by default) with its driver and supervisor, without the rest of the agent. */
+export class HostedInstance implements AsyncDisposable {
+  readonly uuid = "cc6568a2-63ca-413d-8e39-704b20adb7ae";
+  readonly workDir: string;
+  readonly directory: string;
+  readonly #setting: EngineSetting;
+  readonly #supervisor: Supervisor;
+  #engine: Engine | null = null;
+
+  private constructor(root: string, setting: Partial<EngineSetting> & Pick<EngineSetting, "listen">) {
+    this.workDir = join(root, "work");
+    this.directory = join(root, "agent");
+    this.#supervisor = new Supervisor({ clock: new SystemClock(), log: new RecordingLog() });
+    this.#setting = {
+      engine: "redis",
+      name: "cache",
+      uuid: null,
+      workDir: this.workDir,
+      command: null,
+      managed: true,
+      ...setting,
+    };
+  }
+
+  /** @param before Prepares the database's working directory before the first start. */
+  static async start(
+    setting: Partial<EngineSetting> & Pick<EngineSetting, "listen">,
+    before: (workDir: string) => Promise<void> = async () => {},
+  ): Promise<HostedInstance> {
+    const hosted = new HostedInstance(await mkdtemp(join(tmpdir(), "muster-hosted-")), setting);
+    await mkdir(hosted.directory);
+    await mkdir(hosted.workDir);
+    await before(hosted.workDir);
+    await hosted.reopen();
+    return hosted;
+  }
+
+  get engine(): Engine {
+    if (this.#engine === null) throw new Error("not started");
+    return this.#engine;
+  }
+
+  /** Recreates the driver, simulating an agent restart. */
+  async reopen(): Promise<void> {
+    await this.#engine?.[Symbol.asyncDispose]();
+    const options = {
+      uuid: this.uuid,
+      directory: this.directory,
+      locate: locatorOf(this.#setting, "/dev"),
+      watcher: {},
+    };
+    const deps = { clock: new SystemClock(), supervisor: this.#supervisor };
+    const hosted = await DRIVERS[this.#setting.engine].host(deps, this.#setting, options);
+    this.#engine = hosted.engine;
+    hosted.run?.();
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.#engine?.[Symbol.asyncDispose]();
+    if (this.#setting.managed) await this.#supervisor.end(this.workDir, { timeoutMs: 5000 });
+    await rm(join(this.directory, ".."), { recursive: true });
+  }
+}

@@ -1,0 +1,290 @@
+import { execFile, spawn } from "node:child_process";
+import type { ChildProcess } from "node:child_process";
+import { randomUUID } from "node:crypto";
+import { once } from "node:events";
+import { access, mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { createInterface } from "node:readline";
+import { promisify } from "node:util";
+
+import { createClient } from "redis";
+import { vi } from "vitest";
+
+import { permissiveLocator } from "#test/support/database-path-locator.ts";
+import { SystemClock } from "#agent/lib/clock/system-clock.ts";
+import type { Login, Peer } from "#agent/databases/engines/engine-interface.ts";
+import { DEFAULT_ACCESS } from "#agent/databases/engines/redis/connection-credentials.ts";
+import { RedisEngine } from "#agent/databases/engines/redis/driver.ts";
+import { UNMANAGED_OWNERSHIP } from "#agent/databases/engines/redis/port-ownership.ts";
+import { WATCHDOG_SCRIPT } from "#agent/databases/engines/redis/lease-watchdog.ts";
+import { redisStateFile } from "#agent/databases/engines/redis/local-state.ts";
+import { POSITION_FILE } from "#agent/databases/engines/redis/position-file.ts";
+import type { TestInstance } from "#test/support/suites/database-engines.ts";
+import { APPLICATION } from "#test/support/instances/application-login.ts";
+import { freePort } from "#test/support/fleet/free-port.ts";
+import { freezeIdle } from "#test/support/fleet/freeze-process.ts";
+
+const run = promisify(execFile);
+
+/** A Redis administrator for tests, not managed by the agent. */
+export const TESTER: Login = { name: "tester", password: "kept-by-the-tester" };
+/** Timeout for driver calls, which bounds the wait on a frozen database. */
+const CALL_TIMEOUT_MS = 3000;
+
+const clientOf = (port: number, login: Login | null) =>
+  createClient({
+    RESP: 2,
+    socket: { host: "127.0.0.1", port, reconnectStrategy: false },
+    ...(login === null ? {} : { username: login.name, password: login.password }),
+  }).on("error", () => {}); // Ignore client error events: pending commands reject with the same error.
+type Client = ReturnType<typeof clientOf>;
+
+interface StartOptions {
+  /** Extra redis.conf lines. */
+  readonly lines?: readonly string[];
+  /** The login that the agent's driver must use. */
+  readonly login?: Login | null;
+  readonly hasFile?: boolean;
+  /** Directory in which the server's temporary directory is created. */
+  readonly parentDirectory?: string;
+  /** Default Redis options, passed to `RedisEngine`. */
+  readonly defaults?: Readonly<Record<string, string>>;
+}
+
+/** A dedicated Redis server on loopback, in a temporary directory, with its driver. */
+export class RedisServer implements TestInstance, AsyncDisposable {
+  readonly self: Peer;
+  readonly directory: string;
+  readonly #port: number;
+  readonly #login: Login | null;
+  readonly #defaults: Readonly<Record<string, string>>;
+  #process: ChildProcess | null = null;
+  #watchdog: ChildProcess | null = null;
+  #engine: RedisEngine;
+  #application: Client | null = null;
+
+  private constructor(directory: string, port: number, { login = null, defaults = {} }: StartOptions) {
+    this.directory = directory;
+    this.#port = port;
+    this.#login = login;
+    this.#defaults = defaults;
+    this.self = { uuid: randomUUID(), address: `127.0.0.1:${port}` };
+    this.#engine = this.#driver();
+  }
+
+  static async start(options: StartOptions = {}): Promise<RedisServer> {
+    const { lines = [], hasFile = true, parentDirectory = tmpdir() } = options;
+    const directory = await mkdtemp(join(parentDirectory, "muster-redis-"));
+    const server = new RedisServer(directory, await freePort(), options);
+    if (!hasFile) {
+      await server.#run(["--port", String(server.#port), "--dir", directory]);
+      return server;
+    }
+    const configuration = [
+      `port ${server.#port}`,
+      "bind 127.0.0.1",
+      `dir ${directory}`,
+      "repl-diskless-sync-delay 0",
+      "repl-ping-replica-period 3600", // Suppress replication pings, which would advance the primary's position.
+      `user ${TESTER.name} on >${TESTER.password} ~* +@all`,
+      ...lines,
+    ];
+    await writeFile(server.file, `${configuration.join("\n")}\n`);
+    await server.#run();
+    return server;
+  }
+
+  get file(): string {
+    return join(this.directory, "redis.conf");
+  }
+
+  get localStatePath(): string {
+    return join(this.directory, "agent.json");
+  }
+
+  get engine(): RedisEngine {
+    return this.#engine;
+  }
+
+  async write(key: string, value: string): Promise<void> {
+    await (await this.#asApplication()).sendCommand(["SET", key, value]);
+  }
+
+  async read(key: string): Promise<string | null> {
+    return (await this.#asApplication()).sendCommand(["GET", key]);
+  }
+
+  /** Sends a command on the application user's shared connection. */
+  async sendAsApplication(command: readonly string[]): Promise<unknown> {
+    return (await this.#asApplication()).sendCommand([...command]);
+  }
+
+  async option(name: string): Promise<string> {
+    const [, value] = (await this.send(["CONFIG", "GET", name])) as string[];
+    return value ?? "";
+  }
+
+  canLogIn(login: Login): Promise<boolean> {
+    return this.send(["PING"], login).then(
+      () => true,
+      () => false,
+    );
+  }
+
+  async send(command: readonly string[], login: Login | null = TESTER): Promise<unknown> {
+    const client = clientOf(this.#port, login);
+    try {
+      await client.connect();
+      return await client.sendCommand(command);
+    } finally {
+      if (client.isOpen) client.destroy();
+    }
+  }
+
+  /** Returns the `ACL LIST` entries, each with its rules sorted for stable comparison. */
+  async users(): Promise<readonly string[]> {
+    const users = (await this.send(["ACL", "LIST"])) as string[];
+    return users.map((user) => user.split(" ").toSorted().join(" "));
+  }
+
+  /** Opens a separate, disposable connection to the server. */
+  async connect(login: Login | null = null) {
+    const client = clientOf(this.#port, login);
+    await client.connect();
+    return {
+      client,
+      async [Symbol.asyncDispose]() {
+        if (client.isOpen) client.destroy();
+      },
+    };
+  }
+
+  async reopen(): Promise<void> {
+    await this.#engine[Symbol.asyncDispose]();
+    this.#engine = this.#driver();
+  }
+
+  kill(): Promise<void> {
+    return this.#end("SIGKILL");
+  }
+
+  async freeze(): Promise<void> {
+    this.#process?.kill("SIGSTOP");
+  }
+
+  /** Pauses Redis with SIGSTOP at a moment when it is idle, waiting for clients. */
+  async freezeIdle(): Promise<void> {
+    await freezeIdle(this.#process?.pid ?? 0);
+  }
+
+  async startWatchdog(): Promise<void> {
+    const args = ["127.0.0.1", String(this.#port), this.localStatePath];
+    const guard = spawn(WATCHDOG_SCRIPT, args, { cwd: this.directory, stdio: "inherit" });
+    this.#watchdog = guard;
+    await once(guard, "spawn");
+    await vi.waitFor(() => access(join(this.directory, "lease")));
+    await this.reopen(); // Reconnect, because the lease watchdog may have closed the driver's connections.
+  }
+
+  /** Kills the lease watchdog, as the OOM killer might. */
+  async killWatchdog(): Promise<void> {
+    const guard = this.#watchdog;
+    this.#watchdog = null;
+    if (guard === null) return;
+    guard.kill("SIGKILL");
+    await once(guard, "exit");
+  }
+
+  /**
+   * Pins Redis and its lease watchdog to one core and gives Redis priority, so that it reads each chunk as soon as the
+   * watchdog writes it. Best effort without root.
+   */
+  async preemptWatchdog(): Promise<void> {
+    const redis = String(this.#process?.pid);
+    for (const pid of [redis, String(this.#watchdog?.pid)]) await run("taskset", ["-pc", "0", pid]);
+    await run("chrt", ["--fifo", "-p", "1", redis]).catch(() => undefined);
+  }
+
+  thaw(): void {
+    this.#process?.kill("SIGCONT");
+  }
+
+  async restart(): Promise<void> {
+    this.thaw();
+    await this.#end("SIGTERM");
+    await this.#run();
+  }
+
+  /** Deletes the data files and the position file, simulating a replaced disk. */
+  async removeData(): Promise<void> {
+    for (const name of ["dump.rdb", "appendonly.aof", "appendonlydir", POSITION_FILE])
+      await rm(join(this.directory, name), { recursive: true, force: true });
+  }
+
+  /** Returns the replication position file that the agent stores next to the data. */
+  readPositionFile(): Promise<string> {
+    return readFile(join(this.directory, POSITION_FILE), "latin1");
+  }
+
+  /** Returns the contents of redis.conf and of the agent's local state file. */
+  files(): Promise<readonly string[]> {
+    return Promise.all([readFile(this.file, "utf8"), readFile(this.localStatePath, "utf8")]);
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#watchdog?.kill();
+    await this.kill();
+    if (this.#application?.isOpen === true) this.#application.destroy();
+    await this.#engine[Symbol.asyncDispose]();
+    await rm(this.directory, { recursive: true });
+  }
+
+  /** Returns the application user's shared connection, reconnecting if it has dropped. */
+  async #asApplication(): Promise<Client> {
+    if (this.#application?.isReady === true) return this.#application;
+    this.#application = clientOf(this.#port, APPLICATION);
+    await this.#application.connect();
+    return this.#application;
+  }
+
+  #driver(): RedisEngine {
+    return new RedisEngine(
+      { clock: new SystemClock() },
+      {
+        uuid: this.self.uuid,
+        locate: permissiveLocator,
+        host: "127.0.0.1",
+        port: this.#port,
+        access: async () => ({ ...DEFAULT_ACCESS, login: this.#login }),
+        ownership: UNMANAGED_OWNERSHIP,
+        localState: redisStateFile(this.localStatePath),
+        watchdogDirectory: this.directory,
+        defaults: this.#defaults,
+        callMs: CALL_TIMEOUT_MS,
+      },
+    );
+  }
+
+  async #run(args: readonly string[] = [this.file]): Promise<void> {
+    const process = spawn("redis-server", args, { stdio: ["ignore", "pipe", "inherit"] });
+    this.#process = process;
+    const outputLines: string[] = [];
+    for await (const line of createInterface(process.stdout)) {
+      outputLines.push(line);
+      if (line.includes("Ready to accept connections")) {
+        process.stdout.resume();
+        return;
+      }
+    }
+    throw new Error(`redis-server has ended:\n${outputLines.join("\n")}`);
+  }
+
+  async #end(signal: NodeJS.Signals): Promise<void> {
+    const process = this.#process;
+    this.#process = null;
+    if (process === null || process.exitCode !== null || process.signalCode !== null) return;
+    process.kill(signal);
+    await once(process, "exit");
+  }
+}

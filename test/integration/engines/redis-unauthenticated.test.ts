@@ -1,0 +1,34 @@
+import { once } from "node:events";
+import { connect } from "node:net";
+
+import { expect, test } from "vitest";
+
+import { splitAddress } from "#agent/databases/engines/redis/address.ts";
+import { redisStateFile } from "#agent/databases/engines/redis/local-state.ts";
+import { APPLICATION } from "#test/support/instances/application-login.ts";
+import { RedisServer, TESTER } from "./redis-server-fixture.ts";
+
+test.each([
+  { user: APPLICATION, silent: 85, isEvicted: true },
+  { user: APPLICATION, silent: 50, isEvicted: false },
+  { user: { ...APPLICATION, name: "default" }, silent: 85, isEvicted: false },
+])(
+  "$silent of 100 connections unauthenticated, with application user $user.name: evicted is $isEvicted",
+  async ({ user, silent, isEvicted }) => {
+    await using redis = await RedisServer.start({ lines: ["maxclients 100"] });
+    await redisStateFile(redis.localStatePath).change({ ownUser: TESTER.name, password: TESTER.password });
+    await redis.reopen();
+    await redis.engine.configure({ user, replUser: null, cfg: {}, replicaSet: null });
+    await using application = await redis.connect(user);
+    const { host, port } = splitAddress(redis.self.address);
+    for (let n = 0; n < silent; n += 1) {
+      const socket = connect(Number(port), host).on("error", () => {});
+      socket.write("PING\r\n");
+      await once(socket, "data");
+    }
+    await redis.engine.report();
+    const clients = String(await redis.send(["CLIENT", "LIST"]));
+    expect(clients.split("cmd=ping").length - 1).toBe(isEvicted ? 0 : silent);
+    expect(await application.client.sendCommand(["SET", "a", "1"])).toBe("OK");
+  },
+);

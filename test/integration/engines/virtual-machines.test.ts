@@ -1,0 +1,313 @@
+import { execFileSync } from "node:child_process";
+import { createHash } from "node:crypto";
+import { once } from "node:events";
+import { mkdir, mkdtemp, readdir, readFile, rm, symlink, writeFile } from "node:fs/promises";
+import { createServer } from "node:http";
+import type { AddressInfo } from "node:net";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+
+import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
+
+import { SystemClock } from "#agent/lib/clock/system-clock.ts";
+import { parseSystem } from "#agent/config/operating-systems.ts";
+import { openDrivers } from "#agent/instances/host-drivers.ts";
+import type { SystemSetting } from "#agent/ports/instances.ts";
+import { instanceMetrics } from "#agent/telemetry/metrics/instance-metrics.ts";
+import { whyEmulated } from "#agent/host/programs/qemu-detection.ts";
+import { instanceView } from "#shared/instances/status-views.ts";
+import {
+  changeInstance,
+  createInstance,
+  deleteInstance,
+  growDisk,
+  reinstallInstance,
+  startInstance,
+  stopInstance,
+  type NewInstance,
+} from "#shared/instances/operation-plans.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import { GUEST_MIB, GuestShell, makeGuest, VM_SKIP_REASON } from "#test/support/instances/vm-guest.ts";
+import { makeInstanceSpec } from "#test/support/instances/instance-builders.ts";
+import { SingleHostCluster, SELF } from "#test/support/single-host-cluster.ts";
+import { RecordingLog } from "#test/support/fakes/recording-log.ts";
+import { driverSuite } from "#test/support/suites/instance-drivers.ts";
+
+// Tests Linux guests on real QEMU, using emulation if KVM is unavailable.
+
+const SLOW = { timeout: 120_000, interval: 50 };
+const WITHOUT_KVM = await whyEmulated(false);
+
+let directory: string;
+let guest: Awaited<ReturnType<typeof makeGuest>>;
+
+const systemOf = (name: string, more: object = {}): SystemSetting =>
+  parseSystem({ name, ...guest, ...more }, 1) as SystemSetting;
+
+describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", () => {
+  beforeAll(async () => {
+    directory = await mkdtemp(join(tmpdir(), "muster-machines-"));
+    guest = await makeGuest(directory);
+  });
+  afterAll(() => rm(directory, { recursive: true }));
+
+  describe("driver", () => {
+    driverSuite(async () => {
+      const dataDir = await mkdtemp(join(directory, "host-"));
+      await mkdir(join(dataDir, "instances"));
+      const deps = { clock: new SystemClock(), log: new RecordingLog(), onEnd: () => undefined };
+      const options = { self: SELF, dataDir, systems: [systemOf("small")], local: dataDir, homeMb: 0 };
+      const [driver, next] = [await openDrivers(deps, options), await openDrivers(deps, options)].map(
+        (one) => one.drivers.vm,
+      );
+      if (driver === undefined || next === undefined) throw new Error("there are two");
+      return {
+        driver,
+        reopen: () => next,
+        launch: async (n) => {
+          const home = join(dataDir, `home-${n}`);
+          await mkdir(home);
+          const same = {
+            run: 7,
+            installed: 1,
+            memory: GUEST_MIB,
+            vcpus: 1,
+            nics: [],
+            cards: [],
+            params: {},
+            disks: [],
+          };
+          return {
+            uuid: `vm-${process.pid}-${n}`,
+            name: `vm${n}`,
+            system: "small",
+            home,
+            untilMs: null,
+            ...same,
+          };
+        },
+        [Symbol.asyncDispose]: async () => {
+          for (const uuid of await driver.list()) {
+            await driver.kill(uuid);
+            await driver.remove(uuid);
+          }
+        },
+      };
+    }, SLOW);
+  });
+
+  describe("on a host", () => {
+    const DISK = { uuid: "d-1", name: null, size: 16 };
+    const server = createServer((request, response) => {
+      fetched.push(request.url ?? "");
+      if (request.url === "/slow") return void response.write("so far");
+      readFile(join(directory, request.url?.split("?")[0] ?? "")).then(
+        (bytes) => response.end(bytes),
+        () => response.writeHead(404).end(),
+      );
+    });
+    const fetched: string[] = [];
+    let host: SingleHostCluster;
+
+    beforeAll(async () => {
+      await writeFile(
+        join(directory, "image.raw"),
+        Buffer.from("as it was shipped".padEnd(8 * 2 ** 20, "\0")),
+      );
+      const qemuImg = (...args: string[]) => execFileSync("qemu-img", args, { cwd: directory });
+      qemuImg("convert", "-O", "qcow2", "image.raw", "image.qcow2");
+      qemuImg("create", "-f", "qcow2", "-F", "raw", "-b", "image.raw", "part.qcow2");
+      execFileSync("gzip", ["--keep", "image.raw"], { cwd: directory });
+      await once(server.listen(0, "127.0.0.1"), "listening");
+      const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+      const checksum = createHash("sha512")
+        .update(await readFile(join(directory, "image.qcow2")))
+        .digest("hex");
+      const systems = [
+        systemOf("small", { image: `${url}/image.qcow2`, checksum: `SHA512:${checksum.toUpperCase()}` }),
+        systemOf("forged", { image: `${url}/image.raw?secret`, checksum: "0".repeat(64) }),
+        systemOf("gone", { image: `${url}/none`, checksum: "1".repeat(64) }),
+        systemOf("slow", { image: `${url}/slow`, checksum: "2".repeat(64) }),
+        systemOf("part", { image: join(directory, "part.qcow2") }),
+        systemOf("packed", { image: join(directory, "image.raw.gz") }),
+      ];
+      host = await SingleHostCluster.create({ systems, level: 3, jobTimeoutMs: SLOW.timeout });
+    });
+    afterAll(async () => {
+      await host[Symbol.asyncDispose]();
+      server.close().closeAllConnections();
+    });
+
+    const spec = (n: number, more: Partial<NewInstance> = {}): NewInstance =>
+      makeInstanceSpec(n, { kind: "vm", system: "small", disk_template: "file", disks: [DISK], ...more });
+    const create = (n: number, more?: Partial<NewInstance>) =>
+      host.runJob(createInstance(host.clusterView, spec(n, more), { ignorePolicy: true }));
+    const vm = (n = 1): Instance => host.registry.state.instances.get(`i-${n}`) as Instance;
+    const view = () => instanceView(host.clusterView, vm());
+    const succeeds = async (work: Parameters<SingleHostCluster["runJob"]>[0]) =>
+      expect((await host.runJob(work)).ops).toMatchObject([{ status: "success" }]);
+    const shellOf = async (): Promise<GuestShell> => {
+      const { consoles } = host.instances;
+      const session = await consoles.open(SELF, "i-1", "serial");
+      return GuestShell.connect({
+        read: (from) => consoles.read(SELF, session, from),
+        write: (data) => consoles.write(SELF, session, data),
+      });
+    };
+
+    test("a guest gets its image, its name and its keys", async () => {
+      const hvparams = { kernel_args: "told=yes" };
+      const params = { ssh_key: "ssh-ed25519 AAAA me", user_data: "€".repeat(16_384) };
+      expect(await create(1, { params, hvparams })).toMatchObject({ status: "success" });
+      const shell = await shellOf();
+      expect(await shell.run("head -c 17 /dev/vda; echo")).toBe("as it was shipped");
+      expect(await shell.run("cat /proc/cmdline")).toMatch(/ told=yes$/);
+      expect(await shell.run("cat /sys/class/net/eth0/address")).toBe(vm().nics[0]?.mac);
+      const meta = await shell.run(
+        "mkdir /seed; mount -o ro $(findfs LABEL=CIDATA) /seed; cat /seed/meta-data",
+      );
+      expect(JSON.parse(meta)).toMatchObject({
+        "local-hostname": "web1.example.com",
+        "public-keys": ["ssh-ed25519 AAAA me"],
+      });
+      const checksum = createHash("md5").update(params.user_data).digest("hex");
+      expect(await shell.run("md5sum </seed/user-data")).toBe(`${checksum}  -`);
+    });
+
+    test.skipIf(WITHOUT_KVM !== null)(
+      `a VM runs with KVM${WITHOUT_KVM === null ? "" : `; not here: ${WITHOUT_KVM}`}`,
+      async () => {
+        expect(await (await shellOf()).run("dmesg | grep 'Hypervisor detected'")).toContain("KVM");
+      },
+    );
+
+    test("a VM's resource usage appears in the host's metrics", async () => {
+      await (await shellOf()).run("dd if=/dev/zero of=/dev/vda bs=1M seek=4 count=3 conv=fsync");
+      const metrics = instanceMetrics(() => host.instances.usage);
+      const least = {
+        memory_bytes: 2 ** 25,
+        cpu_seconds_total: 0.5,
+        disk_used_bytes: 3 * 2 ** 20,
+        disk_written_bytes_total: 3 * 2 ** 20,
+        disk_read_bytes_total: 1,
+      };
+      await vi.waitFor(async () => {
+        const collected = await Promise.all(metrics.map((metric) => metric.get()));
+        for (const [figure, value] of Object.entries(least)) {
+          const [first] = collected.find(({ name }) => name === `muster_instance_${figure}`)?.values ?? [];
+          expect(first?.labels).toEqual({ name: "web1.example.com" });
+          expect(first?.value, figure).toBeGreaterThanOrEqual(value);
+        }
+      }, SLOW);
+    });
+
+    test("a VM survives an agent restart and supports device hot-plug and removal", async () => {
+      await (
+        await shellOf()
+      ).run("echo remembered >/note; printf 'as it was changed' | dd of=/dev/vda conv=fsync 2>/dev/null");
+      await host.stop();
+      await host.start();
+      const shell = await shellOf();
+      expect(await shell.run("cat /note")).toBe("remembered");
+      const untilOutput = (command: string, expected: string) =>
+        vi.waitFor(
+          async () => expect((await shell.run(command)).replaceAll(/\s+/g, " ")).toBe(expected),
+          SLOW,
+        );
+      await succeeds(growDisk(host.clusterView, vm(), 0, 32));
+      await untilOutput("blockdev --getsize64 /dev/vda", String(32 * 2 ** 20));
+      const [{ disks, nics }, mac] = [vm(), "aa:00:00:00:00:02"];
+      const more = {
+        disks: [...disks, { ...DISK, uuid: "d-2" }],
+        nics: nics.flatMap((nic) => [nic, { ...nic, uuid: "n-2", mac }]),
+      };
+      await succeeds(changeInstance(host.clusterView, vm(), more));
+      await untilOutput("cat /sys/block/vdc/serial; echo; cat /sys/class/net/eth1/address", `d2 ${mac}`);
+      await succeeds(changeInstance(host.clusterView, vm(), { disks, nics }));
+      await untilOutput(
+        "echo /sys/block/* /sys/class/net/e*",
+        "/sys/block/vda /sys/block/vdb /sys/class/net/eth0",
+      );
+      expect(await readdir(join(host.root, "disks", "i-1"))).not.toContain("disk-d-2");
+    });
+
+    test("a NIC on a missing bridge is rejected, and the VM keeps running", async () => {
+      const { nics } = vm();
+      const wrong = nics.flatMap((nic) => [nic, { ...nic, uuid: "n-3", mac: null, link: "nosuchbridge" }]);
+      const { ops } = await host.runJob(changeInstance(host.clusterView, vm(), { nics: wrong }));
+      expect(JSON.stringify(ops)).toContain("this host has no bridge nosuchbridge");
+      expect(view().status).toBe("running");
+      await succeeds(changeInstance(host.clusterView, vm(), { nics }));
+    });
+
+    test("a symlink in place of the console socket is not followed", async () => {
+      const home = join(host.root, "disks", "i-1", "home");
+      const names = await readdir(home);
+      const [vnc = "", monitor = ""] = ["vnc", "monitor"].map((begin) =>
+        names.find((name) => name.startsWith(begin)),
+      );
+      await rm(join(home, vnc));
+      await symlink(monitor, join(home, vnc));
+      await expect(host.instances.consoles.open(SELF, "i-1", "vnc")).rejects.toThrow("open its console");
+    });
+
+    test("a VM is restarted after a kernel panic, but not after a power-off", async () => {
+      await (await shellOf()).type("echo c >/proc/sysrq-trigger");
+      await vi.waitFor(() => expect(view().report).toMatchObject({ state: "up", end: { code: 1 } }), SLOW);
+      await (await shellOf()).type("poweroff -f");
+      await vi.waitFor(() => expect(view().status).toBe("USER_down"), SLOW);
+      expect(view().report?.end?.why).toBe("its guest has powered off");
+    });
+
+    test("a stop uses the power button and keeps the disk, and a reinstall restores the image", async () => {
+      const begin = async () =>
+        (await readFile(join(host.root, "disks", "i-1", "disk-d-1"))).toString("utf8", 0, 17);
+      await succeeds(startInstance(host.clusterView, vm()));
+      await succeeds(stopInstance(host.clusterView, vm()));
+      expect(await readFile(join(host.root, "instances", "i-1", "output.log"), "utf8")).toContain(
+        "the button was pressed",
+      );
+      expect(await begin()).toBe("as it was changed");
+      await succeeds(reinstallInstance(host.clusterView, vm()));
+      expect(await begin()).toBe("as it was shipped");
+      expect(fetched, "it was fetched once").toEqual(["/image.qcow2"]);
+    });
+
+    test("a stalled image download blocks neither agent shutdown nor deletion", async () => {
+      const id = await host.submit(
+        createInstance(host.clusterView, spec(2, { system: "slow" }), { ignorePolicy: true }),
+      );
+      const untilRequested = (times: number) =>
+        vi.waitFor(() => expect(fetched.filter((url) => url === "/slow")).toHaveLength(times), SLOW);
+      await untilRequested(1);
+      await host.stop();
+      await host.start();
+      await untilRequested(2);
+      expect(instanceView(host.clusterView, vm(2)).report?.state).toBe("making");
+      await host.registry.submit({ type: "job.cancel", id }, { by: "a" });
+      await succeeds(deleteInstance(host.clusterView, vm(2), { graceS: 0 }));
+    });
+
+    test("VM systems are not reported at an older rules level", async () => {
+      await using older = await SingleHostCluster.create({
+        systems: [systemOf("small"), parseSystem({ name: "a", kind: "fake" }, 1) as SystemSetting],
+      });
+      expect(older.instances.reports().systems).toEqual([{ name: "a", kind: "fake" }]);
+    });
+
+    test.each<[Partial<NewInstance>, string]>([
+      [{ system: "forged" }, "/image.raw does not have its checksum"],
+      [{ system: "gone" }, "its server answers 404"],
+      [{ system: "part" }, "needs another file"],
+      [{ system: "packed" }, "is packed by gzip"],
+      [{ disks: [{ ...DISK, size: 4 }] }, "needs a first disk of 8 MiB or more"],
+      [{ disks: [], disk_template: "diskless" }, "small needs a disk"],
+      [{ hvparams: { machine_version: "pc-i440fx-99.0" } }, "has no machine pc-i440fx-99.0"],
+      [{ hvparams: { cpu_type: "Abacus" } }, "Abacus"],
+    ])("%j is refused: %s", async (more, reason) => {
+      const { status, ops } = await create(2, more);
+      expect([status, JSON.stringify(ops)]).toEqual(["error", expect.stringContaining(reason)]);
+      await succeeds(deleteInstance(host.clusterView, vm(2), { graceS: 0 }));
+    });
+  });
+});

@@ -1,0 +1,239 @@
+import { setTimeout as sleep } from "node:timers/promises";
+import { expect, test } from "vitest";
+
+import type { MeshIdentity } from "#agent/cluster/mesh/peer-key.ts";
+import {
+  acceptedConnections,
+  addressOf,
+  MeshHarness,
+  ShortSleepClock,
+  CLUSTER,
+  newIdentity,
+  orderedIdentities,
+  joinIntoCluster,
+  until,
+  untilMeshed,
+} from "./harness.ts";
+import { RawPeer, RawStream } from "./raw-peer.ts";
+
+const swapped = async (): Promise<readonly [MeshIdentity, MeshIdentity]> => {
+  const [small, large] = await orderedIdentities();
+  return [large, small];
+};
+
+const SOON = { timeoutMs: 10_000 } as const;
+
+// However the dials interleave, each pair of peers ends with one connection. The link is up from the first connection
+// on and never flaps.
+test("five agents that dial each other at once end with one connection per pair", async () => {
+  await using harness = new MeshHarness();
+  for (let i = 0; i < 5; i += 1) await harness.add();
+  joinIntoCluster(harness.nodes);
+  await untilMeshed(harness.nodes);
+  await until(async () => (await acceptedConnections(harness.nodes)) === 10);
+  for (const { events } of harness.nodes)
+    expect(events.map(({ type }) => type)).toEqual(["up", "up", "up", "up"]);
+});
+
+test.each([0, 1])(
+  "a new address for a connected peer leaves the link unchanged (caller %i)",
+  async (caller) => {
+    await using harness = new MeshHarness();
+    const [small, large] = await orderedIdentities();
+    const nodes = [await harness.add({ identity: small }), await harness.add({ identity: large })];
+    joinIntoCluster(nodes);
+    await untilMeshed(nodes);
+    const [from, to] = caller === 0 ? [nodes[0]!, nodes[1]!] : [nodes[1]!, nodes[0]!];
+    to.mesh.onRequest("echo", async (_from, body) => body);
+    // A new address for a peer triggers a redial only if there is no link.
+    from.mesh.setMembers([
+      { peer: to.mesh.self, meshAddrs: [...to.mesh.listenAddrs(), "/ip4/127.0.0.99/tcp/1"] },
+    ]);
+    await expect(from.mesh.request(to.mesh.self, "control", "echo", 1, SOON)).resolves.toBe(1);
+    await until(async () => (await acceptedConnections(nodes)) === 1);
+    expect(nodes.map(({ events }) => events.length)).toEqual([1, 1]);
+  },
+);
+
+test("the hello carries cluster, software, clock and addresses", async () => {
+  await using harness = new MeshHarness();
+  const [a, b] = [await harness.add(), await harness.add()];
+  const before = Date.now();
+  joinIntoCluster(harness.nodes);
+  await untilMeshed(harness.nodes);
+  expect(a.events[0]).toMatchObject({
+    type: "up",
+    peer: b.mesh.self,
+    hello: { ...CLUSTER, protocol: 1, software: "test", meshAddrs: b.mesh.listenAddrs() },
+  });
+  const [event] = a.events;
+  if (event?.type !== "up") throw new Error("no hello");
+  expect(event.hello.clockMs).toBeGreaterThanOrEqual(before);
+  expect(event.hello.heardAtMs).toBeGreaterThanOrEqual(event.hello.clockMs - 1);
+});
+
+test("an agent with an unknown address dials in and is later redialed at its advertised address", async () => {
+  await using harness = new MeshHarness();
+  const [a, b] = [await harness.add(), await harness.add()];
+  for (const { mesh } of [a, b]) mesh.setCluster(CLUSTER);
+  a.mesh.setMembers([{ peer: b.mesh.self, meshAddrs: [] }]);
+  b.mesh.setMembers([addressOf(a.mesh)]);
+  await untilMeshed(harness.nodes);
+  b.mesh.setMembers([{ peer: a.mesh.self, meshAddrs: [] }]); // Now both peers have only the addresses learned in the handshake.
+  b.mesh.setCluster({ ...CLUSTER, incarnation: 2 });
+  await until(() => a.mesh.connected().length === 0);
+  b.mesh.setCluster(CLUSTER);
+  await untilMeshed(harness.nodes);
+});
+
+test("a removed member is disconnected immediately and cannot reconnect", async () => {
+  await using harness = new MeshHarness();
+  const [a, b] = [await harness.add(), await harness.add()];
+  joinIntoCluster(harness.nodes);
+  await untilMeshed(harness.nodes);
+  await until(async () => (await acceptedConnections(harness.nodes)) === 1);
+  a.mesh.setMembers([]);
+  expect(a.mesh.connected()).toEqual([]);
+  await until(() => b.mesh.connected().length === 0);
+  expect(b.events.at(-1)).toEqual({ type: "down", peer: a.mesh.self, reason: "not_a_member" });
+  // The removed member keeps dialing, and every attempt fails.
+  await until(() => b.log.matching("dial failed").length >= 3);
+  expect(a.events.map(({ type }) => type)).toEqual(["up", "down"]);
+});
+
+test.each([
+  ["another cluster", { clusterId: "other", incarnation: 1 }, "other_cluster", []],
+  ["a recovery that was made apart", { ...CLUSTER, lineage: "x" }, "other_lineage", ["apart", "apart"]],
+])("members of %s are rejected on hello, and the reason is logged", async (_name, other, reason, events) => {
+  await using harness = new MeshHarness();
+  const [a, b] = [await harness.add(), await harness.add()];
+  a.mesh.setCluster(CLUSTER);
+  b.mesh.setCluster(other);
+  a.mesh.setMembers([addressOf(b.mesh)]);
+  b.mesh.setMembers([addressOf(a.mesh)]);
+  const warnings = (): unknown[] =>
+    harness.nodes.flatMap(({ log }) => log.lines.filter(({ level }) => level === "warn"));
+  await until(() => warnings().length >= 2);
+  expect(warnings()).toContainEqual(expect.objectContaining({ fields: expect.objectContaining({ reason }) }));
+  // Both peers may have dialed, and each attempt emits an event.
+  const eventTypes = [a, b].flatMap((node) => [...new Set(node.events.map(({ type }) => type))]);
+  expect(eventTypes).toEqual(events);
+  b.mesh.setCluster(CLUSTER); // Fixing the cluster identity reconnects without waiting for the backoff.
+  await untilMeshed(harness.nodes);
+});
+
+test.each([
+  ["calls it", 0, 0],
+  ["calls it, and judges the pair", 0, 1],
+  ["is called by it", 1, 0],
+  ["is called by it, and judges the pair", 1, 1],
+])(
+  "a member that missed a recovery is notified by a recovered peer when it %s",
+  async (_name, caller, identityOrder) => {
+    await using harness = new MeshHarness();
+    const [small, large] = await orderedIdentities();
+    const stale = await harness.add({ identity: identityOrder === 0 ? large : small });
+    const recovered = await harness.add({ identity: identityOrder === 0 ? small : large });
+    stale.mesh.setCluster(CLUSTER);
+    recovered.mesh.setCluster({ ...CLUSTER, incarnation: 2, lineage: "x" });
+    const [from, to] = caller === 0 ? [stale, recovered] : [recovered, stale];
+    to.mesh.setMembers([{ peer: from.mesh.self, meshAddrs: [] }]);
+    from.mesh.setMembers([addressOf(to.mesh)]);
+    const outlived = { type: "outlived", peer: recovered.mesh.self, incarnation: 2 };
+    await until(
+      () => stale.events.length === 1 && recovered.log.matching("an earlier incarnation").length === 1,
+    );
+    // Each dial emits the `outlived` event again, but neither peer logs it again.
+    from.mesh.setMembers([
+      { peer: to.mesh.self, meshAddrs: [...to.mesh.listenAddrs(), "/ip4/127.0.0.99/tcp/1"] },
+    ]);
+    await until(() => stale.events.length === 2 && from.log.matching("dial failed").length === 2);
+    expect(stale.events).toEqual([outlived, outlived]);
+    expect(recovered.events).toEqual([]);
+    expect(stale.log.lines.filter(({ level }) => level === "warn")).toHaveLength(1);
+    expect(recovered.log.lines.filter(({ level }) => level === "warn")).toEqual([]);
+    expect(recovered.log.matching("an earlier incarnation")).toHaveLength(1);
+  },
+);
+
+test("an older agent without lineage support also receives the later incarnation", async () => {
+  await using harness = new MeshHarness();
+  const { mesh } = await harness.add();
+  const identity = await newIdentity();
+  await using raw = await RawPeer.start(identity);
+  mesh.setCluster({ ...CLUSTER, incarnation: 2, lineage: "x" });
+  mesh.setMembers([{ peer: identity.peerId, meshAddrs: [] }]);
+  const connection = await raw.dial(mesh);
+  const control = new RawStream(await connection.newStream("/muster/control/1"));
+  control.sendJson({ hello: raw.hello() });
+  await until(() => control.ended);
+  expect(control.received).toEqual([
+    { hello: expect.objectContaining({ cluster_id: CLUSTER.clusterId, incarnation: 2, lineage: "x" }) },
+    { bye: "other_incarnation" },
+  ]);
+});
+
+test("two live hosts with the same key are both rejected and notified", async () => {
+  await using harness = new MeshHarness();
+  for (const [one, two] of [await orderedIdentities(), await swapped()]) {
+    const witness = await harness.add({ identity: one });
+    const first = await harness.add({ identity: two });
+    const second = await harness.add({ identity: two });
+    for (const { mesh } of [witness, first, second]) mesh.setCluster(CLUSTER);
+    witness.mesh.setMembers([addressOf(first.mesh)]);
+    first.mesh.setMembers([addressOf(witness.mesh)]);
+    await until(() => witness.mesh.connected().length === 1);
+    second.mesh.setMembers([addressOf(witness.mesh)]);
+    await until(() => witness.log.matching("the same key").length > 0);
+    const [line] = witness.log.matching("the same key");
+    expect(JSON.stringify(line?.fields)).toContain(first.mesh.self);
+    await until(() => [first, second].every(({ log }) => log.matching("has this agent's key").length > 0));
+    expect(witness.mesh.connected()).toEqual([]);
+  }
+});
+
+test.each([0, 1])(
+  "readmits a host once the duplicate with its key is gone (identity order %i)",
+  async (identityOrder) => {
+    await using harness = new MeshHarness();
+    const identities = await orderedIdentities();
+    const [witness, first] = [
+      await harness.add({ identity: identities[identityOrder]!, clock: new ShortSleepClock() }),
+      await harness.add({ identity: identities[1 - identityOrder]!, clock: new ShortSleepClock() }),
+    ];
+    joinIntoCluster([witness, first]);
+    await untilMeshed([witness, first]);
+    const copy = await harness.add({
+      identity: identities[1 - identityOrder]!,
+      clock: new ShortSleepClock(),
+    });
+    copy.mesh.setCluster(CLUSTER);
+    copy.mesh.setMembers([addressOf(witness.mesh)]);
+    // Wait for several rejected dials before stopping the duplicate.
+    await until(() => witness.log.matching("dial failed").length > 2);
+    expect(witness.mesh.connected()).toEqual([]);
+    await copy.mesh.close();
+    await untilMeshed([witness, first]);
+    // The duplicate key is not logged on every dial, but may be logged again if the fast clock times out the check for
+    // the duplicate.
+    const calls = witness.log.matching("dial failed").length;
+    expect(witness.log.matching("the same key").length).toBeLessThan(calls);
+  },
+);
+
+test("a stopping agent notifies its peers, which redial it after its restart", async () => {
+  await using harness = new MeshHarness();
+  const identity = (await orderedIdentities())[1];
+  const [a, b] = [await harness.add(), await harness.add({ identity })];
+  joinIntoCluster(harness.nodes);
+  await untilMeshed(harness.nodes);
+  const [, , address = "", , port] = b.mesh.listenAddrs()[0]!.split("/");
+  await b.mesh.close();
+  await until(() => a.mesh.connected().length === 0);
+  expect(a.events.at(-1)).toMatchObject({ type: "down", reason: "stopping" });
+  await sleep(300); // Let a few dials fail.
+  const again = await harness.add({ identity, listen: { address, port: Number(port) } });
+  again.mesh.setCluster(CLUSTER);
+  again.mesh.setMembers([{ peer: a.mesh.self, meshAddrs: [] }]);
+  await until(() => a.mesh.connected().length === 1 && again.mesh.connected().length === 1);
+});

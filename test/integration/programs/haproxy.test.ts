@@ -1,0 +1,48 @@
+import { execFileSync } from "node:child_process";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+
+import { afterAll, expect, test } from "vitest";
+
+import { haproxyConfig } from "#shared/elastic/haproxy-config.ts";
+import { sessionPersistence, parseBalancingPolicy } from "#test/support/instances/load-balancing-policy.ts";
+
+// Checks that real HAProxy accepts the configuration generated from load-balancing policies.
+
+const directory = mkdtempSync(join(tmpdir(), "muster-haproxy-"));
+afterAll(() => rmSync(directory, { recursive: true }));
+
+const tcp = { protocol: "TCP" };
+test.each([
+  ["nothing but defaults", {}, "balance roundrobin"],
+  ["by address", { pool: { lb_method: "SOURCE_IP" } }, "balance source"],
+  ["by connections", { pool: { ...tcp, lb_method: "LEAST_CONNECTIONS" }, vip: tcp }, "mode tcp"],
+  ["the balancer's cookie", sessionPersistence("HTTP_COOKIE"), "cookie SRV insert indirect nocache dynamic"],
+  [
+    "the nodes' cookie",
+    sessionPersistence("APP_COOKIE", "JSESSIONID"),
+    "cookie JSESSIONID prefix nocache dynamic",
+  ],
+  ["a port and a limit", { vip: { protocol_port: 8080, connection_limit: 7 } }, "maxconn 7"],
+  ["nodes that take their time", { vip: { timeout_member_data: 7_200_000 } }, "timeout server 7200000ms"],
+  ["clients that take theirs", { vip: { timeout_client_data: 300_000 } }, "timeout client 300000ms"],
+  [
+    "questions over HTTP",
+    { health_monitor: { type: "HTTP", url_path: '/up?a="#$x', expected_codes: "200-204,301" } },
+    "http-check expect status 200-204,301",
+  ],
+  [
+    "questions over TLS",
+    { pool: tcp, vip: tcp, health_monitor: { type: "HTTPS", delay: 3 } },
+    "check inter 3s fastinter 1s downinter 1s fall 3 rise 1 check-ssl",
+  ],
+])("generates a valid HAProxy configuration: %s", (_name, properties, line) => {
+  const { fault, balancing } = parseBalancingPolicy(properties);
+  expect(fault).toBeNull();
+  if (balancing === null) throw new Error("nothing to balance");
+  const config = haproxyConfig(balancing, { listen: "::", key: "farm" });
+  expect(config).toContain(line);
+  writeFileSync(join(directory, "haproxy.cfg"), config);
+  execFileSync("haproxy", ["-c", "-q", "-f", join(directory, "haproxy.cfg")]);
+});

@@ -1,0 +1,59 @@
+import { afterEach, beforeEach, expect, test } from "vitest";
+
+import { createLog } from "#agent/telemetry/log/logger.ts";
+import { Notifier } from "#agent/host/systemd/notify.ts";
+import { FakeClock } from "#test/support/fakes/fake-clock.ts";
+import { NotifyReceiver } from "#test/support/fakes/systemd-notify-receiver.ts";
+
+// Uses the real systemd-notify and a real datagram socket. Only systemd itself is faked.
+
+const quiet = await createLog({ level: "error", format: "json", host: "test" }, { write: () => undefined });
+
+let manager: NotifyReceiver;
+let socket: string;
+
+beforeEach(async () => {
+  manager = await NotifyReceiver.start();
+  ({ socket } = manager);
+});
+
+afterEach(async () => {
+  await manager[Symbol.asyncDispose]();
+});
+
+test("sends READY with a status, then STOPPING", async () => {
+  const notifier = new Notifier({ log: quiet, clock: new FakeClock() }, { socket, watchdogMs: null });
+  await notifier.ready(
+    () => "in no cluster",
+    () => true,
+  );
+  await notifier.stopping();
+  expect(await manager.next()).toEqual(["READY=1", "STATUS=in no cluster"]);
+  expect(await manager.next()).toEqual(["STOPPING=1"]);
+});
+
+test("pings the watchdog at half its timeout, only while healthy and not stopping", async () => {
+  const clock = new FakeClock();
+  let healthy = true;
+  let status = "up";
+  const notifier = new Notifier({ log: quiet, clock }, { socket, watchdogMs: 30_000 });
+  await notifier.ready(
+    () => status,
+    () => healthy,
+  );
+  expect(await manager.next()).toEqual(["READY=1", "STATUS=up"]);
+  await clock.advance(14_999);
+  await clock.advance(1);
+  expect(await manager.next()).toEqual(["WATCHDOG=1"]);
+  healthy = false;
+  await clock.advance(60_000);
+  healthy = true;
+  status = "leads";
+  await clock.advance(30_000);
+  await notifier.stopping();
+  await clock.advance(60_000);
+  expect(clock.timers).toBe(0);
+  expect(await manager.next()).toEqual(["WATCHDOG=1", "STATUS=leads"]);
+  expect(await manager.next()).toEqual(["WATCHDOG=1"]);
+  expect(await manager.next()).toEqual(["STOPPING=1"]);
+});

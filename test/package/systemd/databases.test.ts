@@ -1,0 +1,200 @@
+import { basename } from "node:path";
+
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
+
+import { SystemdHosts } from "./hosts.ts";
+import { untilAlive } from "./wait-for-members.ts";
+import { builtPackage, reinstallAgentScript } from "./package-setup.ts";
+
+// Tests databases under the installed package, each in its own systemd unit with its own user. Tests run in order.
+
+const deb = builtPackage();
+const HOSTS = ["h1", "h2"] as const;
+const ENGINES = { tarantool: 3301, redis: 6379 };
+const UNITS = "muster-database-tarantool muster-database-redis";
+const PIDS = `systemctl show --value --property=MainPID ${UNITS} | xargs`;
+
+function settingsOf(host: string): string {
+  const address = `10.88.0.${host.slice(1)}`;
+  const engines = Object.entries(ENGINES).map(([engine, port]) => {
+    return { engine, name: engine, work_dir: `/var/lib/muster/${engine}`, listen: `${address}:${port}` };
+  });
+  return JSON.stringify({ engines });
+}
+
+/** Shell script that waits until all nodes of both replica sets are online. */
+const ONLINE = `
+  for _ in $(seq 300); do
+    [ "$(muster replicasets | grep -c ' online ')" != 4 ] || exit 0
+    sleep 0.2
+  done
+  muster replicasets; journalctl --no-pager --output=cat --lines=40; exit 1`;
+
+/**
+ * Returns a script that runs shell commands from inside Tarantool, as any user with Lua access can, and prints their
+ * output.
+ */
+function inTarantool(...lines: readonly string[]): string {
+  const program = `
+    local tarantool = require('net.box').connect('shop:a-long-secret@10.88.0.1:3301')
+    -- Whoever takes the writes by now, it is there from the beginning.
+    tarantool:eval("if not box.info.ro then box.schema.space.create('things', {if_not_exists = true}) end")
+    for _, line in ipairs({...}) do
+      print(tarantool:eval("return io.popen('(' .. ... .. ') 2>&1'):read('*a')", {line}))
+    end
+    os.exit()`;
+  return `cat > /tmp/inside.lua <<'END'\n${program}\nEND\ntarantool /tmp/inside.lua ${lines.map((line) => `'${line}'`).join(" ")}`;
+}
+
+describe.skipIf(deb === "")("a database under systemd", () => {
+  let hosts: SystemdHosts;
+  beforeAll(async () => {
+    hosts = await SystemdHosts.boot(2);
+    await Promise.all(
+      HOSTS.map(async (name) => {
+        await hosts.put(name, deb, "/srv");
+        await hosts.run(
+          name,
+          `mkdir /etc/muster; echo '${settingsOf(name)}' > /etc/muster/muster.json
+           apt-get install -y -o Dpkg::Options::=--force-confold /srv/${basename(deb)}`,
+        );
+      }),
+    );
+    const output = await hosts.run("h1", "muster up");
+    const [, join = ""] = /^sudo (muster join .*)$/m.exec(output) ?? [];
+    await hosts.run("h2", join);
+    await untilAlive(hosts, 2);
+    const register = Object.entries(ENGINES).flatMap(([engine, port]) =>
+      [1, 2].map(
+        (n) =>
+          `muster nodes register h${n}:${engine} --zone a --uri 10.88.0.${n}:${port} --login-file login --repl-login-file repl`,
+      ),
+    );
+    await hosts.run(
+      "h1",
+      `cd /root; umask 077; printf 'shop:a-long-secret' > login; printf 'copier:a-long-secret' > repl
+       muster nodes; muster zones create a
+       ${register.join("\n")}
+       for engine in tarantool redis; do muster replicasets create h1:$engine h2:$engine; done
+       muster version apply
+       ( ${ONLINE} )
+       write() { redis-cli -e -h 10.88.0.$1 --user shop --pass a-long-secret --no-auth-warning set thing 1; }
+       until write 1 || write 2; do sleep 0.2; done
+       ${inTarantool("true")}`,
+    );
+  });
+  afterAll(() => hosts?.[Symbol.asyncDispose]());
+
+  test("keeps running while the agent is killed, restarted and reinstalled", async () => {
+    const before = await hosts.run("h1", PIDS);
+    expect(before).toMatch(/^[1-9]\d* [1-9]\d*$/m);
+    await hosts.run(
+      "h1",
+      `${reinstallAgentScript(deb)}
+       ${ONLINE}`,
+    );
+    expect(await hosts.run("h1", PIDS)).toBe(before);
+  });
+
+  test("has its journal shown by `muster logs`, and its host passes `muster doctor`", async () => {
+    expect(await hosts.run("h1", "muster logs redis -n 1000")).toContain("Ready to accept connections");
+    expect(await hosts.run("h1", "muster doctor || true")).toMatch(/^ok +disk [^]*^ok +settings /m);
+  });
+
+  test("cannot read or modify the agent's files, sockets or processes", async () => {
+    const output = await hosts.run(
+      "h1",
+      inTarantool(
+        "ls /var/lib/muster",
+        "ls /run/muster /etc/muster; curl --silent --unix-socket /run/muster/muster.sock http://muster/muster/v1/members; echo $?",
+        "ps ax | wc -l",
+        "echo 1 > muster.pid; mv muster.pid mine; ln -s /etc/passwd muster.pid; echo $?",
+        "touch /var/lib/muster/tarantool/own; echo $?",
+        "kill 1",
+      ),
+    );
+    const [directories, sockets, processes, pidFile, own, root] = output.trim().split("\n\n");
+    expect(directories).toBe("tarantool");
+    expect(sockets).toMatch(/No such file[^]*denied[^]*7$/);
+    expect(Number(processes)).toBeLessThan(8);
+    expect(pidFile).toMatch(/1$/);
+    expect(own).toBe("0");
+    expect(root).toContain("not permitted");
+  });
+
+  test("keeps a copy of its old data when reinitialized", async () => {
+    const sets = await hosts.run("h1", "muster replicasets");
+    const replicas = [...sets.matchAll(/ (tarantool|redis) +(h\d) +replica /g)];
+    expect(replicas).toHaveLength(2);
+    for (const [, engine = "", host = ""] of replicas) {
+      await hosts.run("h1", `muster databases renew ${host}:${engine}`);
+      const copies = await hosts.run(host, `ls /var/lib/muster/${engine}/muster-copies`);
+      expect(copies.trim().split("\n")).toHaveLength(1);
+    }
+    await hosts.run("h1", ONLINE);
+  });
+
+  test("is restored from a backup", async () => {
+    const output = await hosts.run(
+      "h1",
+      `redis() { redis-cli -e -h "$host" --user shop --pass a-long-secret --no-auth-warning "$@"; }
+       host=10.88.0.1; redis set later 1 || { host=10.88.0.2; redis set later 1; }
+       muster databases backup h1:redis
+       redis set mistake 1
+       muster databases restore h1:redis --force
+       ( ${ONLINE} )
+       redis exists later mistake || { host=10.88.0.1; redis exists later mistake; }
+       redis get later`,
+    );
+    expect(output).toMatch(/^1\n1\n$/m); // Only the key written before the backup exists.
+  });
+
+  test("has its stored code sandboxed when a backup is verified and restored as a new database", async () => {
+    const output = await hosts.run(
+      "h1",
+      `muster databases create first --engine tarantool --copies 1 >&2
+       cat >/tmp/eval.lua <<'END'
+         print(require('net.box').connect(arg[1], {user = arg[2], password = arg[3]}):eval(io.read('*a')))
+         os.exit()
+END
+       evaluate() { tarantool /tmp/eval.lua 127.0.0.1:$2 $1 "$(muster databases show $1 | awk '$1 == "password" {print $2}')"; }
+       evaluate first 10000 <<'END'
+         box.schema.func.create('NOTED', {returns = 'boolean', param_list = {'integer'}, exports = {'LUA', 'SQL'}, is_deterministic = true,
+           body = [[function() io.open('/var/lib/muster/escaped', 'w') return true end]]})
+         assert(box.session.su('admin', box.execute, 'CREATE TABLE things (id INTEGER PRIMARY KEY, CHECK (noted(id)))'))
+         assert(box.execute('INSERT INTO things VALUES (7)'))
+         box.schema.space.create('cold', {engine = 'vinyl'}):create_index('id')
+         box.space.cold:insert({8})
+END
+       muster databases backup first >&2
+       muster databases create second --engine tarantool --copies 1 --from first >&2
+       echo 'return box.space.THINGS:get(7)[1] + box.space.cold:get(8)[1]' | evaluate second 10001
+       for name in first second; do muster databases delete $name --force >&2; done`,
+    );
+    expect(output.trim()).toBe("15");
+    for (const host of HOSTS) expect(await hosts.run(host, "ls /var/lib/muster")).not.toContain("escaped");
+  });
+
+  // This test runs last because a failover may still be in progress afterwards.
+  test("exceeds its memory limit without affecting the agent or other databases", async () => {
+    const before = await hosts.run(
+      "h1",
+      `systemctl show --value --property=MainPID muster muster-database-redis`,
+    );
+    const output = await hosts.run(
+      "h1",
+      `cat > /tmp/eat.lua <<'END'
+         local tarantool = require('net.box').connect('shop:a-long-secret@10.88.0.1:3301')
+         print(pcall(tarantool.eval, tarantool, "local all = {} for i = 1, 1e6 do all[i] = string.rep('x', 1e6) .. i end"))
+         os.exit()
+END
+       systemctl set-property --runtime muster-database-tarantool MemoryMax=200M MemorySwapMax=0
+       tarantool /tmp/eat.lua
+       ${ONLINE}`,
+    );
+    expect(output).toContain("false");
+    expect(
+      await hosts.run("h1", `systemctl show --value --property=MainPID muster muster-database-redis`),
+    ).toBe(before);
+  });
+});

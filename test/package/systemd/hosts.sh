@@ -1,0 +1,124 @@
+#!/bin/bash
+# Boots Debian containers running systemd for the package tests. Called by test/package/systemd/hosts.ts. Usage:
+#
+# - hosts.sh probe DIR: report why this machine cannot boot hosts
+# - hosts.sh tree DIR: build the base system once and print its path
+# - hosts.sh hold DIR N: run N hosts (h1 at 10.88.0.1 and so on) until this process exits
+# - hosts.sh enter DIR HOST …: run a command on a host
+# - hosts.sh reboot DIR HOST: reboot a host, returning once it is down
+# - hosts.sh clear DIR: clean up after the `hold` process has exited
+#
+# The hosts share an isolated bridge in the `hold` process's namespaces and end with that process. Each has its own
+# overlay on the base system. Requires root, cgroup v2, mmdebstrap and systemd-container.
+set -euo pipefail
+
+verb=$1 dir=$2
+programs=systemd,systemd-sysv,dbus,iproute2,curl,procps,python3,redis-server,tarantool,lvm2,e2fsprogs,qemu-system-x86,qemu-utils,runc,crun,catatonit,fakeroot,quota,ganeti-instance-debootstrap
+
+# Quickly probes the kernel features needed to boot a host.
+probe() {
+	cat /proc/self/cgroup >"$dir/cgroup"
+	local groups
+	groups=$(group)
+	mkdir "$groups" && rmdir "$groups"
+	unshare --mount --net --pid --fork --mount-proc sh -euc '
+		mount -t tmpfs layers "$1"
+		mkdir "$1/tree" "$1/new" "$1/work" "$1/root"
+		mount -t overlay probe -o "lowerdir=$1/tree,upperdir=$1/new,workdir=$1/work" "$1/root"
+		ip link add lan type bridge' probe "$dir"
+}
+
+tree() {
+	local tree=$dir/system-$(cksum <<<"$programs" | cut -d ' ' -f 1)
+	if [ ! -d "$tree" ]; then
+		rm -rf "$dir"/system*
+		mmdebstrap --quiet --variant=apt --dpkgopt=force-unsafe-io --include="$programs" \
+			"$(. /etc/os-release && echo "$VERSION_CODENAME")" "$dir/system.part"
+		: >"$dir/system.part/etc/machine-id"
+		chroot "$dir/system.part" systemctl --quiet enable systemd-networkd.service
+		chroot "$dir/system.part" systemctl --quiet disable redis-server.service # The agent starts Redis itself.
+		mv "$dir/system.part" "$tree"
+	fi
+	echo "$tree"
+}
+
+# Prints the cgroup v2 path under which this process may create cgroups, even if v1 is also mounted.
+group() {
+	local mounted own
+	mounted=$(findmnt --noheadings --output TARGET --types cgroup2 | head -n 1)
+	[ -n "$mounted" ] || { echo "hosts: cgroup v2 is not mounted" >&2 && exit 1; }
+	own=$(sed -n 's/^0:://p' "$dir/cgroup")
+	echo "$mounted${own%/}/${dir##*/}"
+}
+
+boot() {
+	local name=$1 address=$2 root=$dir/disks/$1 layer=$dir/layers/$1 code=133
+	mkdir -p "$layer/new/etc/systemd/network" "$layer/work" "$root"
+	echo "$name" >"$layer/new/etc/hostname"
+	printf '127.0.0.1 localhost\n%s' "$names" >"$layer/new/etc/hosts"
+	printf '[Match]\nName=host0\n\n[Network]\nAddress=%s/24\n' "$address" >"$layer/new/etc/systemd/network/10-lan.network"
+	mount -t overlay "$name" -o "lowerdir=$dir/tree,upperdir=$layer/new,workdir=$layer/work" "$root"
+	mkdir "$groups/$name"
+	echo "$BASHPID" >"$groups/$name/cgroup.procs"
+	while [ "$code" -eq 133 ]; do # systemd-nspawn exits with 133 on reboot.
+		code=0
+		SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1 systemd-nspawn --quiet --boot --directory="$root" --machine="$name" \
+			--register=no --keep-unit --system-call-filter=bpf --network-bridge=lan --resolv-conf=off --timezone=off --link-journal=no \
+			</dev/null >>"$dir/$name.console" 2>&1 || code=$?
+	done
+}
+
+hold() {
+	local n=$1 i
+	mount -t tmpfs run /run
+	ip link set lo up
+	ip link add lan address 02:00:00:88:00:00 type bridge
+	ip link set lan up
+	mkdir -p "$dir/disks"
+	mount -t tmpfs disks "$dir/disks"
+	groups=$(group)
+	mkdir -p "$groups"
+	names=$(for i in $(seq "$n"); do echo "10.88.0.$i h$i"; done)$'\n'
+	for i in $(seq "$n"); do boot "h$i" "10.88.0.$i" & done
+	echo "$groups" >"$dir/groups"
+	wait
+}
+
+# Prints the pid of a host's init process, as seen from this pid namespace.
+first() {
+	local groups pid
+	groups=$(cat "$dir/groups")
+	for pid in $(cat "$groups/$1/payload/init.scope/cgroup.procs"); do
+		if grep -q $'^NSpid:.*\t1$' "/proc/$pid/status"; then echo "$pid" && return; fi
+	done
+	echo "hosts: $1 is not up" >&2
+	exit 1
+}
+
+enter() {
+	local pid
+	pid=$(first "$1")
+	shift
+	exec nsenter --target "$pid" --mount --uts --ipc --net --pid --cgroup \
+		env --ignore-environment HOME=/root LANG=C.UTF-8 PATH=/usr/sbin:/usr/bin:/sbin:/bin "$@"
+}
+
+# Reboots a host from outside, since a process that entered it would block the shutdown.
+reboot() {
+	local pid
+	pid=$(first "$1")
+	kill -INT "$pid" # systemd treats SIGINT as Ctrl-Alt-Del.
+	timeout 120 tail --sleep-interval=0.1 --pid="$pid" --follow /dev/null
+}
+
+clear() {
+	local groups
+	groups=$(cat "$dir/groups" 2>/dev/null) || return 0
+	for _ in $(seq 50); do
+		find "$groups" -depth -type d -exec rmdir {} + 2>/dev/null && return 0
+		sleep 0.1 # Processes in the cgroups are still exiting.
+	done
+}
+
+shift 2
+"$verb" "$@"

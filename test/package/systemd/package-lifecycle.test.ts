@@ -1,0 +1,186 @@
+import { basename } from "node:path";
+
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
+
+import { mentioned, printed } from "#test/support/manual/doc-commands.ts";
+
+import { SystemdHosts } from "./hosts.ts";
+import { NAMES, untilAlive } from "./wait-for-members.ts";
+import { builtPackage } from "./package-setup.ts";
+
+// Tests the Debian package from installation to removal on three hosts with real systemd. Tests run in order.
+
+const deb = builtPackage();
+
+/** Shell script that waits until systemd has restarted the agent and it is ready. */
+const WAIT_FOR_RESTART = `
+  until [ "$(systemctl show --value --property=NRestarts muster)" -ge 1 ] && systemctl --quiet is-active muster; do sleep 0.2; done
+  muster status`;
+
+describe.skipIf(deb === "")("Debian package", () => {
+  let hosts: SystemdHosts;
+  beforeAll(async () => {
+    hosts = await SystemdHosts.boot(3);
+  });
+  afterAll(() => hosts?.[Symbol.asyncDispose]());
+
+  test("forms a three-host cluster with the manual's commands", async () => {
+    const installing = printed("START", "apt-get install").replace(/muster_[\w.]+\.deb/, basename(deb));
+    await Promise.all(
+      NAMES.map(async (name) => {
+        await hosts.put(name, deb, "/srv");
+        await hosts.run(name, `cd /srv; ${installing}`);
+      }),
+    );
+    const output = await hosts.run("h1", printed("START", "muster up"));
+    const joins = [...output.matchAll(/^sudo (muster join .*)$/gm)].map(([, join = ""]) => join);
+    expect(joins).toHaveLength(2);
+    await Promise.all([hosts.run("h2", joins[0] ?? ""), hosts.run("h3", joins[1] ?? "")]);
+    await untilAlive(hosts, 3);
+    expect((await hosts.run("h3", printed("START", "muster members"))).match(/^h\d /gm)).toHaveLength(3);
+  });
+
+  test("is ready when systemctl returns, and restarts after a kill or hang", async () => {
+    const output = await hosts.run("h1", `${printed("OPERATIONS", "muster agent --help")}\nmuster status`);
+    expect(output).toMatch(/--data-dir[^]*the settings can be used/);
+    const log = await hosts.run("h1", `journalctl --sync; ${mentioned("journalctl -u muster")}`);
+    expect(log).toContain('"agent has stopped"');
+    const [dropIn, quick] = ["/run/systemd/system/muster.service.d", "[Service]\\nWatchdogSec=6\\n"];
+    await Promise.all([
+      hosts.run("h2", `systemctl kill --kill-who=main --signal=KILL muster; ${WAIT_FOR_RESTART}`),
+      hosts.run(
+        "h3",
+        `mkdir ${dropIn}; printf '${quick}' > ${dropIn}/quick.conf; systemctl daemon-reload; systemctl restart muster
+         systemctl kill --kill-who=main --signal=STOP muster; ${WAIT_FOR_RESTART}
+         rm -r ${dropIn}; systemctl daemon-reload`,
+      ),
+    ]);
+    await untilAlive(hosts, 3);
+  });
+
+  test("writes its compile cache while running, and starts with a truncated cache", async () => {
+    const findCached = (size: string) => `find /var/cache/muster -type f -user muster -size ${size}`;
+    const waitForCache = `timeout 60 sh -c 'until ${findCached("+500k")} | grep -q .; do sleep 0.1; done'`;
+    await hosts.run(
+      "h2",
+      `${waitForCache}; ${mentioned("systemctl stop muster")}
+       if systemctl --quiet is-active muster; then exit 1; fi
+       ${findCached("+0")} -exec truncate --size 100 {} +
+       systemctl start muster; ${waitForCache}`,
+    );
+    await untilAlive(hosts, 3);
+  });
+
+  test("keeps the cluster intact through a reboot of each host", async () => {
+    for (const name of NAMES) {
+      await hosts.reboot(name);
+      await untilAlive(hosts, 3);
+    }
+  });
+
+  test("reports invalid settings and does not restart", async () => {
+    const output = await hosts.run(
+      "h2",
+      `echo '{"log": {"level": "loud"}}' > /etc/muster/muster.json
+       systemctl restart muster || true
+       systemctl show muster --property=ActiveState,ExecMainStatus,NRestarts
+       ${mentioned("muster config check")} 2>&1 || true`,
+    );
+    for (const part of ["ActiveState=failed", "ExecMainStatus=78", "NRestarts=0", "log.level"])
+      expect(output).toContain(part);
+    const log = await hosts.run("h2", `journalctl --sync; ${mentioned("journalctl -u muster -p warning")}`);
+    expect(log).toContain("log.level");
+  });
+
+  test("prints working unit overrides for directories, ports, secrets and databases", async () => {
+    const settings = {
+      api_listen: ["https://0.0.0.0:443", "unix:/run/muster/muster.sock"],
+      bigstore_path: "/srv/flash",
+      ganeti: { users: "/run/credentials/muster.service/users" },
+      engines: [{ engine: "redis", name: "cache", work_dir: "/srv/cache", listen: "127.0.0.1:6379" }],
+    };
+    const output = await hosts.run(
+      "h2",
+      `mkdir -m 0700 /etc/secrets; cd /etc/secrets
+       mv /var/lib/muster/api-*.pem .; echo 'jack {cleartext}choose-a-long-one write' > users
+       chown root:root *; chmod 0600 *
+       ln -s /run/credentials/muster.service/api-{certificate,key}.pem /var/lib/muster
+       echo '${JSON.stringify(settings)}' > /etc/muster/muster.json
+       if muster config check > /srv/lines 2> /srv/advice; then exit 1; fi
+       cat /srv/lines /srv/advice`,
+    );
+    for (const line of [
+      "ReadWritePaths=/srv/flash",
+      "ReadWritePaths=/srv/cache",
+      "AmbientCapabilities=CAP_NET_BIND_SERVICE",
+      "LoadCredential=users:",
+      "LoadCredential=api-key.pem:",
+    ])
+      expect(output).toContain(line);
+    await hosts.run(
+      "h2",
+      `mkdir -p /etc/systemd/system/muster.service.d
+       sed -E 's#=([^:]+):/PATH/OF/THE/FILE#=\\1:/etc/secrets/\\1#' /srv/lines > /etc/systemd/system/muster.service.d/local.conf
+       $(grep -o 'install -d .*' /srv/advice)
+       systemctl daemon-reload; muster config check
+       systemctl reset-failed muster; systemctl start muster
+       curl -sk --fail -u jack:choose-a-long-one https://127.0.0.1/2/info
+       until pgrep --exact redis-server; do sleep 0.1; done > /srv/before
+       systemctl restart muster
+       pgrep --exact redis-server | diff /srv/before -`,
+    );
+    await untilAlive(hosts, 3);
+  });
+
+  test("serves a new certificate after a reload", async () => {
+    await hosts.run(
+      "h3",
+      `cd /var/lib/muster; before=$(systemctl show --value --property=MainPID muster)
+       openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=h3 -keyout api-key.pem -out api-certificate.pem
+       ${mentioned("systemctl reload muster")}
+       curl -s --fail --retry 60 --retry-all-errors --retry-delay 1 --cacert api-certificate.pem https://h3:9443/muster/v1/health/live
+       [ $(systemctl show --value --property=MainPID muster) = $before ]`,
+    );
+  });
+
+  test("loads a root-only certificate as described in the manual", async () => {
+    const output = await hosts.run(
+      "h1",
+      `mkdir -m 0700 /etc/secrets; cp /var/lib/muster/api-*.pem /etc/secrets
+       ${printed("OPERATIONS", "mkdir -p /etc/systemd")}
+       muster config check; readlink /var/lib/muster/api-key.pem
+       muster authority > /srv/ca.pem; curl -s --fail --cacert /srv/ca.pem https://10.88.0.1:9443/muster/v1/health/live`,
+    );
+    expect(output).toContain("/run/credentials/muster.service/api-key.pem");
+    await untilAlive(hosts, 3);
+  });
+
+  test("keeps its data on removal and leaves nothing on purge", async () => {
+    await hosts.run(
+      "h2",
+      `${mentioned("apt-get remove muster")} <<< y; test -d /var/lib/muster/store
+       if pgrep --list-full --uid muster; then exit 1; fi
+       apt-get install -y /srv/${basename(deb)}`,
+    );
+    await untilAlive(hosts, 3);
+    await hosts.run("h2", `${mentioned("muster leave")}; ${mentioned("apt-get purge muster")} <<< y`);
+    const left = await hosts.run(
+      "h2",
+      "find / /run -xdev -iname '*muster*' -not -path '/srv/*'; getent passwd muster || true",
+    );
+    expect(left).toBe("");
+  });
+
+  test("purges a data directory that is a mount point and preserves submounts", async () => {
+    await hosts.run(
+      "h2",
+      `mkdir -p /var/lib/muster /srv/purged/disk/backups /srv/purged/share/empty; touch /srv/purged/share/backup
+       mount --bind /srv/purged/disk /var/lib/muster
+       apt-get install -y /srv/${basename(deb)}; test -d /var/lib/muster/store
+       mount --bind /srv/purged/share /var/lib/muster/backups
+       apt-get purge -y muster`,
+    );
+    const left = await hosts.run("h2", "cd /var/lib/muster; find . | sort | xargs");
+    expect(left.trim()).toBe(". ./backups ./backups/backup ./backups/empty");
+  });
+});

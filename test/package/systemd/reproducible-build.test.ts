@@ -1,0 +1,46 @@
+import { execFileSync } from "node:child_process";
+import { mkdtempDisposable, readFile, symlink } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { basename, join } from "node:path";
+
+import { expect, test } from "vitest";
+
+import { mentioned } from "#test/support/manual/doc-commands.ts";
+
+import { builtPackage, ROOT } from "./package-setup.ts";
+
+const deb = builtPackage();
+
+test.skipIf(deb === "")(
+  "a second checkout builds an identical package and documentation tables",
+  async () => {
+    await using dir = await mkdtempDisposable(join(tmpdir(), "muster-build-"));
+    const shell = (script: string): string =>
+      execFileSync("bash", ["-euo", "pipefail", "-c", script], { cwd: ROOT, encoding: "utf8" });
+    // The copied sources have newer timestamps and private permissions. Neither may affect the package.
+    shell(`umask 077; git ls-files -z --cached --others --exclude-standard |
+    tar --create --null --files-from=- | tar --extract --touch --directory=${dir.path}`);
+    await symlink(join(ROOT, "node_modules"), join(dir.path, "node_modules"));
+    shell(
+      `export SOURCE_DATE_EPOCH=$(git log -1 --format=%ct); cd ${dir.path}; umask 077; ${mentioned("npm run package")}`,
+    );
+    for (const file of [basename(deb), basename(deb, ".deb") + ".cdx.json"]) {
+      const [one, other] = await Promise.all([
+        readFile(join(deb, "..", file)),
+        readFile(join(dir.path, "dist", file)),
+      ]);
+      expect(one.equals(other), file).toBe(true);
+    }
+
+    // Run the table generator in the copied checkout, since it modifies the manual.
+    const page = "docs/OPERATIONS.md";
+    shell(`cd ${dir.path}; sed -i '/^| zones |/d' ${page}; ! cmp -s ${page} ${ROOT}/${page} || exit 1
+    ${mentioned("node test/tidy/generate-doc-tables.ts")}; diff ${page} ${ROOT}/${page}`);
+  },
+);
+
+test.skipIf(deb === "")("lintian finds no errors", () => {
+  execFileSync("lintian", ["--allow-root", "--fail-on=error", deb], {
+    stdio: ["ignore", "inherit", "inherit"],
+  });
+});

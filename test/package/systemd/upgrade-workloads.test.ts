@@ -1,0 +1,137 @@
+import { execFileSync } from "node:child_process";
+import { mkdtemp, rm, truncate, writeFile } from "node:fs/promises";
+import { basename, join } from "node:path";
+
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
+
+import { makeRootArchive, CONTAINER_SKIP_REASON } from "#test/support/instances/container-image.ts";
+import { makeGuest, VM_SKIP_REASON } from "#test/support/instances/vm-guest.ts";
+
+import { SystemdHosts } from "./hosts.ts";
+import { packReleased } from "./old-package.ts";
+import { builtPackage } from "./package-setup.ts";
+
+// Upgrades a 0.3.0 host with every kind of workload by only installing the current package. Tests run in order.
+
+const deb = builtPackage();
+const DATA = "/var/lib/muster";
+const ENGINES = [
+  { name: "plain", engine: "redis" },
+  { name: "blank", engine: "redis", work_dir: "/srv/private data/a b" },
+  { name: "custom", engine: "redis", command: ["redis-server", "redis.conf"] },
+  { name: "app", engine: "tarantool", command: ["tarantool", "app.lua"] },
+  // This script is outside the paths visible to a sandboxed database unit.
+  { name: "hidden", engine: "tarantool", command: ["tarantool", `${DATA}/app.lua`] },
+].map((one, index) => ({ work_dir: `${DATA}/${one.name}`, listen: `127.0.0.1:${7000 + index}`, ...one }));
+const DIRECTORIES = ENGINES.map(({ work_dir }) => `'${work_dir}'`).join(" ");
+const DATABASE_PIDS = `for directory in ${DIRECTORIES}; do grep -oP '^{"pid":\\K\\d+' "$directory/muster.pid"; done`;
+const PIDS = `${DATABASE_PIDS}; systemctl show --value --property=MainPID 'muster-instance-*' | grep . | sort`;
+const CURL =
+  "curl -sf --unix-socket /run/muster/muster.sock -H Content-Type:application/json http://muster/2";
+const redis = (command: string): string =>
+  `for port in 7000 7001 7002; do redis-cli -e -p $port --user shop --pass a-long-secret --no-auth-warning ${command}; done`;
+
+describe.skipIf(deb === "" || (VM_SKIP_REASON ?? CONTAINER_SKIP_REASON) !== null)(
+  "workloads after an upgrade from 0.3.0",
+  () => {
+    let hosts: SystemdHosts;
+    let directory: string;
+    let device = "";
+    const run = (script: string): Promise<string> => hosts.run("h1", script);
+    const eventually = (script: string) => expect.poll(() => run(script), { timeout: 90_000, interval: 500 });
+    const NOT_ISOLATED = `{ muster status --all || true; } | grep "runs as the agent's user"`;
+
+    beforeAll(async () => {
+      directory = await mkdtemp("/var/tmp/muster-old-");
+      const old = await packReleased(directory, "0.3.0");
+      const { kernel, initrd, kernel_args } = await makeGuest(directory);
+      await writeFile(join(directory, "volume"), "");
+      await truncate(join(directory, "volume"), 16 * 2 ** 20);
+      device = execFileSync("losetup", ["--find", "--show", join(directory, "volume")])
+        .toString()
+        .trim();
+      const serve = "stat -c %u /etc/note >>/etc/starts; exec httpd -f -h /etc";
+      const systems = [
+        { name: "program", command: ["sh", "-c", "echo started >>starts; exec sleep 1000"] },
+        { name: "box", image: "/srv/root.tar.gz", command: ["sh", "-c", serve] },
+        { name: "vm", kernel: "/srv/kernel", initrd: "/srv/initrd", kernel_args },
+      ];
+      hosts = await SystemdHosts.boot(1);
+      for (const file of [old, deb, kernel, initrd, makeRootArchive(directory)])
+        await hosts.put("h1", file, "/srv");
+      const register = ENGINES.map(
+        ({
+          name,
+          listen,
+        }) => `muster nodes register ${name} --zone a --uri ${listen} --login-file login --repl-login-file repl
+        muster replicasets create ${name}`,
+      );
+      await run(
+        `chmod 666 /dev/net/tun; mknod /dev/loop-control c 10 237; for n in $(seq 0 63); do mknod /dev/loop$n b 7 $n; done
+       vgcreate former ${device}
+       ip link add br0 up type bridge; ip address add 192.0.2.1/24 dev br0
+       mkdir -p /etc/muster /etc/systemd/system/muster.service.d; touch /etc/muster/allow-containers
+       echo '${JSON.stringify({ systems, engines: ENGINES })}' >/etc/muster/muster.json
+       printf '[Service]\\nReadWritePaths=/srv\\n' >/etc/systemd/system/muster.service.d/local.conf
+       dpkg --unpack /srv/${basename(old)}; systemd-sysusers
+       ( umask 077; mkdir -p ${DIRECTORIES}; echo 'port 7002' >${DATA}/custom/redis.conf
+         echo "require('console').listen('unix/:./admin.sock')" | tee ${DATA}/app.lua >${DATA}/app/app.lua )
+       chown -R muster: ${DATA} '/srv/private data'
+       dpkg --configure muster; muster up
+       cd /root; umask 077; printf shop:a-long-secret >login; printf copier:a-long-secret >repl
+       muster zones create a
+       ${register.join("\n")}
+       muster version apply
+       muster networks create lan 192.0.2.0/24 --gateway 192.0.2.1; muster networks connect lan --bridge br0
+       muster instances create program --system program --memory 128M
+       muster instances create box --system box --disk 1G --network lan
+       muster instances create vm --system vm --disk 1G --bridge br0`,
+      );
+    });
+    afterAll(async () => {
+      await hosts?.[Symbol.asyncDispose]();
+      if (device !== "") execFileSync("losetup", ["--detach", device]);
+      await rm(directory, { recursive: true });
+    });
+
+    test("keep their processes, and the status lists the databases that are not isolated", async () => {
+      await eventually(redis("set kept 1")).toBe("OK\nOK\nOK\n");
+      const before = await run(PIDS);
+      await run(`apt-get install -y -o Dpkg::Options::=--force-confold /srv/${basename(deb)}`);
+      await eventually("muster instances | grep -c ' running '").toBe("3\n");
+      await eventually(`${NOT_ISOLATED} | wc -l`).toBe("4\n");
+      expect(await run("curl -sf 192.0.2.2/starts")).toBe("33\n");
+      await run("muster databases backup plain; muster databases backup custom");
+      expect(await run(PIDS)).toBe(before);
+    });
+
+    test("restart with their files and bridges", async () => {
+      await run(
+        `for name in program box vm; do
+         muster jobs wait $(${CURL}/instances/$name/shutdown -X PUT -d '{"timeout": 0}'); muster instances start $name
+       done`,
+      );
+      await eventually("curl -sf 192.0.2.2/starts").toBe("33\n33\n");
+      await eventually(`find ${DATA} -name starts -exec cat {} +`).toBe("started\nstarted\n");
+      expect(await run("ip -oneline link show master br0 | wc -l")).toBe("2\n");
+    });
+
+    test("still allow maintenance of the host's volume groups", async () => {
+      await run(
+        `muster jobs wait $(${CURL}'/nodes/h1/storage/modify?storage_type=lvm-pv&name=${device}&allocatable=0' -X PUT -d {})`,
+      );
+      expect(await run(`pvs --noheadings -o pv_attr ${device}`)).not.toContain("a");
+    });
+
+    test("are isolated from their next start, except a database whose command fails in a unit", async () => {
+      await run(`kill $(${DATABASE_PIDS})`);
+      await eventually(`for pid in $(${DATABASE_PIDS}); do ps -o user:12= $pid; done | xargs`).toMatch(
+        /^(?:\d{10} ){4}muster\n$/,
+      );
+      await eventually(NOT_ISOLATED).toMatch(/^.*its command failed in a unit.*\n$/);
+      await eventually("muster replicasets | grep -c ' online '").toBe("5\n");
+      await eventually(redis("get kept")).toBe("1\n1\n1\n");
+      await run("for name in blank custom app hidden; do muster databases backup $name; done");
+    });
+  },
+);

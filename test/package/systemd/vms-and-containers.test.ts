@@ -1,0 +1,384 @@
+import { mkdtemp, rm } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { basename, join } from "node:path";
+
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
+
+import {
+  CONTAINER_COMMAND,
+  makeRootArchive,
+  CONTAINER_SKIP_REASON,
+} from "#test/support/instances/container-image.ts";
+import { makeGuest, VM_SKIP_REASON } from "#test/support/instances/vm-guest.ts";
+import { commandsOf, mentioned, printed, documentedSetting } from "#test/support/manual/doc-commands.ts";
+
+import { SystemdHosts } from "./hosts.ts";
+import { untilAlive } from "./wait-for-members.ts";
+import { builtPackage } from "./package-setup.ts";
+
+// Tests VMs and containers under the installed package, as systemd units that root attaches to a bridge. Tests run in
+// order.
+
+const deb = builtPackage();
+const HOSTS = ["h1", "h2"] as const;
+
+let commandCount = 0;
+
+/**
+ * Returns a script that runs a command in the guest's console once it is ready and prints the output line. Empty quotes
+ * keep the terminal echo from matching, and a sequence number excludes late output of earlier commands.
+ */
+function inGuest(command: string, name = "vm", opening = `muster instances console ${name}`): string {
+  commandCount += 1;
+  const response = `'said:.*:all-${commandCount}:' /tmp/said`;
+  return `
+    rm -f /tmp/said; touch /tmp/said
+    (for n in $(seq 0 599); do
+      grep -aq ${response} && break
+      [ $((n % 10)) != 0 ] || echo 'echo sa""id:$(${command}):all-${commandCount}:'
+      sleep 0.2
+    done) | ${opening} >/tmp/said
+    grep -am1 ${response}`;
+}
+const curl = (path: string, body: object, method = "PUT"): string =>
+  `curl -sf --unix-socket /run/muster/muster.sock -X ${method} -H 'Content-Type: application/json' -d '${JSON.stringify(body)}' http://localhost${path}`;
+const untilIn = (file: string, text: string): string =>
+  `timeout 60 sh -c 'until grep -qs ${text} ${file}; do sleep 0.2; done'`;
+/** Returns a command that deletes the instance without waiting for a graceful shutdown. */
+const forceDelete = (name: string): string =>
+  `muster jobs wait $(${curl(`/2/instances/${name}`, { shutdown_timeout: 0 }, "DELETE")})`;
+/** Configures a guest's private network as DHCP would. */
+const AS_BY_DHCP =
+  "ip address add 10.0.2.15/24 dev eth0; ip link set eth0 up; ip route add default via 10.0.2.2";
+const ALLOW_CONTAINERS_FILE = "/etc/muster/allow-containers";
+const DEFINITIONS = "/etc/muster/allow-definitions";
+const CREATE = `#!/bin/sh
+seq 100000
+echo "$(id -u) $INSTANCE_NAME \${OSP_WORD-$OS_VARIANT $OSP_FILESYSTEM}" | tee $DISK_0_PATH
+[ "$OSP_WORD" != wait ] || exec sleep 999`;
+const QEMU = "ps -o uid= -C qemu-system-x86";
+
+describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", () => {
+  let hosts: SystemdHosts;
+  /** Returns a field of `muster instances show`, waiting until the instance's host has reported it. */
+  const instanceField = async (name: string, row: string): Promise<string> => {
+    const query = `muster instances show ${name} | sed -n 's/^${row}  *//p' | grep .`;
+    return (
+      await hosts.run("h1", `for _ in $(seq 100); do ${query} && exit 0; sleep 0.2; done; exit 1`)
+    ).trim();
+  };
+  /** Runs the command that checks the settings and restarts the agent, then waits until both hosts offer the OS. */
+  const restartAgent = async (line: string, os: string): Promise<void> => {
+    expect(await hosts.run("h1", line)).toContain("the settings can be used");
+    for (const pnode of HOSTS) {
+      const spec = {
+        __version__: 1,
+        mode: "create",
+        name: "tried",
+        os,
+        pnode,
+        disks: [{ size: 1024 }],
+        nics: [{}],
+      };
+      const tried = `muster jobs wait $(${curl("/2/instances?dry-run=1", spec, "POST")})`;
+      await hosts.run("h1", `for _ in $(seq 100); do ${tried} && exit 0; sleep 0.2; done; exit 1`);
+    }
+  };
+  const fetchNote = (at: string): Promise<string> =>
+    hosts.run("h1", `curl -s --max-time 10 --retry 10 --retry-all-errors --retry-delay 1 --fail ${at}/note`);
+
+  beforeAll(async () => {
+    const directory = await mkdtemp(join(tmpdir(), "muster-guest-"));
+    const { kernel, initrd, kernel_args } = await makeGuest(directory);
+    const systems = [
+      { name: "small", kernel: "/srv/kernel", initrd: "/srv/initrd", kernel_args },
+      { name: "box", image: "/srv/root.tar.gz", command: CONTAINER_COMMAND },
+      { name: "own", definition: "/srv/os" },
+      { name: "debian", kernel: "/srv/kernel", initrd: "/srv/initrd", kernel_args },
+      {
+        name: "web",
+        image: "/srv/root.tar.gz",
+        command: ["sh", "-c", "echo serves; exec httpd -f -p $PORT -h /etc"],
+      },
+      ...(documentedSetting("OS-DEFINITIONS", "systems") as object[]),
+    ];
+    const archive = makeRootArchive(directory);
+    hosts = await SystemdHosts.boot(HOSTS.length);
+    await Promise.all(
+      HOSTS.map(async (host) => {
+        for (const file of [deb, kernel, initrd, archive]) await hosts.put(host, file, "/srv");
+        await hosts.run(
+          host,
+          `mkdir -p /etc/muster; echo '${JSON.stringify({ systems })}' >/etc/muster/muster.json
+           ${printed("MACHINES", "apt-get install")}
+           ${printed("CONTAINERS", "apt-get install")}
+           ${printed("OS-DEFINITIONS", "apt-get install")}
+           ln -s /srv/kernel /vmlinuz; ln -s /srv/initrd /initrd.img
+           mkdir /srv/os; echo /srv/os >>${DEFINITIONS}; echo 20 >/srv/os/ganeti_api_version
+           printf 'word\\nfilesystem\\n' >/srv/os/parameters.list; echo default >/srv/os/variants.list
+           ln -s /bin/true /srv/os/verify; echo '${CREATE}' >/srv/os/create; chmod +x /srv/os/create
+           # As udev has them on a host that is no container.
+           chmod 666 /dev/net/tun; mknod /dev/loop-control c 10 237; for n in $(seq 0 63); do mknod /dev/loop$n b 7 $n; done
+           ${host === "h2" ? "dpkg --remove runc" : ""}
+           ip link add br0 up type bridge; ip address add 192.0.2.1/24 dev br0
+           echo br0 >>/etc/muster/allow-bridges
+           apt-get install -y -o Dpkg::Options::=--force-confold /srv/${basename(deb)}`,
+        );
+      }),
+    );
+    await rm(directory, { recursive: true });
+    const [, joining = ""] = /^sudo (muster join .*)$/m.exec(await hosts.run("h1", "muster up")) ?? [];
+    await hosts.run("h2", joining);
+    await untilAlive(hosts, HOSTS.length);
+  });
+  afterAll(() => hosts?.[Symbol.asyncDispose]());
+
+  test("a VM runs as its own user on a host bridge", async () => {
+    expect(await hosts.run("h1", "muster config check")).toContain("the settings can be used");
+    await hosts.run(
+      "h1",
+      `${mentioned("muster instances create")} vm --system small --disk 1G --bridge br0 --on h1`,
+    );
+    expect(Number(await hosts.run("h1", QEMU))).toBeGreaterThanOrEqual(0x70_00_00_00);
+    const ping =
+      "ip address add 192.0.2.2/24 dev eth0; ip link set eth0 up; ping -c1 192.0.2.1 | grep received";
+    expect(await hosts.run("h2", inGuest(ping))).toContain("1 packets received");
+    const counted = "^muster_instance_(network_(sent|received)_bytes|cpu_seconds)_total.* [0.]*[1-9]";
+    await hosts.run(
+      "h1",
+      `timeout 60 sh -c 'until [ $(curl -s --unix-socket /run/muster/muster.sock http://localhost/muster/v1/metrics | grep -cE "${counted}") = 3 ]; do sleep 1; done'`,
+    );
+  });
+
+  test("a running VM gets a new disk and live-migrates with it", async () => {
+    await hosts.run(
+      "h1",
+      `muster jobs wait $(${curl("/2/instances/vm/modify", { disks: [["add", { size: "1G" }]] })})`,
+    );
+    const write =
+      "until [ -b /dev/vdc ]; do sleep 1; done; echo kept >/note; dd if=/note of=/dev/vdc conv=fsync";
+    await hosts.run("h1", inGuest(write));
+    await hosts.run("h1", `${mentioned("muster instances migrate")} vm`);
+    const read =
+      "cat /note; dd if=/dev/vdc iflag=direct count=1 2>&- | head -c 4; ping -c1 192.0.2.1 | grep -c seq=";
+    expect(await hosts.run("h1", inGuest(`ip neigh flush all >/dev/null; ${read}`))).toContain(
+      "said:kept kept1",
+    );
+    await hosts.run(
+      "h1",
+      `for _ in $(seq 100); do { ${QEMU} || ip tuntap | grep .; } || exit 0; sleep 0.2; done; exit 1`,
+    );
+  });
+
+  test("a VM on shared storage runs as its own user after a restart", async () => {
+    await hosts.run(
+      "h1",
+      `install -d -o muster -g muster /var/lib/muster/shared
+       sed -i 's|^{|{"shared_path": "/var/lib/muster/shared",|' /etc/muster/muster.json
+       systemctl restart muster
+       until ${curl("/2/modify", { ipolicy: { "disk-templates": ["file", "sharedfile"] } })}; do sleep 0.2; done
+       until muster instances create other --system small --disk 1G --disk-template sharedfile --on h1; do
+         ! muster instances show other || exit 1
+       done
+       muster jobs wait $(${curl("/2/instances/other/shutdown", { timeout: 0 })})
+       muster instances start other`,
+    );
+    expect(Number(await hosts.run("h1", QEMU))).toBeGreaterThanOrEqual(0x70_00_00_00);
+  });
+
+  test("a VM on a private network reaches the host's address but not its loopback", async () => {
+    await hosts.run(
+      "h1",
+      "systemd-run --quiet python3 -m http.server --directory /srv 8000; until curl -so /dev/null localhost:8000; do sleep 0.2; done",
+    );
+    // QEMU maps 10.0.2.2 to the host's loopback.
+    const fetch =
+      "for at in 10.0.2.2 10.88.0.1; do timeout 4 wget -qO- $at:8000 2>&- | grep -cm1 kernel; done";
+    expect(await hosts.run("h1", inGuest(`{ ${AS_BY_DHCP}; } 2>&-; ${fetch}`, "other"))).toContain(
+      "said:0 1:all",
+    );
+  });
+
+  test("deleting a VM leaves nothing in the shared directory", async () => {
+    await hosts.run(
+      "h1",
+      `muster jobs wait $(${curl("/2/instances/other/shutdown", { timeout: 0 })}); muster instances delete other`,
+    );
+    expect(await hosts.run("h1", "ls /var/lib/muster/shared")).toBe("");
+  });
+
+  test("the manual's quick start creates, connects to and migrates a VM", async () => {
+    const [restart, create, show, open, migrate] = commandsOf(printed("MACHINES", "muster config check"), 5);
+    const key = "mkdir -p ~/.ssh; echo ssh-ed25519 AAAA ann >~/.ssh/id_ed25519.pub";
+    await restartAgent(restart, "debian");
+    await hosts.run("h1", `${key}\n${create}`);
+    await instanceField("vm1", "port");
+    const output = await hosts.run("h1", show);
+    expect(output).toContain("ssh_key=ssh-ed25519 AAAA ann");
+    const [, from = "", port] = /^host +(\S+)\nport +(\d+)$/m.exec(output) ?? expect.fail(output);
+    // httpd on port 22 substitutes for sshd.
+    const serve = `{ ${AS_BY_DHCP}; echo kept >/note; httpd -p 22 -h /; } >/dev/null 2>&1`;
+    await hosts.run("h1", inGuest(serve, "vm1", open));
+    expect(await fetchNote(`${from}:${port}`)).toBe("kept\n");
+    await hosts.run("h1", migrate);
+    const to = await instanceField("vm1", "host");
+    expect(to).not.toBe(from);
+    expect(await fetchNote(`${to}:${await instanceField("vm1", "port")}`)).toBe("kept\n");
+    const greeting = await hosts.run(
+      "h1",
+      `${mentioned("muster instances console vm1 --vnc 5900")} >/tmp/vnc 2>&1 & ${untilIn("/tmp/vnc", "viewer")}
+       timeout 60 head -n 1 </dev/tcp/127.0.0.1/5900; wait $!`,
+    );
+    expect(greeting).toBe("RFB 003.008\n");
+    await hosts.run("h1", forceDelete("vm1"));
+  });
+
+  test("a VM replicates its disk to a separate unit and live-migrates to the replica", async () => {
+    const [allow, create, show, migrate] = commandsOf(printed("REPLICAS", "muster instances allow"), 4);
+    await hosts.run("h1", `${allow}\n${create}`);
+    await instanceField("vm1", "replica .*, up to");
+    const output = await hosts.run("h1", show);
+    const [, replica = ""] = /^replica +on (h\d), up to date$/m.exec(output) ?? expect.fail(output);
+    const users = await hosts.run(replica, "ps -o uid= -p $(pgrep -f '^qemu.*replica-of-vm1')");
+    expect(Number(users)).toBeGreaterThanOrEqual(0x70_00_00_00);
+    await hosts.run("h1", inGuest("echo kept | dd of=/dev/vda conv=fsync", "vm1"));
+    expect(await hosts.run("h1", `${migrate}; ${mentioned("muster instances replica vm1")}`)).toMatch(
+      new RegExp(`is on ${replica}\n.*is on (?!${replica})h\\d, and up to date`),
+    );
+    const read = "dd if=/dev/vda iflag=direct count=1 2>&- | head -c 4";
+    expect(await hosts.run("h1", inGuest(read, "vm1"))).toContain("said:kept:");
+    await hosts.run("h1", "muster instances delete vm1");
+    expect(await hosts.run("h1", "find /var/lib/muster -name 'disk-*'")).toBe("");
+  });
+
+  test("an OS definition runs as root, stops on cancellation and requires root's permission", async () => {
+    const create = "muster instances create --system own+default --disk 1G --on h1 --stopped";
+    const made = `${create} made --param 'word="$HOME"'; head -n 1 $(find /var/lib/muster -user muster -name 'disk-*')`;
+    expect(await hosts.run("h1", made)).toContain('0 made "$HOME"\n');
+    await hosts.run(
+      "h1",
+      `${create} slow --param word=wait >/dev/null 2>&1 &
+       timeout 60 sh -c 'until pgrep -fx "sleep 999"; do sleep 0.1; done'
+       job=$(${curl("/2/jobs", {}, "GET")} | grep -oE '[0-9]+' | sort -n | tail -n 1)
+       timeout 60 sh -c "until ${mentioned("muster jobs show")} $job | grep '0 slow wait'; do sleep 0.2; done"
+       ${mentioned("muster jobs cancel")} $job
+       timeout 60 sh -c 'while systemctl list-units "muster-install-*" | grep muster-install; do sleep 0.1; done'
+       if pgrep -fx "sleep 999"; then exit 1; fi
+       mv ${DEFINITIONS} /srv/allowed`,
+    );
+    await expect(hosts.run("h1", `${mentioned("muster instances start")} slow`)).rejects.toThrow(
+      "root has to allow",
+    );
+    await expect(hosts.run("h1", "muster config check")).rejects.toThrow(`echo /srv/os >>${DEFINITIONS}`);
+    await hosts.run(
+      "h1",
+      `muster instances delete made; muster instances delete slow; mv /srv/allowed ${DEFINITIONS}`,
+    );
+  });
+
+  test("the manual's commands install a VM from an OS definition", async () => {
+    const [restart, create] = commandsOf(printed("OS-DEFINITIONS", "muster config check"), 2);
+    await restartAgent(restart, "debootstrap+default");
+    // Debian's OS definition downloads from the internet, so run it only as far as its parameter validation.
+    await expect(hosts.run("h1", create.replace("ext4", "fat"))).rejects.toThrow("Invalid value 'fat'");
+    await hosts.run("h1", `! muster instances show vm1 || muster instances delete vm1`);
+    await hosts.run("h1", create.replace("debootstrap", "own"));
+    const disk = `find /var/lib/muster -path "*/${await instanceField("vm1", "uuid")}/disk-*"`;
+    expect(await hosts.run(await instanceField("vm1", "host"), `head -n 1 $(${disk})`)).toBe(
+      "0 vm1 default ext4\n",
+    );
+    await hosts.run("h1", forceDelete("vm1"));
+  });
+
+  describe.skipIf(CONTAINER_SKIP_REASON !== null)("a container", () => {
+    const page = (host: string): Promise<string> =>
+      hosts.run(host, "curl -s --retry 30 --retry-all-errors --retry-delay 1 --fail 192.0.2.3/told");
+    const expectOwnIds = async (host: string): Promise<void> => {
+      const root = Number(await hosts.run(host, "ps -o uid= -C httpd"));
+      expect(root).toBeGreaterThanOrEqual(0x60_00_00_00);
+      expect(root).toBeLessThan(0x6f_ff_00_00);
+    };
+
+    test("gets an address from its network and maps root to an unprivileged host user", async () => {
+      const script = `echo $(stat -c %u /etc/note; ip route | head -n 1) >>/etc/told; echo begun; exec httpd -vv -f -h /etc`;
+      await hosts.run(
+        "h1",
+        `muster jobs wait $(${curl("/2/networks", { network_name: "lan", network: "192.0.2.0/24", gateway: "192.0.2.1", add_reserved_ips: ["192.0.2.2"] }, "POST")})
+         muster jobs wait $(${curl("/2/networks/lan/connect", { group_name: "default", network_mode: "bridged", network_link: "br0" })})
+         muster instances create box --system box --disk 1G --network lan --on h1 --param 'do=${script}'`,
+      );
+      expect(await page("h1")).toMatch(/^33 default via 192.0.2.1 dev eth0[^\n]*\n$/);
+      await expectOwnIds("h1");
+      const info = await hosts.run("h1", "curl -s --unix-socket /run/muster/muster.sock localhost/2/info");
+      expect(JSON.parse(info)).toMatchObject({ enabled_hypervisors: ["kvm", "lxc"] });
+    });
+
+    test("streams its output without duplicates and reports usage to another host", async () => {
+      const asking = (path: string) => `curl -so /dev/null 192.0.2.3/${path}`;
+      const untilShown = (text: string) => untilIn("/tmp/printed", text);
+      await hosts.run(
+        "h2",
+        `systemd-run --quiet --unit=watch -p StandardOutput=truncate:/tmp/printed ${mentioned("muster instances console")} box; ${untilShown("begun")}`,
+      );
+      for (const path of ["first", "second"]) {
+        await hosts.run("h1", asking(path));
+        await hosts.run("h2", untilShown(path));
+      }
+      const printed = await hosts.run("h2", "systemctl stop watch; cat /tmp/printed");
+      expect(printed.match(/begun|first|second|cursor/g)).toEqual(["begun", "first", "second"]);
+      await hosts.run(
+        "h2",
+        "timeout 60 sh -c 'until muster instances show box | grep -q \"^network use\"; do sleep 1; done'",
+      );
+    });
+
+    test("moves with its disk to a host that runs crun", async () => {
+      await hosts.run("h1", "muster instances move box --to h2");
+      expect(await page("h2")).toMatch(/^(?:33 default.*\n){2}$/);
+      await expectOwnIds("h2");
+      expect(await hosts.run("h2", "ps -o comm= -C crun,runc")).toBe("crun\n");
+      await hosts.run("h1", "if pgrep httpd || ip link show master br0 | grep .; then exit 1; fi");
+    });
+
+    test("is created, reached and moved by the manual's quick start", async () => {
+      const [restart, create, show, watch, move] = commandsOf(
+        printed("CONTAINERS", "muster config check"),
+        5,
+      );
+      await restartAgent(restart, "web");
+      await hosts.run("h1", create);
+      await instanceField("web1", "port");
+      const output = await hosts.run("h1", show);
+      const [, from = "", port] = /^host +(\S+)\nport +(\d+)$/m.exec(output) ?? expect.fail(output);
+      expect(await fetchNote(`${from}:${port}`)).toBe("shipped\n");
+      await hosts.run("h1", `${watch} >/tmp/web1 & ${untilIn("/tmp/web1", "serves")}; kill $!`);
+      await hosts.run("h1", move);
+      const to = await instanceField("web1", "host");
+      expect(to).not.toBe(from);
+      expect(await fetchNote(`${to}:${await instanceField("web1", "port")}`)).toBe("shipped\n");
+      await hosts.run("h1", "muster instances delete web1");
+    });
+
+    test("cannot attach to a bridge that root has not allowed, nor can a VM", async () => {
+      await hosts.run("h1", "ip link add br1 up type bridge");
+      for (const system of ["box", "small"]) {
+        const create = `muster instances create stray --system ${system} --disk 1G --bridge br1 --on h1`;
+        await expect(hosts.run("h1", create)).rejects.toThrow("echo br1 >>/etc/muster/allow-bridges");
+        await hosts.run("h1", "! muster instances show stray || muster instances delete stray");
+      }
+    });
+
+    test("does not start unless root has allowed containers", async () => {
+      await hosts.run("h2", `rm ${ALLOW_CONTAINERS_FILE}; muster instances stop box`);
+      await expect(hosts.run("h2", "muster instances start box")).rejects.toThrow("root has not allowed");
+      await expect(hosts.run("h2", "muster config check")).rejects.toThrow(`touch ${ALLOW_CONTAINERS_FILE}`);
+      await hosts.run("h2", "muster instances delete box");
+    });
+  });
+
+  test("stopping a VM's unit shuts it down with the power button", async () => {
+    await hosts.run("h2", "systemctl stop muster 'muster-instance-*'; journalctl --sync");
+    const output = await hosts.run("h2", "journalctl --output=cat --all --identifier=sh");
+    expect(output).toContain("the button was pressed");
+  });
+});

@@ -1,9 +1,0 @@
-import type { Logins } from "#agent/ports/logins.ts";
-import { inClearText } from "#shared/registry/queries/logins.ts";
-
-/** A `Logins` stub for tests that do not encrypt database credentials. */
-export const PLAINTEXT_LOGINS: Pick<Logins, "open" | "encrypt" | "status"> = {
-  open: inClearText,
-  encrypt: async (login) => ({ sealed: Buffer.from(login).toString("base64url") }),
-  status: () => ({ encrypted: false, reason: null, unreadable: [] }),
-};

@@ -1,0 +1,65 @@
+import { once } from "node:events";
+import { createServer } from "node:http";
+import type { AddressInfo } from "node:net";
+
+import type { FastifyInstance } from "fastify";
+import { inject, type InjectOptions, type Response } from "light-my-request";
+
+import { DIALECT_SERVERS, type ServerName } from "#agent/api/dialect-servers.ts";
+import { RestApi, type RestApiDeps, type RestApiOptions } from "#agent/api/rest-api.ts";
+import { ResponseRecorder } from "#test/support/openapi-validator.ts";
+
+type ServerHook = (app: FastifyInstance) => unknown;
+
+/** The REST API with test hooks. Closing it throws if any response violated its OpenAPI document. */
+export class TestRestApi extends RestApi {
+  readonly #serverHooks: ServerHook[];
+  readonly #validator: ResponseRecorder;
+  readonly #stack = new DisposableStack();
+
+  constructor(deps: RestApiDeps, options: RestApiOptions) {
+    const validator = new ResponseRecorder();
+    const serverHooks: ServerHook[] = [(app) => validator.watch(app)];
+    const onServer = (app: FastifyInstance): void => {
+      for (const prepare of serverHooks) prepare(app);
+    };
+    super({ ...deps, onServer }, options);
+    this.#serverHooks = serverHooks;
+    this.#validator = validator;
+  }
+
+  /** Registers a hook for the Fastify servers that have not received a request yet. */
+  onServer(prepare: ServerHook): void {
+    this.#serverHooks.push(prepare);
+  }
+
+  readonly addHook = ((...hook: Parameters<FastifyInstance["addHook"]>) =>
+    this.onServer((app) => app.addHook(...hook))) as FastifyInstance["addHook"];
+
+  /** Resolves once the routes of all dialects are loaded. */
+  override ready(): Promise<void> {
+    return super.ready(Object.keys(DIALECT_SERVERS) as ServerName[]);
+  }
+
+  /** Sends a request in-process, without a socket. */
+  inject(options: InjectOptions | string): Promise<Response> {
+    void super.ready(); // Start loading routes, as the real listeners do.
+    return inject(this.routing, options);
+  }
+
+  /** Starts an HTTP listener and returns its URL. */
+  async listen({ host, port }: { readonly host: string; readonly port: number }): Promise<string> {
+    const server = createServer(this.routing).listen({ host, port });
+    this.#stack.defer(() => server.close().closeAllConnections());
+    await once(server, "listening");
+    return `http://${host}:${(server.address() as AddressInfo).port}`;
+  }
+
+  override async close(): Promise<void> {
+    await super.close();
+    this.#stack.dispose();
+    const violations = this.#validator.violations();
+    if (violations.length > 0)
+      throw new Error(`not as agent/api/openapi/apis says:\n${violations.join("\n")}`);
+  }
+}

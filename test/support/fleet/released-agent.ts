@@ -1,0 +1,47 @@
+import { copyFile, mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
+import { createRequire } from "node:module";
+import { tmpdir } from "node:os";
+import { basename, dirname, join } from "node:path";
+import { brotliDecompressSync } from "node:zlib";
+
+/** Released versions that users upgrade from. */
+export type ReleasedVersion = "0.1.0" | "0.2.0" | "0.3.0";
+
+/** An earlier release of the agent, unpacked into a temporary directory for rolling upgrade tests. */
+export class ReleasedAgent implements AsyncDisposable {
+  readonly dir: string;
+
+  private constructor(dir: string) {
+    this.dir = dir;
+  }
+
+  /** Unpacks a release. Defaults to the oldest, which differs most from the current version. */
+  static async unpack(version: ReleasedVersion = "0.1.0"): Promise<ReleasedAgent> {
+    const packed = new URL(`../../package/released/agent-${version}.json.br`, import.meta.url);
+    const dir = await mkdtemp(join(tmpdir(), "muster-released-"));
+    const text = brotliDecompressSync(await readFile(packed)).toString("utf8");
+    const files = Object.entries(JSON.parse(text) as Record<string, string>);
+    await Promise.all(files.map(([name, content]) => writeFile(join(dir, basename(name)), content)));
+    await copyFile(levelAddonPath(), join(dir, "classic-level.node"));
+    return new ReleasedAgent(dir);
+  }
+
+  /** Path of the agent's entry point. */
+  get main(): string {
+    return join(this.dir, "main.js");
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await rm(this.dir, { recursive: true, force: true });
+  }
+}
+
+/**
+ * Returns the native LevelDB addon of the current checkout. If it is incompatible with a release, that release's agents
+ * exit at startup.
+ */
+function levelAddonPath(): string {
+  const level = createRequire(createRequire(import.meta.url).resolve("level")).resolve("classic-level");
+  const builds = createRequire(level)("node-gyp-build") as { resolve(dir: string): string };
+  return builds.resolve(dirname(level));
+}

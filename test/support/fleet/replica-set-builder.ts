@@ -1,0 +1,44 @@
+import type { EngineKind } from "#shared/model/engine-kinds.ts";
+import { versionOfLevel } from "#shared/registry/rules-level.ts";
+import { makeCluster, makeMember, RegistryLog } from "#test/support/registry-log.ts";
+
+/** The uuid of the test replica set. */
+export const SET = "1d1bc8a5-0c55-4f0e-9a4c-3f5a2c6e7b01";
+
+/**
+ * Builds a registry with one replica set applied as version 1. The nth database is on the nth host, and the first is
+ * the requested primary.
+ */
+export function withReplicaSet(
+  nodes: readonly string[],
+  {
+    hosts = 3,
+    zoneOf = () => 1,
+    level = 2,
+    engine = "tarantool",
+  }: {
+    readonly hosts?: number;
+    readonly zoneOf?: (n: number) => number;
+    readonly level?: number;
+    readonly engine?: EngineKind;
+  } = {},
+): RegistryLog {
+  const log = new RegistryLog();
+  const member = (n: number) => makeMember(n, { software_version: versionOfLevel(level) });
+  log.must(makeCluster(member(1)));
+  for (let n = 2; n <= hosts; n += 1) {
+    log.must({ type: "member.add", member: member(n) });
+    log.must({ type: "member.activate", peer: `peer-${n}` });
+  }
+  for (let to = 2; to <= level; to += 1) log.must({ type: "level.raise", to });
+  for (const n of [1, 2, 3]) log.must({ type: "zone.create", name: `zone ${n}` });
+  for (const [i, uuid] of nodes.entries()) {
+    const engines = [{ uuid, name: `db-${uuid}`, engine }];
+    log.must({ type: "member.update", peer: `peer-${i + 1}`, engines });
+    log.must({ type: "node.register", uuid, zone_id: zoneOf(i + 1), uri: `${uuid}:3301`, cfg: {} });
+  }
+  const set = nodes.map((uuid, i) => ({ uuid, master: i === 0 }));
+  log.must({ type: "replicaset.create", uuid: SET, nodes: set });
+  log.must({ type: "config.apply" });
+  return log;
+}

@@ -1,4 +1,0 @@
-import { locatorOf } from "#agent/databases/engines/locate.ts";
-
-/** Path locator for tests without an agent. It accepts the file paths of any declared database. */
-export const permissiveLocator = locatorOf({ workDir: "/", managed: false, command: null }, "/dev");

@@ -1,0 +1,31 @@
+import { dirname, join } from "node:path";
+
+import { expect, test } from "vitest";
+
+import { read, repositoryFiles } from "#test/tidy/repository-files.ts";
+import { TABLES, withTable } from "#test/tidy/generate-doc-tables.ts";
+
+const files = repositoryFiles();
+
+test.each(TABLES)(
+  "the generated tables in %s are up to date (else run: node test/tidy/generate-doc-tables.ts)",
+  (page, head, rowsOf) => {
+    expect(read(page)).toBe(withTable(page, head, rowsOf()));
+  },
+);
+
+/** Returns whether the Debian package installs this documentation file. */
+function isInstalled(path: string): boolean {
+  return (
+    ["README.md", "CHANGELOG.md"].includes(path) || (path.startsWith("docs/") && !path.endsWith(".jsonl"))
+  );
+}
+
+test("packaged pages link only to packaged files", () => {
+  const pages = files.filter((path) => path.endsWith(".md") && isInstalled(path));
+  const targets = pages.flatMap((page) =>
+    [...read(page).matchAll(/\]\(([^):#\s]+)[)#]/g)].map(([, path = ""]) => join(dirname(page), path)),
+  );
+  expect(targets.length).toBeGreaterThan(50);
+  expect(targets.filter((path) => !isInstalled(path))).toEqual([]);
+});

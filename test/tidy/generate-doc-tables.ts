@@ -1,0 +1,110 @@
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
+
+import { describeAllowedValues, defaultOf } from "#agent/config/help.ts";
+import { SETTINGS, type SettingKey } from "#agent/config/schema.ts";
+import {
+  EVENT_STREAMS_MAX,
+  HTTP_BODY_BYTES_MAX,
+  HTTP_CONNECTIONS_MAX,
+  INDEX_WAITERS_MAX,
+  SNAPSHOT_BYTES_MAX,
+} from "#shared/lib/limits.ts";
+import { SERVICES_PER_HOST_MAX } from "#shared/model/services.ts";
+import {
+  ELASTIC_CLUSTER_NODES_MAX,
+  ELASTIC_CLUSTERS_MAX,
+  ELASTIC_NODES_MAX,
+  ENGINES_PER_HOST_MAX,
+  GROUPS_MAX,
+  JOBS_LIVE_MAX,
+  MEMBERS_MAX,
+  NODES_MAX,
+  REPLICA_SET_NODES_MAX,
+  SERVICE_CLUSTERS_MAX,
+  TOKENS_MAX,
+  USERS_MAX,
+  ZONES_MAX,
+} from "#shared/registry/limits.ts";
+import { read, ROOT } from "#test/tidy/repository-files.ts";
+import { measuredRows } from "#test/tidy/benchmark-table.ts";
+
+// `node test/tidy/generate-doc-tables.ts` regenerates the documentation tables derived from code and benchmark results.
+
+const MIB = 1024 * 1024;
+
+const LIMITS: readonly (readonly [string, number, string?])[] = [
+  ["members", MEMBERS_MAX],
+  ["registered databases", NODES_MAX],
+  ["databases in a replica set, as in Tarantool", REPLICA_SET_NODES_MAX],
+  ["databases that one host declares", ENGINES_PER_HOST_MAX],
+  ["services that one host declares", SERVICES_PER_HOST_MAX],
+  ["clusters of services", SERVICE_CLUSTERS_MAX],
+  ["elastic clusters", ELASTIC_CLUSTERS_MAX],
+  ["nodes of one elastic cluster", ELASTIC_CLUSTER_NODES_MAX],
+  ["nodes of all elastic clusters", ELASTIC_NODES_MAX],
+  ["zones", ZONES_MAX],
+  ["node groups", GROUPS_MAX],
+  ["users", USERS_MAX],
+  ["join tokens, used ones included", TOKENS_MAX],
+  ["jobs under way", JOBS_LIVE_MAX],
+  ["the whole registry", SNAPSHOT_BYTES_MAX / MIB, "MiB"],
+  ["body of a request", HTTP_BODY_BYTES_MAX / MIB, "MiB"],
+  ["connections to each address of an agent's API", HTTP_CONNECTIONS_MAX],
+  ["waiting reads at one agent", INDEX_WAITERS_MAX],
+  ["readers of events at one agent", EVENT_STREAMS_MAX],
+];
+
+/** The settings that matter to most operators. `muster agent --help` lists all. */
+const NAMED_SETTINGS: readonly SettingKey[] = [
+  "name",
+  "data_dir",
+  "api_listen",
+  "api_advertise",
+  "mesh_listen",
+  "mesh_advertise",
+  "mesh_seeds",
+  "database.backup_path",
+  "disk.reserve_mb",
+  "log.level",
+];
+
+type Rows = readonly (readonly string[])[];
+
+/** The generated tables, each identified by its page and a header that occurs there exactly once. */
+export const TABLES: readonly (readonly [page: string, head: string, rowsOf: () => Rows])[] = [
+  [
+    "docs/OPERATIONS.md",
+    "| setting | default | meaning |\n|---|---|---|\n",
+    () => NAMED_SETTINGS.map(settingRow),
+  ],
+  [
+    "docs/OPERATIONS.md",
+    "| at most | |\n|---|---|\n",
+    () => LIMITS.map(([what, most, unit = ""]) => [what, `${most.toLocaleString("en")} ${unit}`.trim()]),
+  ],
+  ["docs/MEASURED.md", "| what | measured | beside it | part, machine |\n|---|---|---|---|\n", measuredRows],
+];
+
+/** Returns the page's text with the table's rows replaced. */
+export function withTable(page: string, head: string, rows: Rows): string {
+  const [before, after, ...more] = read(page).split(head);
+  if (before === undefined || after === undefined || more.length > 0)
+    throw new Error(`${page} must have once: ${head}`);
+  const lines = rows.map((cells) => `| ${cells.join(" | ")} |\n`);
+  return before + head + lines.join("") + after.replace(/^(\|.*\n)*/, "");
+}
+
+function settingRow(key: SettingKey): readonly string[] {
+  const { description, fallback } = SETTINGS[key];
+  const defaultText = defaultOf(key);
+  const isValue = fallback !== undefined && String(fallback) !== "";
+  return [
+    `\`${key}\``,
+    isValue ? `\`${defaultText}\`` : defaultText,
+    [description, describeAllowedValues(key)].filter(Boolean).join("; "),
+  ];
+}
+
+if (import.meta.main)
+  for (const [page, head, rowsOf] of TABLES) writeFileSync(join(ROOT, page), withTable(page, head, rowsOf()));

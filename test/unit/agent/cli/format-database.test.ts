@@ -1,0 +1,82 @@
+import { expect, test } from "vitest";
+
+import { formatDatabase } from "#agent/cli/format-database.ts";
+import type { DatabaseAccess } from "#shared/contract/databases.ts";
+
+type DatabaseNode = DatabaseAccess["nodes"][number];
+
+const NOW = Date.UTC(2026, 0, 2, 3);
+const MIB = 2 ** 20;
+
+function makeNode(n: number, more: Partial<DatabaseNode>): DatabaseNode {
+  const location = { uuid: `u${n}`, host: `db${n}`, address: `10.0.0.${n}:20000` };
+  const healthy = {
+    takes_writes: false,
+    state: "follows",
+    lag: 0,
+    lag_s: 0.1,
+    error: null,
+    warning: null,
+  } as const;
+  return { ...location, ...healthy, data_bytes: 3 * MIB, version: "7.0.15", installed: null, ...more };
+}
+
+function render(more: Partial<DatabaseAccess>): readonly string[] {
+  const access: DatabaseAccess = {
+    name: "shop",
+    replicaset: "s",
+    engine: "redis",
+    promise: "fast",
+    copies: 2,
+    nodes: [makeNode(1, { takes_writes: true, state: "writes", lag: null }), makeNode(2, {})],
+    unit: "bytes",
+    at_risk: 0,
+    backup: { newest_ms: NOW - 3 * 3_600_000, error: null, late: false },
+    port: 10_000,
+    read_port: null,
+    closed: [],
+    user: "shop",
+    password: "pw",
+    urls: ["redis://shop:pw@10.0.0.1:10000", "redis://shop:pw@10.0.0.2:10000"],
+    sentinels: [],
+    ...more,
+  };
+  return formatDatabase(access, NOW).split("\n");
+}
+
+test("prints a healthy database as a short aligned summary", () => {
+  expect(render({})).toEqual([
+    "database     shop: redis, 2 copies, fast",
+    "writes       go to db1",
+    "at risk      nothing: another copy has all data, but for the last moment",
+    "last backup  2026-01-02T00:00:00Z, 3 h ago",
+    "",
+    "HOST  ADDRESS         STATE         BEHIND   DATA     VERSION",
+    "db1   10.0.0.1:20000  takes writes  -        3.0 MiB  7.0.15",
+    "db2   10.0.0.2:20000  follows       nothing  3.0 MiB  7.0.15",
+    "",
+    "port      10000 on every host leads to whoever takes the writes",
+    "login     shop",
+    "password  pw",
+    "connect   redis://shop:pw@10.0.0.1:10000",
+    "          redis://shop:pw@10.0.0.2:10000",
+  ]);
+});
+
+test("highlights the problems of an unhealthy database", () => {
+  const lines = render({
+    nodes: [
+      makeNode(1, { state: "silent", lag: null, version: null, data_bytes: null }),
+      makeNode(2, { lag: 5 * MIB, error: "its disk is full" }),
+    ],
+    at_risk: null,
+    backup: { newest_ms: null, error: "the bucket does not answer", late: true },
+    closed: [{ host: "db9", reason: "another program has it" }],
+  });
+  expect(lines).toContain("writes       NOBODY TAKES THEM NOW");
+  expect(lines).toContain("last backup  none yet: LATE: the bucket does not answer");
+  expect(lines).toContain("db1   10.0.0.1:20000  does not answer  -               -        -");
+  expect(lines).toContain("db2   10.0.0.2:20000  follows          5.0 MiB, 0.1 s  3.0 MiB  7.0.15");
+  expect(lines).toContain("db2: its disk is full");
+  expect(lines).toContain("db9 does not have the port 10000: another program has it");
+});

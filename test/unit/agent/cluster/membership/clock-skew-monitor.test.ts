@@ -1,0 +1,28 @@
+import { expect, test } from "vitest";
+
+import { ClockSkewMonitor } from "#agent/cluster/membership/clock-skew-monitor.ts";
+import { RecordingLog } from "#test/support/fakes/recording-log.ts";
+
+const WHO = { peer: "b", member: "host b" };
+
+test.each([
+  ["within half the round trip", { offsetMs: 800, rttMs: 1600 }, false],
+  ["less than the limit beyond it", { offsetMs: -800, rttMs: 1102 }, false],
+  ["beyond it by the limit", { offsetMs: -800, rttMs: 1100 }, true],
+  ["far away and certain", { offsetMs: 250, rttMs: 0 }, true],
+])("evaluates the clock alarm for an offset %s", (_what, measured, alarms) => {
+  const log = new RecordingLog();
+  const monitor = new ClockSkewMonitor({ log });
+  monitor.check(WHO, { ...measured, samples: 8 });
+  expect(monitor.isAlarming("b")).toBe(alarms);
+  expect(log.matching("large clock skew")).toHaveLength(alarms ? 1 : 0);
+});
+
+test("keeps the alarm while a long round trip makes the offset uncertain", () => {
+  const monitor = new ClockSkewMonitor({ log: new RecordingLog() });
+  monitor.check(WHO, { offsetMs: 400, rttMs: 2, samples: 8 });
+  monitor.check(WHO, { offsetMs: 400, rttMs: 2000, samples: 8 });
+  expect(monitor.isAlarming("b")).toBe(true);
+  monitor.check(WHO, { offsetMs: 10, rttMs: 2, samples: 8 });
+  expect(monitor.isAlarming("b")).toBe(false);
+});

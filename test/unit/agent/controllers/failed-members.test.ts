@@ -1,0 +1,88 @@
+import { describe, expect, test } from "vitest";
+
+import { epochMs } from "#shared/lib/time.ts";
+import {
+  RegistryCluster,
+  followerOf,
+  leaderOf,
+  type Host,
+} from "#test/unit/agent/cluster/registry/registry-cluster-fixture.ts";
+
+const failedAt = (seenBy: Host, of: Host): number | null | undefined =>
+  seenBy.replica.state.members.get(of.peer)?.failedAt;
+
+const configure = (replicas: RegistryCluster, settings: { readonly failed_after_ms: number }) =>
+  replicas.write(replicas.anyUp(), { type: "cluster.configure", ...settings });
+
+describe("marking members as failed", () => {
+  test("marks a member on all hosts after the grace period and clears it after a stable return", async () => {
+    const replicas = await RegistryCluster.form(3);
+    await configure(replicas, { failed_after_ms: 20_000 });
+    const lost = followerOf(replicas);
+    await replicas.kill(lost);
+    await replicas.clock.advance(18_000);
+    expect(failedAt(leaderOf(replicas), lost)).toBeNull();
+    await replicas.clock.until(() => failedAt(leaderOf(replicas), lost) !== null, 5000);
+    await replicas.settled();
+    expect(new Set(replicas.up.map((host) => failedAt(host, lost))).size).toBe(1);
+    expect(failedAt(leaderOf(replicas), lost)).toBeGreaterThan(epochMs(0));
+
+    await replicas.restart(lost);
+    await replicas.clock.advance(3000);
+    expect(failedAt(leaderOf(replicas), lost)).not.toBeNull();
+    await replicas.clock.until(() => failedAt(lost, lost) === null, 10_000);
+  });
+
+  test("the grace period runs only while the leader is healthy", async () => {
+    const replicas = await RegistryCluster.form(3);
+    await configure(replicas, { failed_after_ms: 10_000 });
+    const lost = followerOf(replicas);
+    await replicas.kill(lost);
+    const leader = leaderOf(replicas);
+    leader.score = 5;
+    await replicas.clock.advance(60_000);
+    expect(failedAt(leader, lost)).toBeNull();
+    leader.score = 1;
+    await replicas.clock.advance(8000);
+    expect(failedAt(leader, lost)).toBeNull();
+    await replicas.clock.until(() => failedAt(leader, lost) !== null, 4000);
+  });
+
+  test("a new leader restarts the grace period", async () => {
+    const replicas = await RegistryCluster.form(5);
+    await configure(replicas, { failed_after_ms: 20_000 });
+    const lost = followerOf(replicas);
+    await replicas.kill(lost);
+    await replicas.clock.advance(15_000);
+    const old = leaderOf(replicas);
+    await replicas.kill(old);
+    await replicas.clock.until(() => replicas.leader !== null && replicas.leader !== old);
+    await replicas.clock.advance(15_000);
+    expect(failedAt(leaderOf(replicas), lost)).toBeNull();
+    await replicas.clock.until(() => failedAt(leaderOf(replicas), lost) !== null, 10_000);
+  });
+
+  test("a re-elected leader restarts the grace period", async () => {
+    const replicas = await RegistryCluster.form(5);
+    await configure(replicas, { failed_after_ms: 20_000 });
+    const old = leaderOf(replicas);
+    const lost = followerOf(replicas);
+    await replicas.kill(lost);
+    await replicas.clock.advance(15_000);
+    await replicas.wait(old.replica.lead(null));
+    await replicas.wait(old.replica.lead(old.peer));
+    await replicas.clock.until(() => replicas.leader === old);
+    await replicas.clock.advance(15_000);
+    expect(failedAt(old, lost)).toBeNull();
+    await replicas.clock.until(() => failedAt(old, lost) !== null, 10_000);
+  });
+
+  test("marks no member without quorum", async () => {
+    const replicas = await RegistryCluster.form(3);
+    await configure(replicas, { failed_after_ms: 1000 });
+    const [one, ...others] = replicas.hosts as [Host, ...Host[]];
+    for (const other of others) await replicas.kill(other);
+    await replicas.clock.advance(30_000);
+    for (const other of others) expect(failedAt(one, other)).toBeNull();
+  });
+});

@@ -1,0 +1,43 @@
+import { expect, test } from "vitest";
+
+import { extractLogErrors } from "#agent/databases/exit-reason.ts";
+
+test.each([
+  [
+    "a broken append-only file",
+    `21300:M 21 Dec 2026 05:03:13.992 * Done loading RDB, keys loaded: 0, keys expired: 0.
+21300:M 21 Dec 2026 05:03:13.993 * DB loaded from base file appendonly.aof.1.base.rdb: 0.007 seconds
+21300:M 21 Dec 2026 05:03:13.993 # Bad file format reading the append only file appendonly.aof.1.incr.aof: make a backup of your AOF file
+`,
+    "Bad file format reading the append only file appendonly.aof.1.incr.aof: make a backup of your AOF file",
+  ],
+  [
+    "a broken dump",
+    `[offset 0] Checking RDB file dump.rdb
+--- RDB ERROR DETECTED ---
+[offset 0] Unexpected EOF reading RDB file
+[info] 0 keys read
+`,
+    "[offset 0] Checking RDB file dump.rdb; [offset 0] Unexpected EOF reading RDB file",
+  ],
+  [
+    "a broken snapshot",
+    `2026-12-21 05:03:12.027 [21261] main/103/init I> recovering from \`./00000000000000000000.snap'
+2026-12-21 05:03:12.027 [21261] main/103/init xlog.c:1747 E> XlogError: tx checksum mismatch
+2026-12-21 05:03:12.027 [21261] main/103/init F> can't initialize storage: tx checksum mismatch
+`,
+    "XlogError: tx checksum mismatch; can't initialize storage: tx checksum mismatch",
+  ],
+  [
+    "a configuration with a secret in it",
+    `*** FATAL CONFIG FILE ERROR (Redis 7.0.15) ***
+Reading the configuration file, at line 1
+>>> 'masterauth a b c'
+wrong number of arguments
+`,
+    "*** FATAL CONFIG FILE ERROR (Redis 7.0.15) ***; Reading the configuration file, at line 1; wrong number of arguments",
+  ],
+  ["nothing wrong", "21300:M 21 Dec 2026 05:03:13.992 * Ready to accept connections\n", ""],
+])("extracts the engine's error lines for %s", (_, output, expected) => {
+  expect(extractLogErrors(output)).toBe(expected);
+});

@@ -1,0 +1,380 @@
+import { afterEach, beforeEach, expect, test } from "vitest";
+
+import { LeaseManager } from "#agent/host/supervision/lease-manager.ts";
+import { PrimaryRoleReconciler } from "#agent/databases/ha/primary-reconciler.ts";
+import type { LocalStateStore, LocalState } from "#agent/databases/local-state.ts";
+import { ENGINE_RESTART_GRACE_MS, ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
+import type { Command } from "#shared/registry/commands.ts";
+import { assignmentOf } from "#shared/databases/ha/assignment.ts";
+import { FakeClock } from "#test/support/fakes/fake-clock.ts";
+import { FakeEngine, FakeEngines, type FakeInstance } from "#test/support/fakes/fake-database-engine.ts";
+import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
+import { RecordingLog } from "#test/support/fakes/recording-log.ts";
+import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
+
+class FakeLocalState implements LocalStateStore {
+  current: LocalState = {
+    version: 1,
+    uuid: "a",
+    follows: { replicaset: SET, master: "a" },
+    applied: null,
+    promoted: null,
+    consented: null,
+  };
+
+  async change(changes: Partial<LocalState>): Promise<void> {
+    this.current = { ...this.current, ...changes };
+  }
+}
+
+let clock: FakeClock;
+let registry: LocalRegistry;
+let instance: FakeInstance;
+let localState: FakeLocalState;
+let reconciler: PrimaryRoleReconciler;
+let self: string;
+let fenced: number;
+let hasEnded: boolean;
+/** Replica that can be promoted, if any. */
+let candidate: string | null;
+/** Whether the stopping agent is about to restart. */
+let isRestarting: boolean;
+let isProcessActive: boolean;
+let isBound: boolean;
+const BUSY_TIMEOUT_MS = 30_000;
+/** Hook that lets a test change the registry during a lease renewal. */
+let beforeRenew: (() => Promise<void>) | null;
+
+/** Starts an agent for node `a`. Any previous agent must have stopped. */
+function startAgent(): void {
+  const uptimeMs = () => clock.monotonicMs();
+  const leaseManager = new LeaseManager({ registry, uptimeMs });
+  reconciler = new PrimaryRoleReconciler({
+    registry,
+    self,
+    clock,
+    log: new RecordingLog(),
+    uptimeMs,
+    leaseManager,
+    leases: {
+      renew: async (_serving, leaseMs) => {
+        await beforeRenew?.();
+        return leaseManager.renew(leaseMs);
+      },
+    },
+    engine: new FakeEngine(instance),
+    localState,
+    startWatchdog: () => {},
+    hasEnded: async () => hasEnded,
+    hasGrantedFailsafeLease: () => isBound,
+    findCandidate: async () => candidate,
+    willRestart: async () => isRestarting,
+    isActive: async () => isProcessActive,
+    busyTimeoutMs: BUSY_TIMEOUT_MS,
+    fence: async () => {
+      fenced += 1;
+      instance.stop();
+    },
+    onPromoted: () => {},
+  });
+  registry.onChange(() => reconciler.wake());
+  reconciler.start();
+}
+
+beforeEach(async () => {
+  clock = new FakeClock();
+  registry = new LocalRegistry({ clock });
+  registry.replace(withReplicaSet(["a", "b"]).state);
+  instance = new FakeEngines(() => clock.monotonicMs()).start();
+  const engine = new FakeEngine(instance);
+  const desired = assignmentOf(registry.state, "a")?.desiredState("a");
+  if (desired) await engine.configure(desired);
+  await engine.fenceWrites();
+  localState = new FakeLocalState();
+  self = "peer-1";
+  fenced = 0;
+  hasEnded = false;
+  candidate = null;
+  isRestarting = false;
+  isProcessActive = false;
+  isBound = false;
+  beforeRenew = null;
+  startAgent();
+  await clock.advance(0);
+});
+afterEach(async () => {
+  const ended = reconciler[Symbol.asyncDispose]();
+  await clock.advance(1000);
+  await ended;
+});
+
+async function submit(command: Command): Promise<void> {
+  const { result } = await registry.submit(command, { by: "test" });
+  expect(result).toMatchObject({ ok: true });
+}
+const setVersion = { replicaset: SET, version: 1 };
+const grant = async (node: string, position: string | null = null) => {
+  const term = registry.state.masters.get(SET)?.term ?? 0;
+  await submit({ type: "master.grant", replicaset: SET, term, node, position, version: 1 });
+  await clock.advance(0);
+};
+const release = async (next: string | null) => {
+  const term = registry.state.masters.get(SET)?.term ?? 0;
+  await submit({ type: "master.release", replicaset: SET, term, next, version: 1 });
+};
+/** Makes `a` the primary after `b` steps down at `position`. */
+const takeOverAt = async (position: string) => {
+  await grant("b");
+  await release("a");
+  const term = registry.state.masters.get(SET)?.term ?? 0;
+  await submit({ type: "master.released", replicaset: SET, term, position });
+  await clock.advance(0);
+};
+const primary = () => registry.state.masters.get(SET);
+
+test("accepts writes only as primary and while a quorum renews its lease", async () => {
+  await clock.advance(5000);
+  expect(instance.takesWrites).toBe(false);
+  await grant("a");
+  await clock.advance(10_000);
+  expect(instance.takesWrites).toBe(true);
+  registry.quorum = false;
+  await clock.advance(ENGINE_LEASE_MS);
+  expect(instance.takesWrites).toBe(false);
+  registry.quorum = true;
+  await clock.advance(500);
+  expect(instance.takesWrites).toBe(true);
+  expect(primary()).toMatchObject({ node: "a" });
+});
+
+test("does not extend the lease if the primary changed during renewal", async () => {
+  await grant("a");
+  await clock.advance(500);
+  const before = instance.lease;
+  beforeRenew = async () => {
+    beforeRenew = null;
+    const state = withReplicaSet(["a", "b"]).state;
+    const free = { former: "a", next: null, released: false, position: null };
+    state.masters.set(SET, { ...setVersion, ...free, term: 99, node: "b", host: "peer-2" });
+    registry.replace(state);
+  };
+  await clock.advance(1500);
+  expect(beforeRenew).toBeNull();
+  expect(instance.lease).toEqual(before);
+});
+
+test("a lease never extends beyond `ENGINE_LEASE_MS`", async () => {
+  await grant("a");
+  await clock.advance(1000);
+  const { untilMs = 0 } = instance.lease ?? {};
+  expect(untilMs).toBeLessThanOrEqual(clock.monotonicMs() + ENGINE_LEASE_MS);
+});
+
+test("on release, becomes read-only and reports its position before the next primary is named", async () => {
+  await grant("a");
+  await clock.advance(500);
+  instance.write("k", "v");
+  await release("b");
+  expect(primary()).toMatchObject({ node: null, next: "b" });
+  await clock.advance(100);
+  expect(instance.takesWrites).toBe(false);
+  expect(primary()).toMatchObject({ node: "b", former: "a", position: "1" });
+});
+
+test("steps down with the same target position if it cannot catch up", async () => {
+  await takeOverAt("3");
+  await clock.advance(2000);
+  expect(instance.takesWrites).toBe(false);
+  expect(primary()).toMatchObject({ node: "a" });
+  await clock.advance(10_000);
+  expect(instance.takesWrites).toBe(false);
+  expect(primary()).toMatchObject({ node: null, released: true, position: "3" });
+});
+
+test("passes on the target position if released before catching up", async () => {
+  await takeOverAt("3");
+  await clock.advance(1000);
+  await release("b");
+  await clock.advance(100);
+  expect(primary()).toMatchObject({ node: "b", position: "3" });
+});
+
+test("accepts writes once caught up", async () => {
+  await takeOverAt("3");
+  await clock.advance(1000);
+  instance.writes = 3;
+  await clock.advance(500);
+  expect(instance.takesWrites).toBe(true);
+});
+
+test("a restarted primary steps down, even if its agent also restarted", async () => {
+  await grant("a");
+  await clock.advance(500);
+  await reconciler[Symbol.asyncDispose]();
+  instance.restart();
+  startAgent();
+  await clock.advance(100);
+  expect(primary()).toMatchObject({ node: null, released: true, position: null });
+  expect(instance.takesWrites).toBe(false);
+});
+
+test("a restarted agent continues the lease without interrupting writes", async () => {
+  await grant("a");
+  await clock.advance(450);
+  await reconciler[Symbol.asyncDispose]();
+  await clock.advance(1900);
+  expect(instance.takesWrites).toBe(true);
+  startAgent();
+  for (let ms = 0; ms < 5000; ms += 100) {
+    await clock.advance(100);
+    expect(instance.takesWrites).toBe(true);
+  }
+});
+
+test("an unresponsive primary is fenced before it is released", async () => {
+  await grant("a");
+  await clock.advance(500);
+  instance.stop();
+  await clock.advance(800);
+  expect(primary()).toMatchObject({ node: "a" });
+  await clock.advance(1500);
+  expect(fenced).toBe(1);
+  expect(primary()).toMatchObject({ node: null, released: true, position: null });
+});
+
+test("a primary whose process exited steps down immediately", async () => {
+  await grant("a");
+  await clock.advance(500);
+  instance.stop();
+  hasEnded = true;
+  reconciler.wake();
+  await clock.advance(0);
+  expect(fenced).toBe(0);
+  expect(primary()).toMatchObject({ node: null, released: true, position: null });
+});
+
+test("a primary without replicas is promoted again after a restart", async () => {
+  await submit({ type: "replicaset.update", uuid: SET, nodes: [{ uuid: "a", master: true }] });
+  await submit({ type: "config.apply" });
+  await grant("a", "0");
+  await clock.advance(500);
+  instance.write("k", "v");
+  instance.stop();
+  await clock.advance(3000);
+  instance.restart();
+  instance.writes = -1;
+  await clock.advance(1000);
+  expect(fenced).toBe(0);
+  expect(instance.takesWrites).toBe(true);
+});
+
+test("a set's first primary never steps down unprompted, and releasing it early leaves `begun` unset", async () => {
+  localState.current = { ...localState.current, follows: null };
+  await grant("a");
+  await clock.advance(60_000);
+  expect(primary()).toMatchObject({ node: "a" });
+  await release("b");
+  await clock.advance(100);
+  expect(primary()).not.toHaveProperty("begun");
+});
+
+test("sets `begun` before the first write; a primary that then loses its local state steps down", async () => {
+  await grant("a");
+  await clock.advance(500);
+  expect(instance.takesWrites).toBe(true);
+  expect(primary()).toMatchObject({ node: "a", begun: true });
+  await reconciler[Symbol.asyncDispose]();
+  localState = new FakeLocalState();
+  instance.restart();
+  startAgent();
+  await clock.advance(500);
+  expect(primary()).toMatchObject({ node: null, released: true, position: null, begun: true });
+});
+
+test("a stopping agent leaves an extended lease that stays recorded until it expires", async () => {
+  await grant("a");
+  await clock.advance(500);
+  await reconciler[Symbol.asyncDispose]();
+  expect(primary()).toMatchObject({ leaseMs: ENGINE_RESTART_GRACE_MS });
+  await clock.advance(ENGINE_RESTART_GRACE_MS - 500);
+  expect(instance.takesWrites).toBe(true);
+  startAgent();
+  await clock.advance(ENGINE_RESTART_GRACE_MS - 1000);
+  expect(primary()).toMatchObject({ leaseMs: ENGINE_RESTART_GRACE_MS });
+  await clock.advance(2000);
+  expect(primary()).not.toHaveProperty("leaseMs");
+  expect(instance.takesWrites).toBe(true);
+});
+
+test("a clone of the primary on another host neither accepts writes nor releases the role", async () => {
+  await reconciler[Symbol.asyncDispose]();
+  self = "peer-2";
+  localState.current = { ...localState.current, promoted: { replicaset: SET, term: 1 } };
+  startAgent();
+  await grant("a");
+  await clock.advance(30_000);
+  expect(instance.takesWrites).toBe(false);
+  await release("b");
+  await clock.advance(5000);
+  expect(primary()).toMatchObject({ node: null, former: "a", released: false });
+});
+
+test("a stopping agent first switches over without data loss", async () => {
+  await grant("a");
+  await clock.advance(500);
+  instance.write("k", "v");
+  // The newest configuration version also names `a` as primary.
+  await submit({ type: "config.apply" });
+  candidate = "b";
+  await reconciler[Symbol.asyncDispose]();
+  expect(instance.takesWrites).toBe(false);
+  expect(primary()).toMatchObject({ node: "b", former: "a", position: "1" });
+  expect(primary()?.version, "what names it is no reason to come back").toBe(2);
+});
+
+test("a restarting agent does not switch over", async () => {
+  await grant("a");
+  await clock.advance(500);
+  [candidate, isRestarting] = ["b", true];
+  await reconciler[Symbol.asyncDispose]();
+  expect(primary()).toMatchObject({ node: "a", leaseMs: ENGINE_RESTART_GRACE_MS });
+  expect(instance.takesWrites).toBe(true);
+});
+
+test("a busy primary keeps its role until the busy timeout", async () => {
+  await grant("a");
+  await clock.advance(500);
+  instance.stop();
+  isProcessActive = true;
+  await clock.advance(BUSY_TIMEOUT_MS - 1000);
+  expect(primary()).toMatchObject({ node: "a" });
+  expect(reconciler.isBusy).toBe(true);
+  expect(reconciler.error).toMatch(/^it has not answered for \d+ s, but it works$/);
+  await clock.advance(2500);
+  expect(fenced).toBe(1);
+  expect(primary()).toMatchObject({ node: null, released: true });
+  expect(reconciler.isBusy).toBe(false);
+});
+
+test("a primary that rejects writes switches over once there is a candidate", async () => {
+  await grant("a");
+  await clock.advance(500);
+  reconciler.setWriteError("its disk is full");
+  await clock.advance(10_000);
+  expect(primary()).toMatchObject({ node: "a" });
+  expect(reconciler.error).toBe("it refuses writes: its disk is full");
+  candidate = "b";
+  await clock.advance(4000);
+  expect(primary()).toMatchObject({ node: "b", former: "a" });
+});
+
+test("a primary that briefly rejected writes keeps its role", async () => {
+  await grant("a");
+  candidate = "b";
+  reconciler.setWriteError("its disk is full");
+  await clock.advance(1000);
+  reconciler.setWriteError(null);
+  await clock.advance(10_000);
+  expect(primary()).toMatchObject({ node: "a" });
+  expect(reconciler.error).toBeNull();
+});

@@ -1,0 +1,61 @@
+import { expect, test } from "vitest";
+
+import { SystemClock } from "#agent/lib/clock/system-clock.ts";
+import { FakeDriver } from "#agent/instances/drivers/fake.ts";
+import { StartTimings } from "#agent/instances/start-timings.ts";
+import { InstanceReconciler } from "#agent/instances/instance-reconciler.ts";
+import type { Command } from "#shared/registry/commands.ts";
+import { forAllKinds, makeInstanceSpec } from "#test/support/instances/instance-builders.ts";
+import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
+import { RecordingLog } from "#test/support/fakes/recording-log.ts";
+import { makeCluster, makeMember } from "#test/support/registry-log.ts";
+import { DISKLESS_STUBS } from "#test/support/fakes/diskless-stubs.ts";
+
+const SELF = "12D3KooWLocal";
+const GRACE_S = 3600;
+
+test("a slow start reports the duration of each phase", () => {
+  let nowMs = 500;
+  const times = new StartTimings({ monotonicMs: () => nowMs });
+  nowMs += 700;
+  times.endPhase("disks");
+  nowMs += 100;
+  times.endPhase("lease");
+  expect(times.slowStartMessage).toBeNull();
+  nowMs += 1250;
+  times.endPhase("program");
+  expect(times.phasesMs).toEqual({ disks: 700, lease: 100, program: 1250 });
+  expect(times.slowStartMessage).toBe("its start took 2.05 s: disks 0.70 s, lease 0.10 s, program 1.25 s");
+});
+
+test("a stop right after a restart shuts the instance down without waiting out the grace period", async () => {
+  const registry = new LocalRegistry();
+  const submit = async (command: Command): Promise<void> => {
+    expect((await registry.submit(command, { by: "agent" })).result).toMatchObject({ ok: true });
+  };
+  await submit(makeCluster(makeMember(1, { peer: SELF, software_version: "0.3.0" })));
+  await submit({ type: "level.raise", to: 2 });
+  const { uuid, ...spec } = makeInstanceSpec(1, { kind: "fake" });
+  await submit({ type: "instance.create", uuid, ...spec, nics: [], host: SELF });
+  await using reconciler = new InstanceReconciler(
+    {
+      registry,
+      clock: new SystemClock(),
+      log: new RecordingLog(),
+      self: SELF,
+      drivers: forAllKinds(new FakeDriver()),
+      leases: { acquire: async () => Infinity, release: () => undefined, has: () => true },
+      ...DISKLESS_STUBS,
+      onChange: () => undefined,
+      onGone: () => undefined,
+    },
+    uuid,
+  );
+  reconciler.start();
+  const settled = (): Promise<unknown> => reconciler.settled(new AbortController().signal);
+  expect(await settled()).toBe("up");
+  await submit({ type: "instance.restart", uuid, grace_s: GRACE_S });
+  expect(await settled()).toBe("up");
+  await submit({ type: "instance.stop", uuid, grace_s: GRACE_S });
+  expect(await settled()).toBe("down");
+});

@@ -1,0 +1,180 @@
+import { randomBytes } from "node:crypto";
+import { mkdtemp, open, readFile, rm, writeFile } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
+
+import { catchUp } from "#agent/instances/replication/resync.ts";
+import { DiskFile } from "#agent/instances/replication/disk-file.ts";
+import { claimDisks } from "#agent/instances/replication/writer-history.ts";
+import { OPEN, WRITE, type OpenResponse } from "#agent/instances/replication/protocol.ts";
+import { ReplicationSecondary } from "#agent/instances/replication/secondary.ts";
+import { InstanceStorage } from "#agent/instances/storage/instance-storage.ts";
+import type { Transport } from "#agent/ports/mesh-transport.ts";
+import type { Static } from "typebox";
+import { BLOCK_BYTES } from "#shared/instances/block-ranges.ts";
+import type { Command } from "#shared/registry/commands.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import { makeInstanceSpec, withHosts } from "#test/support/instances/instance-builders.ts";
+
+// Tests both sides of a disk replica's catch-up on real files. See test/e2e/instances/vm-disk-replication.test.ts for tests with QEMU.
+
+const uuid = "i-1";
+const [A, B] = ["peer-1", "peer-2"];
+const WRITERS = [{ term: 1, host: "host-1" }];
+let directory: string;
+
+beforeEach(async () => {
+  directory = await mkdtemp(join(tmpdir(), "muster-replica-"));
+  // The real `DiskFile.written` requires qemu-img.
+  vi.spyOn(DiskFile.prototype, "written").mockResolvedValue([[0, 4]]);
+});
+afterEach(() => rm(directory, { recursive: true }));
+
+async function createFixture() {
+  const log = withHosts(3, { level: 3 });
+  const disk = { uuid: "d-1", name: null, size: 1 };
+  const spec = makeInstanceSpec(1, { kind: "vm", disk_template: "drbd", disks: [disk] });
+  log.must({ type: "instance.create", ...spec, nics: [], host: A, secondary: B });
+  const currentInstance = () => log.state.instances.get(uuid) as Instance;
+  const epoch = () => currentInstance().replica?.epoch ?? 0;
+  /** Registry commands that the secondary host receives only through a read barrier. */
+  const missedCommands: Command[] = [];
+  const handlers = new Map<string, Parameters<Transport["onRequest"]>[1]>();
+  const storage = new InstanceStorage({ local: join(directory, "second"), shared: null });
+  new ReplicationSecondary({
+    registry: {
+      state: log.state,
+      readBarrier: async () => {
+        for (const command of missedCommands.splice(0)) log.must(command);
+        return log.state.index;
+      },
+    },
+    transport: { self: B, onRequest: (method, handler) => void handlers.set(method, handler) },
+    driver: {
+      kill: async () => undefined,
+      inspect: async () => ({ state: "absent" }),
+      serveReplica: async () => 1,
+    },
+    storage,
+    runExclusive: (_uuid, work) => work(),
+  }).serve();
+  const request = async (method: string, body: object, from = A) =>
+    (await handlers.get(method)?.(from, { uuid, ...body }, new AbortController().signal)) ?? null;
+  const openSession = async (writers = WRITERS, from = A) =>
+    (await request(OPEN, { epoch: epoch(), writers, key: null }, from)) as Static<typeof OpenResponse>;
+  const [own, replica] = [join(directory, "own"), storage.pathsOf(currentInstance()).disks[0]?.path ?? ""];
+  await writeFile(own, randomBytes(4 * BLOCK_BYTES));
+  /** Runs a catch-up of the replica. `before` simulates guest activity while a request is in flight. */
+  const copy = async (before?: (method: string) => Promise<void>) => {
+    const opened = await openSession();
+    const guest = { isStill: false };
+    const whilePaused = async (work: () => Promise<unknown>) => {
+      guest.isStill = true;
+      await work();
+    };
+    await catchUp({
+      disks: [{ ...disk, path: own }],
+      opened,
+      mirror: before ? { changesOf: async () => null, drain: async () => undefined, whilePaused } : null,
+      request: async (method, body) => {
+        if (!guest.isStill) await before?.(method);
+        return request(method, { ...body, session: opened.session });
+      },
+      progress: { all: 0, compared: 0, sent: 0 },
+    });
+    log.must({ type: "instance.caught_up", uuid, epoch: epoch(), state: "mirrored" });
+    return opened;
+  };
+  const fallBehind = () => log.must({ type: "instance.behind", uuid, host: A, epoch: epoch() });
+  const areDisksEqual = async () => (await readFile(own)).equals(await readFile(replica));
+  return {
+    log,
+    now: currentInstance,
+    unheard: missedCommands,
+    request,
+    opening: openSession,
+    copy,
+    fallBehind,
+    areTwins: areDisksEqual,
+    own,
+    replica,
+  };
+}
+
+test("disks converge even if every copied block overwrites a newer guest write", async () => {
+  const { copy, areTwins: areDisksEqual, own, replica } = await createFixture();
+  await copy(async (method) => {
+    if (method !== WRITE) return;
+    const data = randomBytes(512);
+    for (const path of [own, replica]) {
+      await using file = await open(path, "r+");
+      await file.write(data, 0, 512, BLOCK_BYTES);
+    }
+  });
+  expect(await areDisksEqual()).toBe(true);
+});
+
+test("a replica accepts writes only while behind, from the instance's host, in the latest session", async () => {
+  const { request, opening: openSession, copy, fallBehind, areTwins: areDisksEqual } = await createFixture();
+  const block = { disk: "d-1", blocks: [0], data: [randomBytes(BLOCK_BYTES).toString("base64")] };
+  await expect(openSession(WRITERS, "peer-3")).rejects.toThrow("the registry says otherwise");
+  const first = await openSession();
+  const last = await copy();
+  for (const { session } of [first, last])
+    await expect(request(WRITE, { ...block, session })).rejects.toThrow("begin anew");
+  await expect(openSession()).rejects.toThrow("the registry says otherwise");
+  fallBehind();
+  const { session } = await openSession();
+  await expect(request(WRITE, { ...block, blocks: [4], session })).rejects.toThrow("beyond the end");
+  expect(await areDisksEqual()).toBe(true);
+});
+
+test("does not reinitialize a replica when both hosts have stale state after a restart", async () => {
+  const { now: currentInstance, unheard: missedCommands, opening: openSession } = await createFixture();
+  missedCommands.push({
+    type: "instance.caught_up",
+    uuid,
+    epoch: currentInstance().replica?.epoch ?? 0,
+    state: "equal",
+  });
+  await expect(openSession()).rejects.toThrow("the registry says otherwise");
+});
+
+test("reports a replica with a lost disk as incomplete until it has caught up", async () => {
+  const { opening: openSession, copy, fallBehind, areTwins: areDisksEqual, replica } = await createFixture();
+  await copy();
+  fallBehind();
+  expect((await openSession()).wasWhole).toBe(true);
+  await rm(replica);
+  expect([(await openSession()).wasWhole, (await copy()).wasWhole, await areDisksEqual()]).toEqual([
+    false,
+    false,
+    true,
+  ]);
+});
+
+test("preserves diverged writes on a replica until reinitialization is requested", async () => {
+  const { log, opening: openSession, copy, fallBehind, areTwins: areDisksEqual } = await createFixture();
+  await copy();
+  fallBehind();
+  const others = [{ term: 2, host: "host-3" }];
+  await expect(openSession(others)).rejects.toThrow("it has what host-1 wrote");
+  expect(await areDisksEqual()).toBe(true);
+  log.must({ type: "instance.mirror", uuid, to: B });
+  expect((await openSession(others)).wasWhole).toBe(false);
+});
+
+test("a host with stale state cannot claim disks taken over in a later term", async () => {
+  const { log, now: currentInstance } = await createFixture();
+  const { index } = log.state;
+  await claimDisks(directory, currentInstance(), log.state);
+  await claimDisks(
+    directory,
+    { ...currentInstance(), host: B, term: index + 5 },
+    { ...log.state, index: index + 5 },
+  );
+  await expect(claimDisks(directory, currentInstance(), log.state)).rejects.toThrow(/taken over by .*2/);
+  expect(await claimDisks(directory, { ...currentInstance(), uuid: "imported" }, log.state)).toHaveLength(1);
+});

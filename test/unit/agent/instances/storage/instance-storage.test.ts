@@ -1,0 +1,91 @@
+import { mkdir, mkdtemp, readdir, readFile, rm, stat, symlink, utimes, writeFile } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+
+import { afterEach, beforeEach, expect, test } from "vitest";
+
+import { readDiskSpace } from "#agent/lib/files/disk-space.ts";
+import { InstanceStorage } from "#agent/instances/storage/instance-storage.ts";
+import { isRetiredKept } from "#shared/instances/disk-reserve.ts";
+
+let root: string;
+let storage: InstanceStorage;
+const disk = { uuid: "d-1", name: null, size: 1 };
+const instance = {
+  uuid: "i-1",
+  diskTemplate: "file",
+  disks: [disk],
+  installed: 7,
+  made: false,
+} as const;
+const path = (...names: readonly string[]) => join(root, "disks", "i-1", ...names);
+
+beforeEach(async () => {
+  root = await mkdtemp(join(tmpdir(), "muster-storage-"));
+  storage = new InstanceStorage({ local: join(root, "disks"), shared: null });
+  await writeFile(join(root, "precious"), "precious");
+  await mkdir(path(), { recursive: true });
+  await writeFile(path("installed"), "7\n");
+});
+afterEach(() => rm(root, { recursive: true }));
+
+test("creates a disk with the requested size", async () => {
+  await storage.ensure({ ...instance, disks: [disk] });
+  expect((await stat(path("disk-d-1"))).size).toBe(1024 * 1024);
+});
+
+test("rejects a symlink in place of a disk or home directory", async () => {
+  await symlink(join(root, "precious"), path("disk-d-1"));
+  await expect(storage.ensure({ ...instance, disks: [disk] })).rejects.toThrow("not a regular file");
+  expect(await readFile(join(root, "precious"), "utf8")).toBe("precious");
+  await rm(path("home"), { recursive: true });
+  await symlink(root, path("home"));
+  await expect(storage.ensure({ ...instance, disks: [disk] })).rejects.toThrow("is a link");
+});
+
+test.each(["../outside", "..", "a/b", ""])("rejects the instance or disk ID %j", async (uuid) => {
+  await expect(storage.ensure({ ...instance, disks: [], uuid })).rejects.toThrow("malformed");
+  await expect(storage.ensure({ ...instance, disks: [{ ...disk, uuid }] })).rejects.toThrow("malformed");
+  await expect(storage.discard(uuid)).rejects.toThrow("malformed");
+});
+
+const retired = (...names: readonly string[]) => join(root, "disks", "muster-retired", ...names);
+
+test("retains the previous system after a reinstall, even if an attempt fails", async (context) => {
+  context.skip(
+    !isRetiredKept(await readDiskSpace(root), { ageMs: 0, neededBytes: 2 ** 30 }),
+    "the disk is too full to keep anything",
+  );
+  await storage.ensure({ ...instance, disks: [disk] });
+  await writeFile(path("disk-d-1"), "old system");
+  await writeFile(path("home", "notes"), "notes");
+  const again = { ...instance, disks: [disk], installed: 8 };
+  await expect(storage.ensure(again, () => Promise.reject(new Error("broken")))).rejects.toThrow("broken");
+  await storage.ensure(again);
+  await storage.prune();
+  expect(await readdir(path("home"))).toEqual([]);
+  expect(await readFile(retired("i-1.7", "disk-d-1"), "utf8")).toBe("old system");
+  expect(await readFile(retired("i-1.7", "home", "notes"), "utf8")).toBe("notes");
+  expect(await storage.list()).toEqual(["i-1"]);
+});
+
+test("prunes expired retired files and keeps unrelated files", async () => {
+  await storage.ensure({ ...instance, disks: [disk] });
+  await storage.retire({ ...instance, disks: [disk] });
+  await storage.remove("i-1", "file");
+  expect(await readdir(retired("i-1.7"))).toEqual(["disk-d-1", "home", "installed"]);
+  await mkdir(retired("rescued"));
+  for (const name of ["i-1.7", "rescued"]) await utimes(retired(name), 0, 0);
+  await storage.prune();
+  expect(await readdir(retired())).toEqual(["rescued"]);
+});
+
+test.each([
+  [{ hours: 23, free: 200, needed: 50 }, true],
+  [{ hours: 25, free: 200, needed: 0 }, false],
+  [{ hours: 1, free: 90, needed: 0 }, false],
+  [{ hours: 1, free: 200, needed: 150 }, false],
+])("on a disk of 1000 GiB, retired files with %j are kept: %s", ({ hours, free, needed }, isKept) => {
+  const space = { totalBytes: 1000 * 2 ** 30, freeBytes: free * 2 ** 30 };
+  expect(isRetiredKept(space, { ageMs: hours * 3_600_000, neededBytes: needed * 2 ** 30 })).toBe(isKept);
+});

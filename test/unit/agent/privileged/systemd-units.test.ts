@@ -1,0 +1,124 @@
+import { expect, test } from "vitest";
+
+import type { StartUnitRequest } from "#agent/ports/privileged.ts";
+import {
+  fenceArguments,
+  pinArguments,
+  unitCommandOf,
+  startArguments,
+  toolArguments,
+} from "#agent/privileged/systemd-units.ts";
+
+const DATABASE: StartUnitRequest = {
+  do: "start",
+  unit: "database-cache",
+  command: ["server"],
+  workDir: "/srv/cache",
+  folders: [{ path: "/srv/cache" }],
+  variables: {},
+};
+const BALANCER: StartUnitRequest = { ...DATABASE, unit: "balancer-a", lowPorts: true };
+const MACHINE: StartUnitRequest = { ...DATABASE, unit: "instance-vm", isMachine: true };
+const SANDBOX: StartUnitRequest = { ...DATABASE, unit: "sandbox-a" };
+const CONTAINER: StartUnitRequest = {
+  ...DATABASE,
+  unit: "instance-container",
+  container: {
+    runtime: "runc",
+    hostname: "a",
+    disks: ["/srv/cache/disk"],
+    cards: [],
+    nameServers: [],
+    untilS: null,
+  },
+};
+
+/** The unit properties among the arguments of systemd-run. Repeated values are joined, so that an override fails a comparison. */
+function propertiesOf(args: readonly string[]): Record<string, string> {
+  const properties: Record<string, string> = {};
+  for (const option of args.slice(0, args.indexOf("--"))) {
+    const [, name, value = ""] = /^--property=(\w+)=(.*)$/.exec(option) ?? [];
+    if (name !== undefined) properties[name] = name in properties ? `${properties[name]}, ${value}` : value;
+  }
+  return properties;
+}
+
+const unitOf = (order: StartUnitRequest) => propertiesOf(startArguments(order, { stage: "/run/stage" }));
+
+test.each([DATABASE, BALANCER, MACHINE, SANDBOX, CONTAINER])(
+  "$unit cannot gain privileges, change the system or read the agent's files",
+  (order) => {
+    expect(unitOf(order)).toMatchObject({
+      NoNewPrivileges: "yes",
+      ProtectSystem: "strict",
+      ProtectHome: "tmpfs",
+      TemporaryFileSystem: "/var/lib/muster:ro /run:ro",
+      InaccessiblePaths: "-/etc/muster",
+      PrivateTmp: "yes",
+      ProtectControlGroups: "yes",
+      ProtectKernelModules: "yes",
+      RestrictRealtime: "yes",
+      LockPersonality: "yes",
+      SystemCallArchitectures: "native",
+    });
+  },
+);
+
+test.each([DATABASE, BALANCER, MACHINE, SANDBOX])("$unit has restricted access to the kernel", (order) => {
+  expect(unitOf(order)).toMatchObject({
+    DynamicUser: "yes",
+    ProtectClock: "yes",
+    ProtectKernelLogs: "yes",
+    ProtectKernelTunables: "yes",
+    ProtectProc: "invisible",
+    RestrictAddressFamilies: "AF_UNIX AF_INET AF_INET6 AF_NETLINK",
+    RestrictNamespaces: "yes",
+    RestrictSUIDSGID: "yes",
+  });
+  expect(unitCommandOf(order).command).toEqual(["setpriv", "--no-new-privs", "--", "server"]);
+});
+
+test("a program has no capabilities, except to bind low ports on request", () => {
+  for (const order of [DATABASE, MACHINE, SANDBOX])
+    expect(unitOf(order)).toMatchObject({ CapabilityBoundingSet: "", AmbientCapabilities: "" });
+  expect(unitOf(BALANCER)).toMatchObject({
+    CapabilityBoundingSet: "CAP_NET_BIND_SERVICE",
+    AmbientCapabilities: "CAP_NET_BIND_SERVICE",
+  });
+});
+
+test("a sandbox has a time limit and no network", () => {
+  expect(unitOf(SANDBOX)).toMatchObject({ PrivateNetwork: "yes", RuntimeMaxSec: "2h" });
+});
+
+test("a container's launcher may open only loop devices", () => {
+  expect(unitOf(CONTAINER)).toMatchObject({
+    DevicePolicy: "closed",
+    DeviceAllow: "/dev/loop-control rw, block-loop rw",
+  });
+});
+
+test("a container's processes run in a user namespace and cannot gain privileges", () => {
+  const config = JSON.parse(unitCommandOf(CONTAINER).variables["MUSTER_CONTAINER"] ?? "");
+  expect(config.process.noNewPrivileges).toBe(true);
+  expect(config.linux.namespaces).toContainEqual({ type: "user" });
+  expect(config.linux.uidMappings).toEqual([{ containerID: 0, hostID: 0x6f_ff_00_00, size: 65_536 }]);
+});
+
+test.each([
+  ["pinning directories", pinArguments([]), { RuntimeMaxSec: "90" }],
+  ["disk tools", toolArguments(["vgs"]), { ProtectHome: "yes", PrivateNetwork: "yes" }],
+  ["network tools", toolArguments(["ip"], "network"), { CapabilityBoundingSet: "CAP_NET_ADMIN" }],
+  [
+    "fencing",
+    fenceArguments("/srv"),
+    {
+      CapabilityBoundingSet: "CAP_KILL CAP_DAC_READ_SEARCH",
+      ProtectSystem: "strict",
+      PrivateNetwork: "yes",
+      PrivateDevices: "yes",
+    },
+  ],
+])("the root unit for %s is confined", (_purpose, args, properties) => {
+  expect(propertiesOf(args)).toMatchObject({ NoNewPrivileges: "yes", ...properties });
+});

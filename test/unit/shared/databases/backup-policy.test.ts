@@ -1,0 +1,126 @@
+import { expect, test } from "vitest";
+
+import {
+  backupDelayMs,
+  mergeBackupStatuses,
+  backupsToRemove,
+  isBackupLate,
+  whyNotRestorable,
+  type BackupCandidate,
+} from "#shared/databases/backup-policy.ts";
+
+const MINUTE = 60_000;
+const setMember = (node: string, more: Partial<BackupCandidate> = {}): BackupCandidate => {
+  return { node, isMaster: false, isHealthy: true, isSpare: false, ...more };
+};
+
+test.each<[what: string, setMembers: BackupCandidate[], inTurn: string]>([
+  [
+    "replicas come before the master",
+    [setMember("a", { isMaster: true }), setMember("b"), setMember("c")],
+    "b0 c15 a30",
+  ],
+  ["one that is there for it comes first", [setMember("b"), setMember("c", { isSpare: true })], "c0 b15"],
+  [
+    "one that is not well comes last",
+    [setMember("a", { isMaster: true }), setMember("b", { isHealthy: false })],
+    "a15 b15",
+  ],
+  ["a master alone waits for nobody", [setMember("a", { isMaster: true })], "a0"],
+])("backup order: %s", (_, setMembers, inTurn) => {
+  const delays = setMembers.map(({ node }) => [node, backupDelayMs(setMembers, node) / MINUTE] as const);
+  const sorted = delays.toSorted((one, other) => one[1] - other[1]);
+  expect(sorted.map(([node, minutes]) => `${node}${minutes}`).join(" ")).toBe(inTurn);
+  expect(backupDelayMs(setMembers, "stranger")).toBe(Infinity);
+});
+
+test("a backup is overdue after two intervals, and never without a schedule", () => {
+  const late = (nowMs: number, newestMs: number | null, intervalMs = 10) =>
+    isBackupLate(nowMs, { newestMs, sinceMs: 100, intervalMs });
+  expect([late(120, null), late(121, null), late(150, 130), late(151, 130)]).toEqual([
+    false,
+    true,
+    false,
+    true,
+  ]);
+  expect(late(10_000, null, 0)).toBe(false);
+});
+
+test("a missing first backup is overdue within hours", () => {
+  const late = (hours: number, newestMs: number | null) =>
+    isBackupLate(hours * 60 * MINUTE, { newestMs, sinceMs: 0, intervalMs: 24 * 60 * MINUTE });
+  expect([late(3, null), late(4, null), late(48, 0), late(49, 0)]).toEqual([false, true, false, true]);
+});
+
+const backupReport = (
+  newestMs: number | null,
+  isLate = false,
+  failure: { error: string; failedMs?: number } | null = null,
+) => {
+  return { newestMs, ownMs: null, isLate, error: null, ...failure };
+};
+test.each<[what: string, of: Parameters<typeof mergeBackupStatuses>[0], is: object | null]>([
+  ["nobody backs it up", [], null],
+  [
+    "one host knows of a newer one",
+    [backupReport(5, true), backupReport(9)],
+    { newestMs: 9, isAlarm: false },
+  ],
+  [
+    "all know of old ones only",
+    [backupReport(5, true), backupReport(null, true)],
+    { newestMs: 5, isAlarm: true },
+  ],
+  [
+    "it fails, though the last one is not old",
+    [backupReport(5), backupReport(5, false, { error: "no room", failedMs: 7 })],
+    { newestMs: 5, failedMs: 7, error: "no room", isAlarm: true },
+  ],
+  [
+    "another host has made one since it failed",
+    [backupReport(9), backupReport(5, false, { error: "no room", failedMs: 7 })],
+    { newestMs: 9, failedMs: null, error: null, isAlarm: false },
+  ],
+])("backup status of a replica set: %s", (_, of, is) => {
+  if (is === null) expect(mergeBackupStatuses(of)).toBeNull();
+  else expect(mergeBackupStatuses(of)).toMatchObject(is);
+});
+
+test.each<[what: string, beforeMs: number, lacksBytes: number, removed: string[]]>([
+  ["nothing is old", 0, 0, []],
+  ["older ones go", 3, 0, ["1", "2"]],
+  ["the newest stays, however old", 100, 0, ["1", "2", "3"]],
+  ["room is made by the oldest", 0, 15, ["1", "2"]],
+  ["the newest makes no room", 0, 1000, ["1", "2", "3"]],
+])("backup retention: %s", (_, beforeMs, lacksBytes, removed) => {
+  const backups = [3, 1, 4, 2].map((at) => ({ id: String(at), at, bytes: 10 }));
+  expect(backupsToRemove(backups, { beforeMs, lacksBytes })).toEqual(removed);
+});
+
+const MIB = 2 ** 20;
+test.each<[what: string, target: Partial<Parameters<typeof whyNotRestorable>[1]>, why: string | null]>([
+  ["an equal one", {}, null],
+  ["a newer one", { version: "7.2.1" }, null],
+  ["one that does not run", { version: null }, null],
+  ["another engine", { engine: "tarantool" }, "this database is a tarantool"],
+  ["an older one", { version: "6.2.19" }, "runs 6.2: upgrade that first"],
+  ["a small one", { cfg: { maxmemory: "99mb" } }, "100 MiB of memory, more than maxmemory"],
+  ["a large one", { cfg: { maxmemory: 100 * MIB } }, null],
+  ["an unlimited one", { cfg: { maxmemory: 0 } }, null],
+])("compatibility of a Redis 7.0 backup with a restore target: %s", (_, target, why) => {
+  const backup = { engine: "redis", engineVersion: "7.0.15", memoryBytes: 100 * MIB } as const;
+  const found = whyNotRestorable(backup, { engine: "redis", version: "7.0.2", cfg: {}, ...target });
+  if (why === null) expect(found).toBeNull();
+  else expect(found).toContain(why);
+});
+
+test("assumes 256 MiB for Tarantool unless memtx_memory is set", () => {
+  const backup = {
+    engine: "tarantool",
+    engineVersion: "2.6.0-0-g47aa4e01e",
+    memoryBytes: 300 * MIB,
+  } as const;
+  const target = { engine: "tarantool", version: "2.6.0-0-g47aa4e01e" } as const;
+  expect(whyNotRestorable(backup, { ...target, cfg: {} })).toContain("memtx_memory");
+  expect(whyNotRestorable(backup, { ...target, cfg: { memtx_memory: 512 * MIB } })).toBeNull();
+});

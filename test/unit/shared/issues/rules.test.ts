@@ -1,0 +1,176 @@
+import { afterEach, beforeEach, describe, expect, test } from "vitest";
+
+import { IssueList } from "#agent/telemetry/issues/issue-list.ts";
+import type { HostReport } from "#agent/ports/membership.ts";
+import { findingsOf } from "#shared/issues/doctor-checks.ts";
+import { detectAgentIssues, withStartTimes, type CertificateStatus } from "#shared/issues/local-detection.ts";
+import type { ServiceReport } from "#shared/model/services.ts";
+import type { Command } from "#shared/registry/commands.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import { FakeApi, seedFacts, SELF_PEER } from "#test/support/fakes/fake-api.ts";
+
+const [A, B] = [SELF_PEER, "12D3KooWb"];
+
+let api: FakeApi;
+let issues: IssueList;
+beforeEach(async () => {
+  api = new FakeApi();
+  await api.createCluster("my.cluster", "a");
+  for (const to of [2, 3]) await submit({ type: "level.raise", to });
+  await api.addMember(B, "b");
+  for (const peer of [A, B]) reportFrom(peer, {});
+  const { registry, membership, clock } = api;
+  issues = new IssueList({ self: A, registry, membership, clock, split: () => null });
+});
+afterEach(() => api[Symbol.asyncDispose]());
+
+async function submit(command: Command): Promise<void> {
+  expect((await api.registry.submit(command, { by: "agent" })).result).toMatchObject({ ok: true });
+}
+
+function reportFrom(peer: string, more: Partial<HostReport>): void {
+  api.membership.receive({ peer, name: peer, facts: seedFacts(), apiUrls: [], meshAddrs: [], ...more });
+}
+
+const listed = (kind: RegExp) => issues.list().filter((one) => kind.test(one.kind));
+
+describe("an instance", () => {
+  function addInstance(state: "behind" | "mirrored" | "equal" | null, more: Partial<Instance> = {}): void {
+    const replica = state === null ? {} : { replica: { host: B, state, epoch: 1 } };
+    const instance = { uuid: "u-1", name: "web", host: A, made: true, wanted: "up", ...replica, ...more };
+    api.registry.state.instances.set("u-1", instance as Instance);
+  }
+
+  test("with a lagging replica is listed with the replica's host", () => {
+    addInstance("behind");
+    expect(listed(/^instance/)).toMatchObject([
+      { kind: "instance_unmirrored", severity: "warning", subject: "web", hosts: ["b"] },
+    ]);
+  });
+
+  test.each<[string, Parameters<typeof addInstance>]>([
+    ["whose replica has all", ["mirrored"]],
+    ["whose replica is equal", ["equal"]],
+    ["without a replica", [null]],
+    ["that is being made", ["behind", { made: false }]],
+    ["that is to be down", ["behind", { wanted: "down" }]],
+  ])("%s is not listed", (_how, how) => {
+    addInstance(...how);
+    expect(listed(/^instance/)).toEqual([]);
+  });
+
+  test("keeps its issue's start time under regular polling, and resets it after a long gap", async () => {
+    addInstance("behind");
+    const since = () => listed(/^instance/)[0]?.since_ms;
+    const first = since();
+    for (const minutes of [4, 4]) {
+      await api.clock.advance(minutes * 60_000);
+      expect(since()).toBe(first);
+    }
+    await api.clock.advance(6 * 60_000);
+    expect(since()).toBe(api.clock.now());
+  });
+});
+
+describe("a service", () => {
+  function report(more: Partial<ServiceReport>): void {
+    const failing = { state: "fail", since: 5000, wellAt: null, output: "refused", disabled: false } as const;
+    reportFrom(B, { services: [{ name: "cache", binary: "varnish", cluster: null, ...failing, ...more }] });
+  }
+  beforeEach(() =>
+    submit({ type: "member.update", peer: B, engines: [{ uuid: "db", name: "shop", engine: "redis" }] }),
+  );
+
+  test("that fails is listed with a clock-adjusted time while its host is alive", () => {
+    report({});
+    api.membership.views.set(B, { ...api.membership.view(B), clockOffsetMs: 200 });
+    expect(listed(/^service/)).toMatchObject([
+      {
+        kind: "service_failing",
+        subject: "cache on b",
+        hosts: ["b"],
+        since_ms: 4800,
+        summary: expect.stringContaining("refused") as string,
+      },
+    ]);
+    api.membership.setLiveness(B, "dead");
+    expect(listed(/^service/)).toEqual([]);
+  });
+
+  test("is listed although a database of its host runs the same program", () => {
+    report({ binary: "redis" });
+    expect(listed(/^service/)).toHaveLength(1);
+  });
+
+  test.each<[string, Partial<ServiceReport>]>([
+    ["only warns", { state: "warning" }],
+    ["nobody has looked at yet", { since: null }],
+    ["is out of use", { disabled: true }],
+    ["is the agent", { name: "muster-agent", binary: "muster-agent" }],
+    ["is a database", { name: "shop", binary: "redis" }],
+  ])("that %s is not listed", (_how, more) => {
+    report(more);
+    expect(listed(/^service/)).toEqual([]);
+  });
+});
+
+describe("a certificate", () => {
+  const CERTIFICATE_KINDS = /^(?:certificate|authority)/;
+  const SET = { type: "authority.set", certificate: "c", key: "k" } as const;
+
+  function serve(peer: string, more: Pick<CertificateStatus, "maker"> & Partial<CertificateStatus>): void {
+    const certificate = { path: "/c.pem", notAfter: Infinity, lacksKey: false, ...more };
+    const healthy = { halted: null, diskFull: null, ageMs: 0, storage: [], backupFailure: null };
+    const now = api.clock.now();
+    const seen = detectAgentIssues(
+      { ...healthy, certificate, logins: { reason: null, unreadable: [] } },
+      [],
+      now,
+    );
+    reportFrom(peer, { troubles: withStartTimes(seen, [], now) });
+  }
+
+  test("from before the upgrade is listed once a CA exists, until the CA issues to all hosts", async () => {
+    serve(A, { maker: "operator" });
+    serve(B, { maker: "older" });
+    expect(listed(CERTIFICATE_KINDS)).toEqual([]);
+    await submit(SET);
+    expect(listed(CERTIFICATE_KINDS)).toMatchObject([{ kind: "certificate_self_signed", hosts: ["b"] }]);
+    await submit({ ...SET, forAll: true });
+    expect(listed(CERTIFICATE_KINDS)).toEqual([]);
+  });
+
+  test("that lacks a name because of the CA's name constraints is listed with that name", () => {
+    serve(A, { maker: "operator", forbidden: ["a.example"] });
+    serve(B, { maker: "authority", forbidden: ["b.example"] });
+    expect(listed(CERTIFICATE_KINDS)).toMatchObject([
+      { kind: "authority_constrained", summary: expect.stringContaining("b.example") },
+    ]);
+  });
+
+  test("blocked by a missing CA key is listed after a grace period, unless operator-supplied", async () => {
+    await submit(SET);
+    serve(A, { maker: "operator", lacksKey: true });
+    serve(B, { maker: "agent", lacksKey: true });
+    expect(listed(CERTIFICATE_KINDS)).toEqual([]);
+    await api.clock.advance(60_000);
+    expect(listed(CERTIFICATE_KINDS)).toMatchObject([{ kind: "authority_unreadable", hosts: ["b"] }]);
+  });
+
+  test.each([
+    ["authority", "muster authority renew"],
+    ["operator", "put a new one at /c.pem"],
+  ] as const)("from the %s that expires gets the doctor remedy: %s", (maker, remedy) => {
+    const certificate = { path: "/c.pem", notAfter: 1, maker, lacksKey: false };
+    const healthy = {
+      host: "a",
+      now: 0,
+      directory: "/",
+      syncMs: 1,
+      isSynchronized: true,
+      clocksOff: [],
+      others: [],
+    };
+    expect(findingsOf({ ...healthy, certificate }).at(-1)?.remedy).toContain(remedy);
+  });
+});

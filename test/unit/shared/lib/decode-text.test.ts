@@ -1,0 +1,40 @@
+import { createSecureContext } from "node:tls";
+
+import { expect, test } from "vitest";
+
+import { decodeTextFile } from "#shared/lib/decode-text.ts";
+import { issueTestCertificate } from "#test/support/certificates.ts";
+
+const utf8 = (text: string) => Buffer.from(text);
+const utf16 = (text: string) => Buffer.from(text, "utf16le");
+
+test.each([
+  ["UTF-8", utf8("Größe\n2\n")],
+  ["UTF-8 with a mark", utf8("\uFEFFGröße\n2\n")],
+  ["UTF-16", utf16("Größe\n2\n")],
+  ["UTF-16 with a mark", utf16("\uFEFFGröße\n2\n")],
+  ["UTF-16 with the bytes the other way round", utf16("\uFEFFGröße\n2\n").swap16()],
+  ["the line ends of Windows", utf8("Größe\r\n2\r\n")],
+  ["the line ends of old Macs", utf8("Größe\r2\r")],
+  ["several line ends", utf8("Größe\r\n2\r")],
+])("decodes text in %s", (_how, bytes) => {
+  expect(decodeTextFile(bytes)).toBe("Größe\n2\n");
+});
+
+test("decodes an empty file as an empty string", () => {
+  expect(decodeTextFile(Buffer.alloc(0))).toBe("");
+});
+
+test.each(["\n", "\r\n", "\r"])(
+  "rejects a legacy code page with the line number, for line ending %j",
+  (end) => {
+    const bytes = Buffer.from(["one", "two", "Größe"].join(end), "latin1");
+    expect(() => decodeTextFile(bytes)).toThrow("is neither UTF-8 nor UTF-16 (line 3); save it as UTF-8");
+  },
+);
+
+test.each(["\r\n", "\r"])("OpenSSL reads certificates and keys saved with %j", async (end) => {
+  const { certificate, key } = await issueTestCertificate({ name: "host" });
+  const saved = (pem: string) => decodeTextFile(utf8(pem.replaceAll("\n", end)));
+  expect(() => createSecureContext({ cert: saved(certificate), key: saved(key) })).not.toThrow();
+});

@@ -1,0 +1,114 @@
+import type { LiveSnapshot, WatchedResponse, Watching } from "#shared/contract/dashboard.ts";
+import { patched, type Patch } from "#shared/contract/json-diff.ts";
+
+import { call, detectAppStage, NATIVE, path, ApiError, send } from "./api-client.ts";
+import { watchedPaths, onBroadcast, broadcast } from "./tab-coordination.ts";
+
+/** Idle timeout of the event stream. The agent sends a heartbeat every five seconds. */
+export const STREAM_IDLE_MS_MAX = 12_000;
+const RETRY_MS = 1000;
+
+/** Reads the agent's event stream on behalf of all browser tabs, reconnecting on failure, until `signal` aborts. */
+export async function runEventStream(signal: AbortSignal): Promise<void> {
+  let since: number | null = null;
+  while (!signal.aborted) {
+    try {
+      await new StreamConnection(signal).read(() => (since = null));
+    } catch (error) {
+      if (signal.aborted) return;
+      broadcast({ type: "lost", since: (since ??= Date.now()) });
+      // A 503 may mean that the host has left its cluster.
+      if (error instanceof ApiError && error.status === 503) await detectAppStage();
+    }
+    if (!signal.aborted) await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+  }
+}
+
+/**
+ * One event stream connection. Applies incoming patches to cached values and broadcasts the full values to all tabs.
+ */
+class StreamConnection {
+  readonly #abort = new AbortController();
+  readonly #signal: AbortSignal;
+  readonly #responses = new Map<string, WatchedResponse>();
+  #snapshot: LiveSnapshot | null = null;
+  #id: string | null = null;
+  /** The watch list last sent to the agent, as JSON. `#refused` holds the paths that it rejected. */
+  #watched = "[]";
+  #refused: readonly WatchedResponse[] = [];
+  #watchUpdates = Promise.resolve();
+
+  constructor(signal: AbortSignal) {
+    this.#signal = AbortSignal.any([signal, this.#abort.signal]);
+  }
+
+  /** Reads the stream with `fetch`, because `EventSource` cannot send the session token header. */
+  async read(onOpen: () => void): Promise<void> {
+    const watch = () => setTimeout(() => this.#abort.abort(), STREAM_IDLE_MS_MAX);
+    let timer = watch();
+    try {
+      const { body } = await send("GET", `${NATIVE}/live`, undefined, this.#signal);
+      const reader = body?.pipeThrough(new TextDecoderStream()).getReader();
+      onOpen();
+      broadcast({ type: "news", topics: ["all"] });
+      onBroadcast(this.#signal, ({ type }) => type === "asked" && this.#replayToTabs());
+      let rest = "";
+      for (let chunk = await reader?.read(); chunk?.done === false; chunk = await reader?.read()) {
+        clearTimeout(timer);
+        timer = watch();
+        const events = (rest + chunk.value).split("\n\n");
+        rest = events.pop() ?? "";
+        if (!this.#signal.aborted) for (const event of events) this.#handleEvent(event);
+      }
+    } finally {
+      clearTimeout(timer);
+      this.#abort.abort();
+    }
+  }
+
+  #handleEvent(event: string): void {
+    const [, name, json = "{}"] = /^event: (\w+)\ndata: (.*)$/s.exec(event) ?? [];
+    const data: unknown = JSON.parse(json);
+    const { id, url, patch, topics } = data as { id: string; url: string; patch: Patch; topics: string[] };
+    if (name === "picture" || name === "picture_patch") {
+      this.#snapshot = (name === "picture" ? data : patched(this.#snapshot, patch)) as LiveSnapshot;
+      broadcast({ type: "picture", picture: this.#snapshot });
+    }
+    if (name === "answer" || name === "answer_patch") {
+      const response = (
+        name === "answer" ? data : patched(this.#responses.get(url), patch)
+      ) as WatchedResponse;
+      this.#responses.set(url, response);
+      broadcast({ type: "answer", response });
+    }
+    if (name === "unwatched") this.#responses.delete(url);
+    if (name === "changed" || name === "beat")
+      broadcast({ type: "news", topics: name === "beat" ? [] : topics });
+    if (name === "stream") this.#id = id;
+    // Recheck the watch list on every heartbeat, because a closing tab cannot unsubscribe.
+    if (name === "stream" || name === "beat") this.#syncWatchList();
+  }
+
+  #replayToTabs(): void {
+    if (this.#snapshot !== null) broadcast({ type: "picture", picture: this.#snapshot });
+    for (const response of [...this.#refused, ...this.#responses.values()])
+      broadcast({ type: "answer", response });
+    this.#syncWatchList();
+  }
+
+  /** Sends the paths that the tabs watch to the agent, if they changed. At most one request is in flight. */
+  #syncWatchList(): void {
+    this.#watchUpdates = this.#watchUpdates
+      .then(() => this.#sendWatchList())
+      .catch(() => this.#abort.abort());
+  }
+
+  async #sendWatchList(): Promise<void> {
+    const watch = await watchedPaths();
+    if (this.#id === null || this.#signal.aborted || JSON.stringify(watch) === this.#watched) return;
+    this.#watched = JSON.stringify(watch);
+    const { refused } = await call<Watching>("PUT", NATIVE + path`/live/${this.#id}`, { watch });
+    this.#refused = refused.map(({ url, message }) => ({ url, status: 400, body: { message } }));
+    for (const response of this.#refused) broadcast({ type: "answer", response });
+  }
+}

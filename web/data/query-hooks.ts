@@ -1,0 +1,83 @@
+import { useEffect, useState } from "preact/hooks";
+
+import { call, messageOf, toApiError, ApiError, type ErrorBody } from "./api-client.ts";
+import { changedTopics } from "./live-state.ts";
+import { onBroadcast, watchPath, whileVisible } from "./tab-coordination.ts";
+
+/** The state of an API query. Both fields are null while loading; after a failure, `value` keeps the last result. */
+export interface QueryResult<T> {
+  readonly value: T | null;
+  readonly error: string | null;
+}
+
+/**
+ * Subscribes, over the event stream, to an API path whose response changes independently of the registry. The agent
+ * decides which paths can be watched and when it polls them.
+ */
+export function useWatched<T>(url: string | null): QueryResult<T> {
+  const [read, setRead] = useState<QueryResult<T> & { url: string | null }>({
+    url,
+    value: null,
+    error: null,
+  });
+  useEffect(() => {
+    if (url === null) return undefined;
+    return whileVisible((signal) => {
+      onBroadcast(signal, (message) => {
+        if (message.type !== "answer" || message.response.url !== url) return;
+        const { status, body } = message.response;
+        const next =
+          status === 200
+            ? { value: body as T, error: null }
+            : { error: toApiError(status, body as ErrorBody).message };
+        setRead((last) => ({ url, value: last.url === url ? last.value : null, ...next }));
+      });
+      watchPath(url, signal);
+    });
+  }, [url]);
+  return read.url === url ? read : { value: null, error: null };
+}
+
+/**
+ * Fetches an API path and refetches it when one of `topics` changes. After a transient failure, retries on the next
+ * stream heartbeat or change. At most one request is in flight.
+ */
+export function useQuery<T>(url: string | null, topics: readonly string[]): QueryResult<T> {
+  const [read, setRead] = useState<QueryResult<T> & { url: string | null }>({
+    url,
+    value: null,
+    error: null,
+  });
+  useEffect(() => {
+    if (url === null) return undefined;
+    const state = { isOver: false, isBusy: false, isStale: false, hasFailed: false };
+    const load = async (): Promise<void> => {
+      state.isStale = true;
+      if (state.isBusy) return;
+      state.isBusy = true;
+      while (state.isStale && !state.isOver) {
+        state.isStale = false;
+        state.hasFailed = false;
+        const next = await call<T>("GET", url).then(
+          (value) => ({ value, error: null }),
+          (error: unknown) => {
+            state.hasFailed = error instanceof ApiError && (error.status === 0 || error.status >= 500);
+            return { error: messageOf(error) };
+          },
+        );
+        if (!state.isOver) setRead((last) => ({ url, value: last.url === url ? last.value : null, ...next }));
+      }
+      state.isBusy = false;
+    };
+    void load();
+    const stop = changedTopics.listen(() => {
+      if (state.hasFailed || changedTopics.value.some((topic) => topic === "all" || topics.includes(topic)))
+        void load();
+    });
+    return () => {
+      state.isOver = true;
+      stop();
+    };
+  }, [url]);
+  return read.url === url ? read : { value: null, error: null };
+}

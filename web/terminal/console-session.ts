@@ -1,0 +1,74 @@
+import { call, NATIVE, path, send } from "#web/data/api-client.ts";
+
+/** Maximum console input per request. The API accepts up to 48 KiB. */
+const CHUNK_BYTES_MAX = 4096;
+/** Maximum typed or pasted input waiting to be sent. */
+const PENDING_BYTES_MAX = 64 * 1024;
+
+interface OutputChunk {
+  readonly data: string;
+  readonly next: number;
+  readonly ended: string | null;
+}
+
+export class ConsoleSession {
+  /** If false, the console is read-only and shows a program's output. */
+  readonly isSerial: boolean;
+  readonly #url: string;
+  #pending: number[] = [];
+  #isSending = false;
+
+  private constructor(url: string, isSerial: boolean) {
+    this.#url = url;
+    this.isSerial = isSerial;
+  }
+
+  static async open(instance: string): Promise<ConsoleSession> {
+    const { session, read_only } = await call<{ session: string; read_only?: boolean }>(
+      "POST",
+      NATIVE + path`/instances/${instance}/console`,
+      { kind: "serial" },
+    );
+    return new ConsoleSession(NATIVE + path`/consoles/${session}`, read_only !== true);
+  }
+
+  /** Streams console output to `onOutput`. When it ends, closes the session and returns the reason. */
+  async read(onOutput: (text: string) => void, signal: AbortSignal): Promise<string> {
+    const decoder = new TextDecoder();
+    try {
+      for (let from = 0; ;) {
+        const response = await send("GET", `${this.#url}?from=${from}`, undefined, signal);
+        const { data, next, ended } = (await response.json()) as OutputChunk;
+        const bytes = Uint8Array.from(atob(data), (char) => char.charCodeAt(0));
+        onOutput(decoder.decode(bytes, { stream: true }));
+        if (ended !== null) return ended;
+        from = next;
+      }
+    } finally {
+      this.#pending = [];
+      // If closing fails, the console session expires within a minute anyway.
+      await call("DELETE", this.#url).catch(() => null);
+    }
+  }
+
+  /**
+   * Sends console input, one request at a time to preserve order. If a chunk fails, the remaining input is dropped,
+   * because it could mean something else without that chunk.
+   */
+  async type(text: string): Promise<void> {
+    const bytes = new TextEncoder().encode(text);
+    if (this.#pending.length + bytes.length > PENDING_BYTES_MAX) throw new Error("that is too much at once");
+    for (const byte of bytes) this.#pending.push(byte);
+    if (this.#isSending) return;
+    this.#isSending = true;
+    try {
+      while (this.#pending.length > 0) {
+        const data = btoa(String.fromCharCode(...this.#pending.splice(0, CHUNK_BYTES_MAX)));
+        await call("POST", this.#url, { data });
+      }
+    } finally {
+      this.#pending = [];
+      this.#isSending = false;
+    }
+  }
+}
